@@ -132,6 +132,12 @@ class Site(Nodes):
             report = self.doctor()
             assert re.findall(r" \[(\w+)\]$", report, re.MULTILINE) == ["backup_missing"], report
 
+    def clear_returned_logins(self, quarantine_seconds: int) -> None:
+        """Clears an expected `login_returned` finding, which remains until the settings change."""
+        for seconds in (quarantine_seconds + 1, quarantine_seconds):
+            self.fields("--quarantine", f"{seconds}s")
+        until("the reindex finishes", lambda: "is reindexing" not in self.doctor())
+
     def fields(self, *flags: str) -> str:
         return self.operate("applications", "fields", "shop", *flags)
 

@@ -94,6 +94,7 @@ def end_during_requests(site: Site, application: FormApplication, end: Ending) -
         assert "login_returned" in site.findings(), "a slow request restored the login, and doctor didn't report it"
         print(f"          a request that took up to {seconds:.1f} s restored the login, which doctor reported")
         application.log_out(original)
+        site.clear_returned_logins(QUARANTINE_SECONDS)
     return browser
 
 
@@ -111,5 +112,8 @@ def log_in_again(site: Site, application: FormApplication, end: Ending, is_revoc
     application.log_out(browser)
     assert is_valid or not is_reported, "doctor reported a returned login, but the old cookie is invalid"
     assert is_reported or not (is_valid and is_revocation), "doctor didn't report that a revoked cookie is valid again"
+    if is_reported:
+        assert "login_returned" in site.findings(), "doctor forgot the returned login when it ended"
+        site.clear_returned_logins(QUARANTINE_SECONDS)
     if is_valid:
         print(f"          the login kept the session ID, which doctor {'reported' if is_reported else 'accepted'}")

@@ -2,11 +2,15 @@
 
 use super::check::{Check, Finding};
 use super::formatting::shell_quote;
-use curfew_model::domain::{DropReason, SUGGESTED_QUARANTINE_MS};
+use curfew_model::domain::{DropReason, SUGGESTED_QUARANTINE_MS, Timestamp};
 use curfew_state::{ApplicationStore, DroppedSaves, State, StoredCounts};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How long a returned or remembered login is reported, even if its session has ended.
+const EVIDENCE_MS: u64 = 24 * 3_600_000;
+const EVIDENCE_NOTE: &str = "Even after those sessions end, this finding remains until a day after the last such login, or until you change the application's user field or late-save settings.";
+const BLIND_SPOTS: &str = "Curfew cannot see other cookies (such as remember-me cookies), earlier session IDs that the application keeps, or open WebSockets. To check those, log a test user out and replay each cookie that the browser had. Then repeat the test with a revocation.";
 const REPLACE_REMEMBER_ME: &str = "Replace the remember-me cookie with a long-lived session. In Spring, use `SpringSessionRememberMeServices`";
 
 /// An application's late-save settings and observed behavior.
@@ -57,12 +61,14 @@ impl<'a> LogoutEvidence<'a> {
     }
 
     /// Returns `None` if no users are detected; a separate finding covers that case.
-    pub fn verdict(&self) -> Option<Finding> {
+    pub fn verdict(&self, now: Timestamp) -> Option<Finding> {
         let name = self.name;
-        let (check, title, effect, fix) = if let Some(fix) = self.fix_for_reappeared_logins() {
-            let delay = self
-                .store
-                .behavior
+        let is_recent = |at: Option<Timestamp>| at.is_some_and(|at| now.ms_since(at) < EVIDENCE_MS);
+        let behavior = self.store.behavior;
+        let has_returned = self.counts.with_revoked_key > 0 || is_recent(behavior.relogin_at);
+        let is_remembered = self.counts.remembered > 0 || is_recent(behavior.remembered_at);
+        let (check, title, effect, fix) = if has_returned {
+            let delay = behavior
                 .relogin_delay_ms
                 .map(|ms| format!("{} ", format_seconds(ms)));
             (
@@ -71,15 +77,15 @@ impl<'a> LogoutEvidence<'a> {
                     "{name}: a login has reappeared {}after it ended",
                     delay.unwrap_or_default()
                 ),
-                match self.counts.remembered {
-                    0 => {
-                        "The old session ID is logged in again, so an old cookie may work. The cause is a real login, a late save, or a remember-me cookie."
+                match is_remembered {
+                    false => {
+                        "The old session ID was logged in again, so an old cookie may work. The cause is a real login, a late save, or a remember-me cookie."
                     }
-                    _ => "A remember-me cookie logged a revoked user back in.",
+                    true => "A remember-me cookie logged a revoked user back in.",
                 },
-                fix,
+                self.next_fix(is_remembered),
             )
-        } else if self.counts.remembered > 0 {
+        } else if is_remembered {
             (
                 Check::LogoutUnsafe,
                 format!("{name}: remember-me cookies can undo a revocation"),
@@ -106,48 +112,55 @@ impl<'a> LogoutEvidence<'a> {
         Some(
             check
                 .finding(title, effect.collect::<Vec<_>>().join(" "))
-                .step(format!("{fix}.")),
+                .step(format!("{fix}."))
+                .steps((has_returned || is_remembered).then(|| EVIDENCE_NOTE.to_owned())),
         )
     }
 
     fn safe_logout_finding(&self) -> Finding {
-        let is_protected =
-            self.store.new_key_at_login == Some(true) || self.store.quarantine_ms > 0;
         let claim = if self.reuses_keys() {
             let quarantine = format_seconds(self.store.quarantine_ms);
             format!(
-                "logouts and revocations hold against requests that finish within the quarantine of {quarantine}; a slower request is blocked or reported"
+                "late saves are blocked for the quarantine of {quarantine}, and slower ones are blocked or reported"
             )
-        } else if is_protected || self.store.behavior.logout_keeps_key.is_some() {
-            "logouts and revocations hold against requests in flight".to_owned()
         } else {
-            "revocations hold against requests in flight; to check the application's own logout, log out once and run this command again".to_owned()
+            "late saves under the ID of an ended session are blocked".to_owned()
         };
+        let logout = match self.store.behavior.logout_keeps_key {
+            Some(_) => "It has seen the application log a user out.",
+            None => {
+                "It hasn't seen the application's own logout yet: log out once and run this command again."
+            }
+        };
+        let checked = format!(
+            "Curfew checked the session format and the settings, and has no recent record of an ended login that returned. {logout}"
+        );
         let suggestion = self.suggests_new_key_at_login().then(|| {
             "Every login so far had a new session ID. If a browser also gets a new ID when it logs in after a revocation, `--new-key-at-login` blocks slower requests too. If it keeps its ID, that option locks it out.".to_owned()
         });
         Check::LogoutSafe
             .finding(format!("{}: {claim}", self.name), "")
-.step("This doesn't cover a separate remember-me cookie. To check for one, revoke a test user and reload the page.")
+            .step(checked)
+            .step(BLIND_SPOTS)
             .steps(self.describe_dropped_saves())
             .steps(suggestion)
     }
 
-    /// Returns the next untried fix if ended logins have reappeared.
+    /// Returns the next untried fix if ended logins are active again.
     pub fn fix_for_reappeared_logins(&self) -> Option<String> {
+        (self.counts.with_revoked_key > 0).then(|| self.next_fix(self.counts.remembered > 0))
+    }
+
+    fn next_fix(&self, is_remembered: bool) -> String {
         const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins";
         let is_protected =
             self.store.quarantine_ms > 0 || self.store.new_key_at_login == Some(true);
-        let fix = if self.counts.with_revoked_key == 0 {
-            return None;
-        } else if self.counts.remembered > 0 {
+        let fix = if is_remembered {
             REPLACE_REMEMBER_ME.to_owned()
         } else if self.needs_quarantine() {
             self.quarantine_advice()
         } else if is_protected && self.store.behavior.relogin_delay_ms.is_none() {
-            return Some(format!(
-                "This happened under earlier settings, so you only need to {REVOKE}"
-            ));
+            return format!("This happened under earlier settings, so you only need to {REVOKE}");
         } else if self.may_issue_new_keys()
             && (self.store.behavior.login_keeps_key.is_some() || !self.has_users)
         {
@@ -158,7 +171,7 @@ impl<'a> LogoutEvidence<'a> {
         } else {
             "If requests can take that long, raise `--quarantine`. Otherwise, change the application: turn off remember-me cookies, and issue a new session ID at each login, so that old cookies stay invalid".to_owned()
         };
-        Some(format!("{fix}. Then {REVOKE}"))
+        format!("{fix}. Then {REVOKE}")
     }
 
     fn quarantine_advice(&self) -> String {
@@ -223,4 +236,24 @@ pub(super) fn quarantine_flag() -> String {
 
 fn format_seconds(ms: u64) -> String {
     format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn evidence_expires_after_a_day() {
+        let at = Timestamp(1_000);
+        for (relogin_at, warning) in [(Some(at), "login_returned"), (None, "logout_unsafe")] {
+            let mut evidence = LogoutEvidence::new(&State::default(), "shop");
+            evidence.has_users = true;
+            let behavior = &mut Arc::make_mut(&mut evidence.store).behavior;
+            behavior.relogin_at = relogin_at;
+            behavior.remembered_at = Some(at);
+            let verdict_after = |ms| evidence.verdict(at.plus_ms(ms)).unwrap().name;
+            assert_eq!(verdict_after(EVIDENCE_MS - 1), warning);
+            assert_eq!(verdict_after(EVIDENCE_MS), "logout_safe");
+        }
+    }
 }

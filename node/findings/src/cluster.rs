@@ -4,7 +4,7 @@ use super::backups::BackupChecker;
 use super::certificates::check_certificates;
 use super::check::{Check, Finding};
 use super::formatting::{SEE_STATUS, format_nodes, format_since, pluralize};
-use super::rejections::check_rejections;
+use super::rejections::{check_missing_passwords, check_rejections};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
 use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 
@@ -100,6 +100,10 @@ impl ClusterChecker<'_> {
         few_voters
             .into_iter()
             .chain(self.check_issuer_address())
+            .chain(check_missing_passwords(
+                &self.status.members,
+                self.has_details,
+            ))
             .chain(self.backups().check_readiness())
             .collect()
     }

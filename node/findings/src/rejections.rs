@@ -60,8 +60,9 @@ fn build_finding(group: &[&RejectedCommands]) -> Option<Finding> {
             let title = format!("`{name}` restored an ended session from its database at {}", last.last_at);
             return Some(copied_sessions_finding(name, title));
         }
-        // The provider checks report these.
-        RejectionKind::Logout | RejectionKind::Signal => return None,
+        RejectionKind::Lock => return Some(abandoned_lock_finding(last)),
+        // Other checks report these.
+        RejectionKind::Logout | RejectionKind::Signal | RejectionKind::Password => return None,
         RejectionKind::Permission => (
             "that the API key does not permit",
             "Configure the application with the API key from `curfew applications add` and with a key prefix that no other application uses.".to_owned(),
@@ -84,6 +85,40 @@ fn build_finding(group: &[&RejectedCommands]) -> Option<Finding> {
             .with_summary("Redis commands are rejected")
             .step(remedy),
     )
+}
+
+/// Reports clients without a password. Anyone who can reach the listener can cause this finding, so
+/// it is not part of the cluster's health.
+pub(super) fn check_missing_passwords(
+    members: &[MemberStatus],
+    has_details: bool,
+) -> Option<Finding> {
+    let last = recent_rejections(members)
+        .filter(|rejection| rejection.kind == RejectionKind::Password)
+        .max_by_key(|rejection| rejection.last_at)?;
+    let command = if has_details {
+        &last.last_error
+    } else {
+        "a command"
+    };
+    let title = format!(
+        "A Redis client without a password sent {command} at {}",
+        last.last_at
+    );
+    let effect = "Curfew can't tell which application it belongs to. That application may fail, or keep its sessions where Curfew cannot revoke them.";
+    let fix = "Set the application's API key as the password of each of its Redis connections. This finding clears a day after the last such command.";
+    Some(Check::ApplicationRefused.finding(title, effect).step(fix))
+}
+
+fn abandoned_lock_finding(last: &RejectedCommands) -> Finding {
+    let title = format!(
+        "`{}` left a session locked at {}",
+        last.application, last.last_at
+    );
+    Check::ApplicationRefused
+        .finding(title, "The session ended during a request, so `EXPIRE` returned 0, and the request exited without releasing its lock. That browser can't load a page until the lock expires, which takes five minutes in CodeIgniter.")
+        .with_summary("Session locks are not released")
+        .step("Make the session handler treat that reply as a successful save, or release its lock when a save fails. This finding clears within a day.")
 }
 
 pub fn copied_sessions_finding(application: &str, title: String) -> Finding {

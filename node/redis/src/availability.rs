@@ -26,6 +26,8 @@ pub(crate) struct Availability {
     total_connections: AtomicU64,
     /// Each open connection has a receiver.
     disconnect_tx: watch::Sender<()>,
+    /// Each connection that holds a session lock has a receiver.
+    pub(crate) lock_holders: watch::Sender<()>,
 }
 
 impl Availability {
@@ -38,16 +40,14 @@ impl Availability {
             is_stopping: AtomicBool::new(false),
             total_connections: AtomicU64::new(0),
             disconnect_tx: watch::Sender::new(()),
+            lock_holders: watch::Sender::new(()),
         }
     }
 
     /// Returns an error if clients should use another node.
     pub(crate) fn check(&self, node: &Service) -> CommandResult<()> {
-        if !self.has_leader(node) {
-            Err(CommandError::new(
-                "LOADING this node has no contact with a leader; use another node",
-            ))
-        } else if self.is_stopping.load(Ordering::Relaxed)
+        self.check_leader(node)?;
+        if self.is_stopping.load(Ordering::Relaxed)
             && node.cluster.has_other_members() == Some(true)
         {
             Err(CommandError::new(
@@ -56,6 +56,12 @@ impl Availability {
         } else {
             Ok(())
         }
+    }
+
+    pub(crate) fn check_leader(&self, node: &Service) -> CommandResult<()> {
+        let error =
+            CommandError::new("LOADING this node has no contact with a leader; use another node");
+        self.has_leader(node).then_some(()).ok_or(error)
     }
 
     pub(crate) fn has_leader(&self, node: &Service) -> bool {

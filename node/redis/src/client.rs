@@ -9,6 +9,7 @@ use super::limits::RequestLimits;
 use super::pipeline::PendingCommand;
 use super::reply::{ProtocolVersion, Reply};
 use super::request::{Args, LimitExceeded};
+use super::session_lock::SessionLock;
 use super::socket::PeerInfo;
 use super::transaction::QueuedTransaction;
 use bytes::Bytes;
@@ -35,6 +36,8 @@ pub(crate) struct ClientState {
     pub(crate) name: Bytes,
     pub(crate) version: ProtocolVersion,
     pub(crate) login: Option<RedisLogin>,
+    pub(crate) has_sent_password: bool,
+    pub(crate) lock: SessionLock,
     recent_reads: RefCell<RecentReads>,
     pub(crate) arrival: Arrival,
     transaction: Option<QueuedTransaction>,
@@ -64,11 +67,14 @@ impl ClientState {
             peer,
             context: ConnectionContext {
                 database: Cell::new(0),
+                has_used_keys: Cell::new(false),
                 availability,
             },
             name: Bytes::new(),
             version: ProtocolVersion::default(),
             login: None,
+            has_sent_password: false,
+            lock: SessionLock::default(),
             recent_reads: RefCell::default(),
             arrival: Arrival::new(peer.connected_at),
             transaction: None,
@@ -113,7 +119,7 @@ impl ClientState {
 
     /// Runs independent commands concurrently.
     pub(crate) async fn execute_batch(
-        &self,
+        &mut self,
         node: &Arc<Service>,
         batch: &[PendingCommand],
     ) -> Vec<CompletedCommand> {
@@ -138,6 +144,9 @@ impl ClientState {
             }
         });
         let completed = join_all(tasks).await;
+        for (pending, completed) in batch.iter().zip(&completed) {
+            self.track_lock(completed.command, pending.args.as_args(), &completed.reply);
+        }
         self.arrival.record_progress(started, node.clock.boot());
         completed
     }
@@ -186,6 +195,7 @@ impl ClientState {
                 (command.map_or("other", |command| command.name), reply)
             }
         };
+        self.track_lock(command, args, &reply);
         let now = clock.boot();
         self.arrival.record_progress(started, now);
         CompletedCommand {
@@ -193,6 +203,13 @@ impl ClientState {
             reply,
             elapsed_us: now.us_since(started),
             audit,
+        }
+    }
+
+    fn track_lock(&mut self, command: &str, args: Args<'_>, reply: &CommandReply) {
+        if let Ok(reply) = reply {
+            self.lock
+                .observe(command, args, reply, &self.context.availability);
         }
     }
 

@@ -13,6 +13,7 @@ use bytes::BytesMut;
 use curfew_connection::arrival_time::earliest_arrival;
 use curfew_connection::connections::RequestGuard;
 use curfew_connection::rejection::reject_connection;
+use curfew_model::domain::RejectionKind;
 use curfew_platform::clock::{BootTime, Clock};
 use curfew_service::audit::CompletedCall;
 use curfew_service::rejections::DOCTOR_CLIENT_NAME;
@@ -41,6 +42,9 @@ const FLUSH_INTERVAL_MS: u64 = 20;
 /// Maximum backlog to read from the socket at once.
 const DRAIN_MAX_BYTES: usize = 1024 * 1024;
 
+/// Commands that health checks, port scanners, and `redis-cli` send without a password.
+const PROBE_COMMANDS: [&str; 4] = ["CLIENT", "COMMAND", "PING", "other"];
+
 enum CloseReason {
     Protocol(ProtocolError),
     /// A write may have been applied, but any error reply would imply that it was not.
@@ -58,14 +62,37 @@ pub(crate) struct RedisService {
 impl RespService for RedisService {
     const NAME: &'static str = "redis";
 
-    /// Replies to all received commands before closing the connection.
     async fn serve(
         &self,
-        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
         peer: PeerInfo,
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let mut client = ClientState::new(peer, self.availability.clone());
+        let result = self.serve_client(stream, &mut client, stopped).await;
+        if client.lock.has_lost_session
+            && let Some((node, caller)) = self.node.get().zip(client.caller())
+        {
+            let error = "EXPIRE found no session, and the client did not release its session lock";
+            node.rejections.record(
+                &node.cluster,
+                caller.application(),
+                RejectionKind::Lock,
+                error,
+            );
+        }
+        result
+    }
+}
+
+impl RedisService {
+    /// Replies to all received commands before closing the connection.
+    async fn serve_client(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        client: &mut ClientState,
+        stopped: impl Future<Output = ()>,
+    ) -> io::Result<()> {
         let mut disconnect_rx = self.availability.register_connection();
         let stopped = async {
             tokio::select! {
@@ -76,7 +103,7 @@ impl RespService for RedisService {
         let mut stopped = pin!(stopped.fuse());
         let mut requests = RequestReader::default();
         let mut output = BytesMut::new();
-        let connection = peer.id;
+        let connection = client.peer.id;
         let address = client.address().map(display);
         let span =
             tracing::debug_span!(target: WRITES_TARGET, "redis", connection, client = address);
@@ -112,7 +139,7 @@ impl RespService for RedisService {
                 client.revalidate_api_key(node);
             }
             let result = self
-                .process_requests(&mut stream, &mut client, &mut requests, &mut output)
+                .process_requests(&mut stream, client, &mut requests, &mut output)
                 .instrument(span.clone())
                 .await?;
             match result {
@@ -141,9 +168,7 @@ impl RespService for RedisService {
         }
         stream.shutdown().await
     }
-}
 
-impl RedisService {
     /// Reads the backlog that built up during a stall. Returns the earliest arrival time of
     /// subsequent data, or `None` if a backlog remains. Without this, requests on a busy connection
     /// would be considered late forever.
@@ -296,6 +321,16 @@ fn record_rejections(completed: &CompletedCommand, node: &Service, client: &Clie
         }
     };
     match &completed.reply {
+        Err(error)
+            if error.code() == "NOAUTH"
+                && !client.has_sent_password
+                && !PROBE_COMMANDS.contains(&completed.command) =>
+        {
+            let address = client.address().map(|address| format!(" from {address}"));
+            let error = format!("{}{}", completed.command, address.unwrap_or_default());
+            node.rejections
+                .record(&node.cluster, "", RejectionKind::Password, &error);
+        }
         Err(error) => record(error),
         Ok(Reply::Array(replies)) if completed.command == "EXEC" => {
             for reply in replies {

@@ -66,6 +66,7 @@ impl ClientState {
         user: &[u8],
         password: &[u8],
     ) -> CommandResult<()> {
+        self.has_sent_password = true;
         let node = node.ok_or(CommandError::STARTING)?;
         self.login = Some(RedisLogin::authenticate(node, user, password).await?);
         Ok(())

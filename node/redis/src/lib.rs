@@ -21,6 +21,7 @@ mod pipeline;
 mod reply;
 mod request;
 mod sentinel;
+mod session_lock;
 mod socket;
 mod stats;
 mod transaction;

@@ -17,6 +17,8 @@ use std::time::Duration;
 /// How long a stopping node waits for clients to disconnect, because a PHP request reads and writes
 /// its session on the same connection.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How much longer it waits for requests that hold a session lock.
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The Sentinel gets a third of the connection limit.
 const SENTINEL_SHARE_DIVISOR: usize = 3;
 /// The first byte of a TLS connection.
@@ -125,6 +127,12 @@ impl RunningRedis {
             )
             .await;
         }
+    }
+
+    /// Waits for the requests that hold a session lock, which would otherwise outlive the node.
+    pub async fn wait_for_session_locks(&self) {
+        let released = self.service.availability.lock_holders.closed();
+        let _ = wait::timeout(LOCK_RELEASE_TIMEOUT, released).await;
     }
 }
 

@@ -386,3 +386,19 @@ fn format_3_directory_opens_without_data_loss() {
     assert_eq!(get("/admin/v1/cluster")["cluster_id"], "1d6672a0");
     stopper.stop().expect("a clean stop");
 }
+
+#[test]
+fn upgrade_finds_the_users_that_level_23_missed() {
+    let (node, root_key, stopper) = open_fixture("level-23-stored");
+    for user in ["ada", "bob", "eva", "7"] {
+        let path = format!("/admin/v1/sessions?user_id={user}");
+        wait_until("the session is reindexed", || {
+            let list = node.request_as(&root_key, "GET", &path, None);
+            list.expect(200, "").text.contains("ses_")
+        });
+        let body = json!({"user_id": user});
+        let response = node.request_as(&root_key, "POST", "/v1/sessions/revoke", Some(&body));
+        assert_eq!(response.expect(200, "").body["revoked"], 1, "{user}");
+    }
+    stopper.stop().expect("a clean stop");
+}

@@ -1211,7 +1211,7 @@ fn level_22_commands() -> Vec<Command> {
     ];
     assert_covers_all_variants::<NonSessionChange>(
         "plain change",
-        changes.iter().map(NonSessionChange::tag).chain([3, 7]),
+        changes.iter().map(NonSessionChange::tag).chain([3, 7, 8]),
     );
     let mut commands = changes
         .map(|change| Command::WritePlain(write(change)))
@@ -1388,7 +1388,10 @@ fn level_23_commands(index: u64) -> Vec<Command> {
         HashUpdate::Add((blob(5), -6)),
         HashUpdate::Delete(vec![blob(1)]),
     ];
-    assert_covers_all_variants::<HashUpdate>("hash update", updates.iter().map(HashUpdate::tag));
+    assert_covers_all_variants::<HashUpdate>(
+        "hash update",
+        updates.iter().map(HashUpdate::tag).chain([5]),
+    );
     let restart = NonSessionChange::Add(CounterIncrement {
         amount: 1,
         initial_ttl_ms: Some(5),
@@ -1434,6 +1437,7 @@ fn level_24_commands() -> Vec<Command> {
         Command::RaiseLevel(24),
         Command::BeginTimeline(0x0123_4567_89ab_cdef),
         Command::BeginTimeline(7),
+        Command::ConfirmArchive,
     ]
 }
 
@@ -1446,6 +1450,31 @@ fn level_24_commands_match_golden_bytes() {
     let (_, cluster) = state.rows().next().expect("the cluster's row");
     lines.push(("cluster with discarded history".to_owned(), cluster));
     assert_golden("level-24-commands.txt", &lines);
+}
+
+#[test]
+fn level_24_counters_and_evidence_match_golden_bytes() {
+    let amount = Float::parse(b"1.5").unwrap();
+    let behavior = curfew_state::ObservedBehavior {
+        relogin_at: Some(Timestamp(1)),
+        remembered_at: Some(Timestamp(2)),
+        ..Default::default()
+    };
+    let errors = [
+        ValueError::NotAFloat,
+        ValueError::FieldNotAFloat,
+        ValueError::NotFinite,
+    ];
+    let lines = [
+        golden_line("add", &NonSessionChange::AddFloat(amount)),
+        golden_line(
+            "add to field",
+            &HashUpdate::AddFloat((Blob([5][..].into()), amount)),
+        ),
+        golden_line("errors", &errors),
+        golden_line("behavior", &behavior),
+    ];
+    assert_golden("level-24-stores.txt", &lines);
 }
 
 /// Level 19 has no test here, because it changes only the directory layout, which

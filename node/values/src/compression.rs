@@ -6,7 +6,6 @@ use miniz_oxide::inflate::{self, TINFLStatus};
 use ruzstd::decoding::errors::FrameDecoderError;
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-use crate::formats::php;
 use crate::reader::Reader;
 use crate::scan::{QUICK_LIMITS, Scan};
 
@@ -17,6 +16,15 @@ const LZ4_BLOCK_MAX_BYTES: usize = 4 << 20;
 /// Decompresses zlib data (RFC 1950), ignoring trailing bytes.
 pub(crate) fn zlib(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let result = inflate::decompress_to_vec_zlib_with_limit(compressed, scan.limits.content_bytes);
+    check_inflate_result(result, scan)
+}
+
+/// Like [`zlib`], for a field within a session. All fields share one size limit, which includes the
+/// output of corrupt streams.
+pub(crate) fn nested_zlib(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
+    scan.count_nested_bytes(compressed.len())?;
+    let result = inflate::decompress_to_vec_zlib_with_limit(compressed, scan.limits.content_bytes);
+    scan.count_nested_bytes(result.as_ref().unwrap_or_else(|error| &error.output).len())?;
     check_inflate_result(result, scan)
 }
 
@@ -115,8 +123,12 @@ fn crc8(bytes: &[u8]) -> u8 {
 }
 
 /// Decompresses LZF, for which no maintained crate exists. Each chunk is a literal run or a back
-/// reference.
-pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
+/// reference. LZF has no signature, so oversized output counts only if it `looks_like_php`.
+pub(crate) fn lzf(
+    compressed: &[u8],
+    scan: &Scan,
+    looks_like_php: fn(&[u8]) -> bool,
+) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     let mut content = Vec::new();
     while let Some(first) = reader.byte() {
@@ -136,7 +148,7 @@ pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
             }
         }
         if content.len() > scan.limits.content_bytes {
-            let may_be_php = scan.limits == QUICK_LIMITS || php::looks_like_php(&content);
+            let may_be_php = scan.limits == QUICK_LIMITS || looks_like_php(&content);
             return may_be_php.then(|| scan.reject_too_large())?;
         }
     }

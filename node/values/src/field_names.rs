@@ -61,6 +61,9 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             | b"creationTime"
             | b"lastAccessedTime"
             | b"maxInactiveInterval"
+            // Rust.
+            | b"actix_identity.user_id"
+            | b"axum-login.data"
             // OpenID Connect.
             | b"data"
             | b"exp"
@@ -86,6 +89,7 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             | b"message"
             | b"purpose"
             | b"session"
+            | b"state"
             | b"stored"
             | b"t"
             | b"ttl"

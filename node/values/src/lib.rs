@@ -89,9 +89,23 @@ pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspection {
     inspect_with_scan(value, &Scan::new(key, paths))
 }
 
-/// Like [`inspect`], but returns `None` if parsing would take more than a few milliseconds.
-pub fn inspect_quickly(key: &[u8], value: &[u8], paths: &[String]) -> Option<Inspection> {
+/// Like [`inspect`], but follows the rules of the given format level. During an upgrade, all nodes
+/// must find the same user, because a save that changes the user ends the login.
+pub fn inspect_at_level(level: u32, key: &[u8], value: &[u8], paths: &[String]) -> Inspection {
     let mut scan = Scan::new(key, paths);
+    scan.level = level;
+    inspect_with_scan(value, &scan)
+}
+
+/// Like [`inspect_at_level`], but returns `None` if that would take more than a few milliseconds.
+pub fn inspect_quickly(
+    level: u32,
+    key: &[u8],
+    value: &[u8],
+    paths: &[String],
+) -> Option<Inspection> {
+    let mut scan = Scan::new(key, paths);
+    scan.level = level;
     scan.limits = scan::QUICK_LIMITS;
     Some(inspect_with_scan(value, &scan))
         .filter(|inspection| inspection.status != ParseStatus::TooLarge)
@@ -179,5 +193,5 @@ fn decode<T>(value: &[u8], scan: &Scan, visit: impl Fn(Format, Fields) -> T) -> 
     compression::lz4(value, scan)
         .and_then(read_php)
         .or_else(|| formats::read(&unpack::unpack(value, scan), scan).map(visit))
-        .or_else(|| compression::lzf(value, scan).and_then(read_php))
+        .or_else(|| compression::lzf(value, scan, formats::php::looks_like_php).and_then(read_php))
 }

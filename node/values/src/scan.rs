@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use curfew_model::codec::{NESTED_VALUES_LEVEL, NEWEST_LEVEL};
+
 use crate::field_names::{is_framework_name, is_in_path};
 use crate::paths;
 
@@ -28,6 +30,8 @@ pub(crate) const QUICK_LIMITS: Limits = Limits {
 
 pub(crate) struct Scan<'n> {
     pub(crate) limits: Limits,
+    /// The format level whose rules apply.
+    pub(crate) level: u32,
     pub(crate) key: &'n [u8],
     /// The configured paths that apply to the key.
     pub(crate) paths: Vec<&'n str>,
@@ -55,6 +59,7 @@ impl<'n> Scan<'n> {
             guessed_paths: 0,
             key,
             limits: DEFAULT_LIMITS,
+            level: NEWEST_LEVEL,
             nested_bytes: Cell::new(0),
             is_too_large: Cell::new(false),
         }
@@ -71,6 +76,7 @@ impl<'n> Scan<'n> {
     pub(crate) fn with_all_fields<T>(&self, read: impl FnOnce(&Scan) -> T) -> T {
         let full_scan = Self {
             limits: self.limits,
+            level: self.level,
             nested_bytes: self.nested_bytes.clone(),
             is_too_large: self.is_too_large.clone(),
             ..Self::all_fields()
@@ -89,6 +95,10 @@ impl<'n> Scan<'n> {
             return self.reject_too_large();
         }
         Some(())
+    }
+
+    pub(crate) fn has_nested_values_level(&self) -> bool {
+        self.level >= NESTED_VALUES_LEVEL
     }
 
     pub(crate) fn is_relevant(&self, name: &[u8]) -> bool {

@@ -6,7 +6,7 @@
 //! 3. The follower is partitioned. It closes its connections and reports itself unavailable in
 //!    `PING`, `ROLE`, `INFO`, and `CLUSTER SLOTS`. Its Sentinel reports no master.
 //! 4. The follower shuts down. Its Sentinel first reports another node, and the open connection
-//!    still works.
+//!    still works. A request that holds a session lock can send `PING` and release the lock.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::{self, wait_until};
@@ -173,19 +173,26 @@ fn sentinels_send_clients_to_a_serving_node() {
     fixture.wait_until_all_serving();
 
     let mut connection = fixture.redis(node).expect("a connection");
+    let mut health_check = fixture.redis(node).expect("a connection");
+    let mut send = |args: &[&str]| format_reply(connection.request(args).expect("a reply"));
+    wait_until("the session is locked", || {
+        send(&["SET", "key:lock", "1", "NX", "EX", "300"]);
+        let lock = send(&["GET", "key:lock"]);
+        (lock == "1" && send(&["GET", "key"]).is_empty())
+            .then_some(())
+            .ok_or(lock)
+    });
     std::thread::scope(|scope| {
         scope.spawn(|| assert!(cluster.terminate(node).success()));
         wait_for_event(
             &mut subscriber,
             &format!("+switch-master curfew {} ", fixture.address(node)),
         );
-        assert_eq!(
-            connection
-                .request(&["SET", "key", "value"])
-                .map(format_reply)
-                .expect("a reply"),
-            "OK"
-        );
+        let health = format_reply(health_check.request(&["PING"]).expect("a reply"));
+        assert!(health.starts_with("LOADING"), "{health}");
+        assert_eq!(send(&["SET", "key", "value"]), "OK");
+        assert_eq!(send(&["PING"]), "PONG");
+        assert_eq!(send(&["DEL", "key:lock"]), "1");
     });
     cluster.start(node);
     conditions::check_final_state(cluster);

@@ -10,7 +10,7 @@ use actix_web::HttpResponse;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
 use curfew_findings::application::{LogoutEvidence, check_non_redis_application};
 use curfew_findings::check::{Check, Finding, Level};
-use curfew_findings::production::ProductionChecker;
+use curfew_findings::production::{ProductionChecker, replace_systemd_steps};
 use curfew_findings::{logouts, rejections};
 use curfew_model::domain::{ClusterId, NodeId, RejectionKind, Timestamp};
 use curfew_model::serde_string::AsText;
@@ -151,7 +151,8 @@ async fn check_application(
     let has_logout_risk = !logout_gaps.is_empty()
         || was_rejected(RejectionKind::Copy)
         || was_rejected(RejectionKind::OldKey);
-    let verdict = LogoutEvidence::new(&service.state(), name).verdict();
+    let now = service.now();
+    let verdict = LogoutEvidence::new(&service.state(), name).verdict(now);
     findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !has_logout_risk));
     findings.extend(logout_gaps);
     for token in service.unlinked_tokens(name).await? {
@@ -219,6 +220,9 @@ async fn run_checks(
         {
             readiness_findings.extend(production.ready_finding());
         }
+    }
+    if call.shared.settings.has_external_supervisor {
+        replace_systemd_steps(&mut readiness_findings);
     }
     (checkup, readiness_findings, status)
 }

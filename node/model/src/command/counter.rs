@@ -1,4 +1,4 @@
-//! Increments of integer values and hash fields, and the reasons why an update can fail.
+//! Increments of numeric values and hash fields, and the reasons why an update can fail.
 
 use crate::codec::Since;
 use crate::domain::parse_strict_integer;
@@ -28,6 +28,10 @@ tagged! {
         4 => FieldNotAnInteger since 23,
         /// The updated value would be too large. Holds its size and the limit, in bytes.
         5 => TooLarge((u64, u64)) since 23,
+        6 => NotAFloat since 24,
+        7 => FieldNotAFloat since 24,
+        /// The floating-point sum would be infinite.
+        8 => NotFinite since 24,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Updates to the fields of a Redis hash.
 
 use super::counter::{CounterIncrement, ValueError};
+use super::float::Float;
 use crate::domain::Blob;
 use crate::hash::{self, Fields};
 use crate::tagged;
@@ -17,6 +18,8 @@ tagged! {
         3 => Add((Blob, i64)),
         /// Deletes fields and returns how many of them existed.
         4 => Delete(Vec<Blob>),
+        /// Adds to the number in a field, and returns the bits of the sum.
+        5 => AddFloat((Blob, Float)) since 24,
     }
 }
 
@@ -48,6 +51,15 @@ impl HashUpdate {
                 digits = sum.to_string();
                 fields.insert(&name.0, digits.as_bytes());
                 sum
+            }
+            Self::AddFloat((name, amount)) => {
+                let sum = match amount.add_to(fields.get(&*name.0).copied()) {
+                    Err(ValueError::NotAFloat) => Err(ValueError::FieldNotAFloat),
+                    sum => sum,
+                }?;
+                digits = sum.to_string();
+                fields.insert(&name.0, digits.as_bytes());
+                sum.0
             }
             Self::Delete(names) => names
                 .iter()

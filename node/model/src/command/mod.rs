@@ -4,6 +4,7 @@
 //! Tags are never reused: a new variant gets a new tag.
 
 mod counter;
+mod float;
 mod hash;
 mod lifetime;
 mod non_session;
@@ -12,6 +13,7 @@ mod task;
 mod webhook;
 
 pub use counter::*;
+pub use float::Float;
 pub use hash::*;
 pub use lifetime::*;
 pub use non_session::*;
@@ -186,6 +188,8 @@ tagged! {
         /// Records a random ID for the leader's process, so that a rollback of the cluster can be
         /// detected later. Each process proposes this before its first command as leader.
         63 => BeginTimeline(u64) since 24,
+        /// Records that the archive writer found the archive's latest state in this history.
+        64 => ConfirmArchive since 24,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The commands for non-session keys.
 
 use super::counter::{CounterIncrement, ValueError};
+use super::float::Float;
 use super::hash::HashUpdate;
 use super::lifetime::RequestedLifetime;
 use crate::domain::{
@@ -42,6 +43,8 @@ tagged! {
         /// Deletes the value if it was imported and has not been modified since.
         6 => DeleteImported,
         7 => UpdateHash(HashUpdate) since 23,
+        /// Increments a floating-point counter, and returns the bits of the sum.
+        8 => AddFloat(Float) since 24,
     }
 }
 
@@ -92,6 +95,11 @@ impl NonSessionChange {
                     Some(new_content(sum.to_string().as_bytes(), expires_at)),
                     sum,
                 )
+            }
+            (Self::AddFloat(amount), _) => {
+                let sum = amount.add_to(old.map(|old| &*old.value.0))?;
+                let new = new_content(sum.to_string().as_bytes(), old_expiry);
+                (Some(new), sum.0)
             }
             (Self::UpdateHash(update), _) => {
                 let (new, result) = update.apply_to(old.map(|old| &*old.value.0))?;

@@ -25,6 +25,10 @@ pub enum RejectionKind {
     Logout,
     /// A correctly signed Shared Signals event was rejected. This is not a Redis error.
     Signal,
+    /// A client sent a command without a password, so its application is unknown.
+    Password,
+    /// A client abandoned a session lock after it failed to renew the session.
+    Lock,
 }
 
 impl RejectionKind {
@@ -48,6 +52,8 @@ impl RejectionKind {
             Self::Copy => "copy",
             Self::Logout => "logout",
             Self::Signal => "signal",
+            Self::Password => "password",
+            Self::Lock => "lock",
         }
     }
 }

@@ -26,6 +26,7 @@ pub(crate) struct CommandCall<'a> {
 pub(crate) struct ConnectionContext {
     /// The database chosen with `SELECT`.
     pub(crate) database: Cell<u16>,
+    pub(crate) has_used_keys: Cell<bool>,
     pub(crate) availability: Arc<Availability>,
 }
 
@@ -48,6 +49,13 @@ impl<'a> CommandCall<'a> {
     /// Returns an error if clients should use another node.
     pub(crate) fn check_availability(&self) -> CommandResult<()> {
         self.connection.availability.check(self.store.call.service)
+    }
+
+    /// Like [`Self::check_availability`], but succeeds on a stopping node that still serves.
+    pub(crate) fn check_leader(&self) -> CommandResult<()> {
+        self.connection
+            .availability
+            .check_leader(self.store.call.service)
     }
 
     /// Returns the cluster time.

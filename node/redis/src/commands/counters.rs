@@ -3,7 +3,7 @@
 use super::call::{CommandCall, CommandReply, is_option, parse_integer};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
-use curfew_model::command::CounterIncrement;
+use curfew_model::command::{CounterIncrement, Float};
 use curfew_model::domain::RejectionKind;
 use curfew_service::stored::StoredSessions;
 
@@ -29,6 +29,22 @@ pub(crate) async fn incr_or_decr(call: CommandCall<'_>) -> CommandReply {
     ))
 }
 
+/// `INCRBYFLOAT key n` and `HINCRBYFLOAT key field n`
+pub(crate) async fn add_float(call: CommandCall<'_>) -> CommandReply {
+    let (name, field, amount) = match call.args.get(3) {
+        None => ("INCRBYFLOAT", None, call.args.get(2)),
+        amount => ("HINCRBYFLOAT", call.args.get(2), amount),
+    };
+    let amount = amount.and_then(Float::parse);
+    let amount = amount.ok_or(CommandError::new("ERR value is not a valid float"))?;
+    let sum = call
+        .store
+        .increment_float(call.key(), field, amount)
+        .await?;
+    let sum = sum.ok_or_else(|| session_key_error(name, call.key()))?;
+    Ok(Reply::text(sum.to_string()))
+}
+
 /// Returns the new count.
 pub(crate) async fn add(
     store: StoredSessions<'_>,
@@ -36,12 +52,17 @@ pub(crate) async fn add(
     increment: CounterIncrement,
 ) -> CommandResult<i64> {
     let count = store.increment(key, increment).await?;
-    count.ok_or_else(|| {
-        CommandError::rejection(RejectionKind::Command, format!(
-            "ERR INCR is not supported on session keys. Declare counters as non-session keys with `curfew applications fields NAME --plain PATTERN`{}",
+    count.ok_or_else(|| session_key_error("INCR", key))
+}
+
+fn session_key_error(command: &str, key: &[u8]) -> CommandError {
+    CommandError::rejection(
+        RejectionKind::Command,
+        format!(
+            "ERR {command} is not supported on session keys. Declare counters as non-session keys with `curfew applications fields NAME --plain PATTERN`{}",
             pattern_hint(key)
-        ))
-    })
+        ),
+    )
 }
 
 /// Suggests a pattern for a key without revealing the parts that may be user data.

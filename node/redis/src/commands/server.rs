@@ -26,7 +26,12 @@ const CONFIG_PARAMETERS: [(&str, &str); 7] = [
 
 /// `PING [text]`. Load balancers and connection pools use this as a health check.
 pub(crate) async fn ping(call: CommandCall<'_>) -> CommandReply {
-    call.check_availability()?;
+    // A request in flight must be able to finish on a stopping node. CodeIgniter keeps its session
+    // lock if `PING` fails.
+    match call.connection.has_used_keys.get() {
+        true => call.check_leader()?,
+        false => call.check_availability()?,
+    }
     match call.args.get(1) {
         None => Ok(Reply::Status("PONG")),
         Some(text) if call.args.len() == 2 => Ok(Reply::Bytes(Bytes::copy_from_slice(text))),
@@ -50,13 +55,7 @@ pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
 /// `ROLE`. Clients use this to verify the master that a Sentinel reported.
 pub(crate) async fn role(call: CommandCall<'_>) -> CommandReply {
     // A stopping node still serves, and a Sentinel may have just reported it as the master.
-    if !call
-        .connection
-        .availability
-        .has_leader(call.store.call.service)
-    {
-        call.check_availability()?;
-    }
+    call.check_leader()?;
     Ok(Reply::Array(vec![
         Reply::text("master"),
         Reply::Integer(0),

@@ -56,6 +56,7 @@ commands! {
     "HGET" (3, 3), true => hashes::get;
     "HGETALL" (2, 2), true => hashes::get_all;
     "HINCRBY" (4, 4), true => hashes::increment;
+    "HINCRBYFLOAT" (4, 4), true => counters::add_float;
     "HKEYS" (2, 2), true => hashes::keys;
     "HLEN" (2, 2), true => hashes::count;
     "HMGET" (3, ANY), true => hashes::get_many;
@@ -65,6 +66,7 @@ commands! {
     "HVALS" (2, 2), true => hashes::values;
     "INCR" (2, 2), true => counters::incr_or_decr;
     "INCRBY" (3, 3), true => counters::incr_or_decr;
+    "INCRBYFLOAT" (3, 3), true => counters::add_float;
     "INFO" (1, ANY), false => info::info;
     "KEYS" (2, 2), true => keys::keys;
     "LATENCY" (2, ANY), false => server::empty_list;
@@ -104,7 +106,7 @@ commands! {
 /// Redis commands that session stores don't need.
 const UNSUPPORTED_COMMANDS: &str = "APPEND BITCOUNT BITFIELD BITOP BITPOS BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX \
     BZPOPMIN COPY DUMP EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION GEOADD GEODIST GEOHASH GEOPOS \
-    GEORADIUS GEOSEARCH GETBIT GETRANGE GETSET HINCRBYFLOAT HSCAN HSTRLEN INCRBYFLOAT LINDEX LINSERT \
+    GEORADIUS GEOSEARCH GETBIT GETRANGE GETSET HSCAN HSTRLEN LINDEX LINSERT \
     LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX LRANGE LREM LSET LTRIM MIGRATE MONITOR MSET MSETNX \
     OBJECT PFADD PFCOUNT PFMERGE PSUBSCRIBE PUBLISH PUBSUB PUNSUBSCRIBE RANDOMKEY RESTORE RPOP \
     RPOPLPUSH RPUSH RPUSHX SADD SCARD SDIFF SDIFFSTORE SETBIT SETRANGE SINTER SINTERSTORE SISMEMBER \
@@ -129,6 +131,9 @@ impl RedisCommand {
     }
 
     pub(crate) async fn run(&self, call: CommandCall<'_>) -> CommandReply {
+        if self.accesses_keys {
+            call.connection.has_used_keys.set(true);
+        }
         (self.handler)(call).await
     }
 

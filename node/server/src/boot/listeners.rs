@@ -59,7 +59,12 @@ impl Listeners {
     /// Stops accepting connections, and gives in-flight requests a few seconds to finish.
     pub(super) async fn stop(&self) {
         self.drain();
-        let redis = join_all(self.redis_servers().map(RunningServer::stop));
+        let redis = async {
+            if let Some(redis) = &self.redis {
+                redis.wait_for_session_locks().await;
+            }
+            join_all(self.redis_servers().map(RunningServer::stop)).await;
+        };
         join(self.http.stop(), redis).await;
     }
 

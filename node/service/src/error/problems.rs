@@ -371,9 +371,18 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             Kind::Overloaded,
             "the application's non-session keys have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
         ),
-        // Clients compare these two messages with the ones that Redis returns.
+        // Clients compare these messages with the ones that Redis returns.
         Rejection::BadValue(ValueError::NotAnInteger) => {
             Problem::invalid_field("value is not an integer or out of range")
+        }
+        Rejection::BadValue(ValueError::NotAFloat) => {
+            Problem::invalid_field("value is not a valid float")
+        }
+        Rejection::BadValue(ValueError::FieldNotAFloat) => {
+            Problem::invalid_field("hash value is not a float")
+        }
+        Rejection::BadValue(ValueError::NotFinite) => {
+            Problem::invalid_field("increment would produce NaN or Infinity")
         }
         Rejection::BadValue(ValueError::NotAHash) => Problem::wrong_type(),
         Rejection::BadValue(ValueError::FieldNotAnInteger) => {
@@ -466,7 +475,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         Rejection::NextKeyTooYoung(at) => Problem::new(
             Kind::NextKeyTooYoung,
             format!(
-                "verifiers may not have the next signing key yet; it can sign starting at {at}. Wait, or send force"
+                "verifiers may not have the next signing key yet; it can sign starting at {at}. Wait, or send \"force\": true in the body"
             ),
         ),
         Rejection::UnknownSigningKey => Problem::new(

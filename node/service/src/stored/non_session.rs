@@ -4,12 +4,12 @@ use super::handle::{StoredSessions, fields_changed_error, hash_key};
 use super::transaction_draft::StoredValue;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
-use curfew_model::codec::ATOMIC_UPDATES_LEVEL;
+use curfew_model::codec::{ATOMIC_UPDATES_LEVEL, FLOAT_COUNTERS_LEVEL};
 use curfew_model::command::{
-    Command, CounterIncrement, NonSessionChange, NonSessionWrite, Rejection,
+    Command, CounterIncrement, Float, HashUpdate, NonSessionChange, NonSessionWrite, Rejection,
 };
 use curfew_model::domain::{
-    LogIndex, NonSessionContent, Owner, Timestamp, TokenHash, non_session_slot,
+    Blob, LogIndex, NonSessionContent, Owner, Timestamp, TokenHash, non_session_slot,
 };
 use curfew_platform::random;
 use curfew_state::ApplicationStore;
@@ -103,6 +103,37 @@ impl StoredSessions<'_> {
         key: &[u8],
         mut increment: CounterIncrement,
     ) -> Result<Option<i64>, Problem> {
+        increment.reset_if_no_ttl &= self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
+        self.update_counter(key, NonSessionChange::Add(increment))
+            .await
+    }
+
+    /// Like [`Self::increment`], for a floating-point number at a key or in a `field` of its hash.
+    ///
+    /// # Errors
+    /// Same as [`Self::increment`], or if a member runs an earlier release.
+    pub async fn increment_float(
+        self,
+        key: &[u8],
+        field: Option<&[u8]>,
+        amount: Float,
+    ) -> Result<Option<Float>, Problem> {
+        if !self.call.state().has_level(FLOAT_COUNTERS_LEVEL) {
+            return Err(Problem::invalid_field(
+                "a member runs an earlier release, which has no floating-point counters; finish the upgrade",
+            ));
+        }
+        let change = field.map_or(NonSessionChange::AddFloat(amount), |name| {
+            NonSessionChange::UpdateHash(HashUpdate::AddFloat((Blob(name.into()), amount)))
+        });
+        Ok(self.update_counter(key, change).await?.map(Float))
+    }
+
+    async fn update_counter(
+        self,
+        key: &[u8],
+        change: NonSessionChange,
+    ) -> Result<Option<i64>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         let mut resolved_key = self.resolve_non_session_key(key).await?;
         if resolved_key.is_none() {
@@ -112,16 +143,14 @@ impl StoredSessions<'_> {
         let Some(resolved_key) = resolved_key else {
             return Ok(None);
         };
-        increment.reset_if_no_ttl &= self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
-        let count = self
-            .update_non_session(resolved_key, NonSessionChange::Add(increment))
-            .await;
+        let expects_string = !matches!(change, NonSessionChange::UpdateHash(_));
+        let count = self.update_non_session(resolved_key, change).await;
         let is_hash = || {
             let content = self.non_session_content(resolved_key).ok().flatten();
             content.is_some_and(|content| StoredHash::has_signature(&content.value.0))
         };
         match count {
-            Err(problem) if problem.kind() == Kind::InvalidField && is_hash() => {
+            Err(problem) if problem.kind() == Kind::InvalidField && expects_string && is_hash() => {
                 Err(Problem::wrong_type())
             }
             count => count.map(Some),
@@ -220,6 +249,7 @@ impl StoredSessions<'_> {
             change,
             NonSessionChange::Set(_)
                 | NonSessionChange::Add(_)
+                | NonSessionChange::AddFloat(_)
                 | NonSessionChange::Import(_)
                 | NonSessionChange::UpdateHash(_)
         );

@@ -9,7 +9,7 @@ use curfew_model::domain::{
     LogIndex, Provider, ProviderLink, Session, SessionFields, Timestamp, check_user_id,
 };
 use curfew_state::{ApplicationStore, SessionData, State};
-use curfew_values::{Inspection, ParseStatus, extract_text, inspect, inspect_quickly};
+use curfew_values::{Inspection, ParseStatus, extract_text, inspect_at_level, inspect_quickly};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -24,6 +24,7 @@ static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
 #[derive(Clone)]
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
+    format_level: u32,
     default_user_paths: Arc<[String]>,
     /// The application's identity providers, if any, and the current time.
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
@@ -40,6 +41,7 @@ impl Service {
     pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
         ValueReader {
             store: state.application_store(application).cloned(),
+            format_level: state.cluster().map_or(0, |cluster| cluster.format_level),
             default_user_paths: self.user_fields.clone(),
             providers: state
                 .application_providers(application)
@@ -97,16 +99,21 @@ impl ValueReader {
             .unwrap_or(&self.default_user_paths)
     }
 
+    fn parse(&self, key: &[u8], value: &[u8]) -> Inspection {
+        inspect_at_level(self.format_level, key, value, self.user_paths())
+    }
+
     /// Identifies the user and the framework. Fails if the value is too large to parse.
     pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspection, Problem> {
-        let inspection = inspect(key, value, self.user_paths());
+        let inspection = self.parse(key, value);
         Ok(self.finish_parsing(key, value, inspection)?.inspection)
     }
 
     /// Like [`Self::inspect`], but also extracts the device and provider link. Large values are
     /// parsed on a blocking thread to avoid stalling other clients.
     pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ParsedValue, Problem> {
-        if let Some(inspection) = inspect_quickly(key, value, self.user_paths()) {
+        if let Some(inspection) = inspect_quickly(self.format_level, key, value, self.user_paths())
+        {
             return self.finish_parsing(key, value, inspection);
         }
         let permit = LARGE_VALUE_PERMITS.acquire().await;
@@ -115,7 +122,7 @@ impl ValueReader {
         let value = value.to_vec();
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            reader.finish_parsing(&key, &value, inspect(&key, &value, reader.user_paths()))
+            reader.finish_parsing(&key, &value, reader.parse(&key, &value))
         });
         task.await.map_err(|_| NotApplied::Draining)?
     }
@@ -172,7 +179,7 @@ impl ValueReader {
     ) -> Option<ReindexedSession> {
         let has_key = key.is_some();
         let key = key.unwrap_or_default();
-        let inspection = inspect(key, &data.data.0, self.user_paths());
+        let inspection = self.parse(key, &data.data.0);
         let parsed = self.finish_parsing(key, &data.data.0, inspection).ok();
         let (inspection, link) = parsed
             .map(|parsed| (parsed.inspection, parsed.link))
@@ -189,6 +196,8 @@ impl ValueReader {
         let user_id = match inspection.map(|inspection| inspection.user) {
             None => current_user(),
             Some(parsed_user) if has_key && self.configured_user_paths().is_some() => parsed_user,
+            // Earlier releases kept the JSON quotes around the IDs in actix-session.
+            Some(user @ Some(_)) if user == serde_json::from_str(session.user()).ok() => user,
             // Default paths can differ between nodes, so they never clear a user. They replace a
             // user only after an operator has removed the application's configured fields.
             Some(parsed_user) if has_key && self.version() > 0 => parsed_user.or_else(current_user),

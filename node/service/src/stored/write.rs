@@ -112,6 +112,12 @@ impl StoredSessions<'_> {
             self.store_command(token, key, value, lifetime, condition)
                 .await
         };
+        let last_dropped_save = || {
+            self.call
+                .state()
+                .last_dropped_save(&token, self.application())
+        };
+        let mut is_blocked = false;
         let is_stored = match early_result {
             Some(is_stored) => is_stored,
             None => {
@@ -127,6 +133,11 @@ impl StoredSessions<'_> {
                 let replaced =
                     login.filter(|old| is_stored && active().is_some_and(|new| new.rev != old.rev));
                 self.audit_revocations(replaced.iter());
+                // A logout that keeps the key still meets the condition of a late `SET XX`.
+                is_blocked = !is_stored
+                    && condition == Condition::IfPresent
+                    && active().is_some()
+                    && last_dropped_save().is_some();
                 is_stored
             }
         };
@@ -135,13 +146,11 @@ impl StoredSessions<'_> {
             return Err(fields_changed_error());
         }
         let is_late = !is_stored
-            && (condition == Condition::Always || self.login_has_ended(key, &token, value).await?);
+            && (condition == Condition::Always
+                || is_blocked
+                || self.login_has_ended(key, &token, value).await?);
         if is_late {
-            let tombstone = self
-                .call
-                .state()
-                .last_dropped_save(&token, self.application());
-            self.report_late_write(key, tombstone);
+            self.report_late_write(key, last_dropped_save());
         }
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }

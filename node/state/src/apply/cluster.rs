@@ -5,7 +5,7 @@ use super::deduplication::CommandResult;
 use super::signing_keys::init_keyring;
 use crate::rows::{ClusterMetadata, RetiredNode, RootKey, SessionByteLimit, StoredOutcome};
 use crate::{RETIRED_NODES_MAX, State};
-use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::codec::{APPLICATIONS_LEVEL, NESTED_VALUES_LEVEL};
 use curfew_model::command::{Event, Init, Outcome, Rejection, ResetRoot, RetireNode};
 use curfew_model::domain::{ActivePolicy, StateLimit};
 
@@ -79,8 +79,9 @@ impl State {
     pub(super) fn raise_format_level(&mut self, level: u32) -> Outcome {
         let current = self.tables.cluster.singleton().cloned();
         if let Some(cluster) = current.filter(|cluster| cluster.format_level < level) {
-            if (cluster.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
-                // Parse the stored sessions again, because this level recognizes user IDs that
+            let added = cluster.format_level + 1..=level;
+            if added.contains(&APPLICATIONS_LEVEL) || added.contains(&NESTED_VALUES_LEVEL) {
+                // Parse the stored sessions again, because these levels recognize user IDs that
                 // older releases missed.
                 self.begin_reindex();
             }

@@ -114,6 +114,7 @@ impl State {
             | Command::ShareAuditLog
             | Command::RaiseLevel(_)
             | Command::BeginTimeline(_)
+            | Command::ConfirmArchive
             | Command::Note(_)
             | Command::NoteAccepting(_)
             | Command::NoteDelivery(_) => DiskUse::Minimal,
@@ -197,6 +198,7 @@ impl State {
             }
             NonSessionChange::UpdateHash(HashUpdate::Delete(_)) => DiskUse::Rewrite,
             NonSessionChange::Add(_)
+            | NonSessionChange::AddFloat(_)
             | NonSessionChange::Import(_)
             | NonSessionChange::UpdateHash(_) => DiskUse::Growth,
             NonSessionChange::Expire(ttl_ms) => {

@@ -61,6 +61,12 @@ pub struct ObservedBehavior {
     /// The last observed time between a revocation and the same user's next login under the same
     /// key. Reset when the settings for dropping saves change.
     pub relogin_delay_ms: Option<u64>,
+    /// When that login happened. Reset together with `relogin_delay_ms`.
+    #[serde(with = "Since::<24>")]
+    pub relogin_at: Option<Timestamp>,
+    /// When a remember-me cookie last restored a login.
+    #[serde(with = "Since::<24>")]
+    pub remembered_at: Option<Timestamp>,
 }
 
 /// A count of dropped saves, with details about the most recent one.

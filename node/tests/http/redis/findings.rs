@@ -1,8 +1,10 @@
 //! Findings about rejected commands, restored logins, and fields that match nothing.
 
 use super::stored_sessions::{NIL, OK, TestApp, node};
-use crate::redis::new_key;
+use crate::node::{ROOT_KEY, start_node_with};
+use crate::redis::{new_key, with_redis};
 use serde_json::json;
+use test_support::wait_until;
 
 #[test]
 fn each_kind_of_rejection_produces_a_finding() {
@@ -254,4 +256,71 @@ fn save_that_removes_the_user_is_audited_as_logout() {
             .text
             .contains(&target)
     });
+}
+
+#[test]
+fn session_keeps_its_user_when_a_nested_field_becomes_unreadable() {
+    let mut app = TestApp::new("opaque-field");
+    let key = new_key();
+    app.set_fields(&json!({"user": ["data.uid"]}));
+    for data in ["uid|i:7;", ":sn:an-unknown-compression"] {
+        app.assert_replies(&[(&format!("HMSET {key} data {data}"), OK)]);
+    }
+    assert_eq!(app.findings("stored_sessions_doubtful").len(), 1);
+    assert_eq!(app.revoke("7")["revoked"], 1);
+    app.assert_replies(&[(&format!("HGET {key} data"), NIL)]);
+}
+
+#[test]
+fn session_lock_is_reported_only_if_it_is_abandoned() {
+    let apps = [("releases-lock", "DEL"), ("abandons-lock", "EXISTS")].map(|(name, command)| {
+        let mut app = TestApp::with_non_session_keys(name, &["*:lock"]);
+        let key = app.store(&json!({"passport": {"user": 7}}));
+        app.assert_replies(&[
+            (&format!("SET {key}:lock 1 NX EX 300"), OK),
+            (&format!("GET {key}"), "$"),
+        ]);
+        app.revoke("7");
+        app.assert_replies(&[
+            (&format!("EXPIRE {key} 7200"), ":0"),
+            (&format!("{command} {key}:lock"), ":1"),
+            ("QUIT", OK),
+        ]);
+        app
+    });
+    wait_until("the lock is reported", || {
+        apps[1]
+            .findings("application_refused")
+            .concat()
+            .contains("left a session locked")
+    });
+    assert_eq!(apps[0].findings("application_refused"), [""; 0]);
+}
+
+#[test]
+fn client_without_a_password_is_reported_but_leaves_the_cluster_healthy() {
+    let (node, _stopper) = start_node_with("redis-no-password", with_redis);
+    let findings = |key| node.request_as(key, "GET", "/v1/findings", None).text;
+    let mut client = node.anonymous_redis();
+    for command in ["PING", "AUTH wrong", "GET key"] {
+        assert!(client.run(command).starts_with('-'));
+    }
+    assert!(!findings(ROOT_KEY).contains("without a password"));
+
+    assert!(
+        node.anonymous_redis()
+            .run("GET private-key")
+            .starts_with("-NOAUTH")
+    );
+    let report = findings(ROOT_KEY);
+    assert!(report.contains("without a password sent GET from 127.0.0.1"));
+    assert!(!report.contains("private-key"));
+    let reader = node.create_api_key("reader", &["sessions:read"]);
+    assert!(findings(&reader.key).contains("without a password sent a command at"));
+    assert!(
+        !node
+            .get("/admin/v1/cluster")
+            .text
+            .contains("application_refused")
+    );
 }

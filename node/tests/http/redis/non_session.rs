@@ -242,12 +242,20 @@ fn import_does_not_restore_a_consumed_token() {
 
 #[test]
 fn concurrent_hash_increments_are_not_lost() {
-    let mut app = TestApp::with_non_session_keys("hash-counter", &["plain-hash"]);
-    for key in ["plain-hash", "session-hash"] {
+    let mut app = TestApp::with_non_session_keys("hash-counter", &["plain-hash", "floats"]);
+    for (command, key) in [
+        ("HINCRBY", "plain-hash"),
+        ("HINCRBY", "session-hash"),
+        ("HINCRBYFLOAT", "floats"),
+    ] {
+        let reply = |sum: u32| match command {
+            "HINCRBY" => format!(":{sum}\r\n"),
+            _ => bulk(&sum.to_string()),
+        };
         let increment = || {
             let mut redis = node().redis_as(&app.key);
             (0..10)
-                .map(|_| redis.run(&format!("HINCRBY {key} n 1")))
+                .map(|_| redis.run(&format!("{command} {key} n 1")))
                 .collect::<Vec<_>>()
         };
         let replies: BTreeSet<_> = thread::scope(|scope| {
@@ -257,10 +265,7 @@ fn concurrent_hash_increments_are_not_lost() {
                 .flat_map(|client| client.join().unwrap())
                 .collect()
         });
-        assert_eq!(
-            replies,
-            (1..=160).map(|sum| format!(":{sum}\r\n")).collect()
-        );
+        assert_eq!(replies, (1..=160).map(reply).collect());
         app.assert_replies(&[(&format!("HGET {key} n"), &bulk("160"))]);
     }
 }
@@ -300,4 +305,38 @@ fn value_that_cannot_become_a_session_can_be_deleted() {
         node().get(&other_app.fields_path()).body["stored"]["reading_again"] == false
     });
     owner.assert_replies(&[("GET contested", &bulk("mine"))]);
+}
+
+#[test]
+fn float_counters_work_only_on_non_session_keys() {
+    let mut app = TestApp::with_non_session_keys("float-counter", &["n", "h"]);
+    app.assert_replies(&[
+        ("INCRBYFLOAT n 0.1", &bulk("0.1")),
+        ("EXPIRE n 3600", ":1"),
+        ("INCRBYFLOAT n 0.2", &bulk("0.3")),
+        ("PERSIST n", ":1"),
+        ("INCRBYFLOAT n -5.3e0", &bulk("-5")),
+        ("INCR n", ":-4"),
+        ("INCRBYFLOAT n nan", "-ERR value is not a valid float"),
+        ("INCRBYFLOAT n 1e308", "$309"),
+        ("INCRBYFLOAT n 1e308", "-ERR increment would produce NaN"),
+        ("HINCRBYFLOAT h logins 1.0", &bulk("1")),
+        ("HSET h name x", ":1"),
+        ("HINCRBYFLOAT h name 1", "-ERR hash value is not a float"),
+        ("INCRBYFLOAT h 1", "-WRONGTYPE"),
+        ("HINCRBYFLOAT n logins 1", "-WRONGTYPE"),
+        ("WATCH h", OK),
+        ("MULTI", OK),
+        ("HINCRBYFLOAT h logins .5", "+QUEUED"),
+        ("EXEC", "*1\r\n$3\r\n1.5"),
+        ("HGET h logins", &bulk("1.5")),
+        (
+            "INCRBYFLOAT other 1",
+            "-ERR INCRBYFLOAT is not supported on session keys",
+        ),
+        (
+            "HINCRBYFLOAT other f 1",
+            "-ERR HINCRBYFLOAT is not supported on session keys",
+        ),
+    ]);
 }

@@ -313,7 +313,8 @@ fn expire_reply_is_accurate_when_racing_with_expiry() {
 fn oversized_argument_is_rejected_before_it_is_read() {
     let mut app = TestApp::new("headers");
     for (client, error) in [
-        (&mut node().anonymous_redis(), "-NOAUTH"),
+        // Use another node, because a missing password appears in every application's findings.
+        (&mut super::node().anonymous_redis(), "-NOAUTH"),
         (&mut app.redis, "-ERR the value has 9000000 bytes"),
     ] {
         client.send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$9000000\r\n");

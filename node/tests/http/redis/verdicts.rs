@@ -83,7 +83,7 @@ fn safe_application_stays_safe_when_everyone_has_logged_out() {
     app.assert_replies(&[(&format!("DEL {key}"), ":1")]);
     assert!(
         app.expect_verdict(&["users_seen", "logout_safe"])
-            .contains("logouts and revocations hold")
+            .contains("It has seen the application log a user out")
     );
     // An unreadable cache entry is refilled.
     let refill = ("SET destroys:cache Zm9vYmFy EX 600", OK);
@@ -148,4 +148,51 @@ fn application_that_uses_http_has_no_warning() {
         )
         .expect(201, "");
     app.expect_verdict(&["users_seen"]);
+}
+
+#[test]
+fn returned_login_is_reported_after_it_ends_until_the_settings_change() {
+    let mut app = TestApp::new("second-cookie");
+    let key = new_key();
+    app.set_fields(&json!({"user": ["uid"]}));
+    let login = format!("SETEX {key} 1440 uid|i:7;");
+    for _ in 0..2 {
+        app.assert_replies(&[(&format!("GET {key}"), NIL), (&login, OK)]);
+        assert_eq!(app.revoke("7")["revoked"], 1);
+    }
+    assert!(
+        app.expect_verdict(&["users_seen", "login_returned"])
+            .contains("a day after")
+    );
+    app.set_fields(&json!({"quarantine_ms": 2_000}));
+    let verdict = app.expect_verdict(&["users_seen", "logout_safe"]);
+    for limit in [
+        "log out once",
+        "other cookies",
+        "earlier session IDs",
+        "WebSockets",
+    ] {
+        assert!(verdict.contains(limit), "{verdict}");
+    }
+}
+
+/// If a late `SET XX` returned nil, actix-session would save the login under a new key.
+#[test]
+fn actix_identity_needs_no_settings() {
+    let mut app = TestApp::new("actix");
+    for ending in [None, Some("DEL KEY"), Some("SET KEY {} XX EX 600")] {
+        let key = new_key();
+        let save = |condition| {
+            format!(r#"SET {key} {{"actix_identity.user_id":"\"ada\""}} {condition} EX 600"#)
+        };
+        app.assert_replies(&[(&save("NX"), OK)]);
+        match ending {
+            None => assert_eq!(app.revoke("ada")["revoked"], 1),
+            Some(logout) => drop(app.redis.run(&logout.replace("KEY", &key))),
+        }
+        let read = format!("GET {key}");
+        app.assert_replies(&[(&read, "$"), (&save("XX"), OK)]);
+        assert!(!app.redis.run(&read).contains("actix_identity"));
+        app.expect_verdict(&["users_seen", "logout_safe"]);
+    }
 }

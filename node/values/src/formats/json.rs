@@ -12,7 +12,7 @@ pub(crate) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     read_with_root(value, scan).map(|(_, fields)| fields)
 }
 
-pub(super) fn read_with_root<'a, 'n>(
+pub(crate) fn read_with_root<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {

@@ -5,16 +5,22 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{java, json, php, pickle};
+use crate::compression;
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::scan::Scan;
 
 /// Maximum nesting depth of serialized fields. Each layer parses the same bytes again.
 pub(crate) const LAYERS_MAX: usize = 3;
 
+/// Magento's session handler puts this before a zlib stream.
+const ZLIB_PREFIX: &[u8] = b":gz:";
+/// Text up to this length is too short to be an encrypted or compressed login.
+const PLACEHOLDER_MAX_BYTES: usize = 16;
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum NestedError {
     NotSerialized,
-    /// The field looks serialized, but is corrupt or exceeds a limit.
+    /// The field is corrupt, exceeds a limit, or may be in an unknown format.
     Unreadable,
 }
 
@@ -25,26 +31,44 @@ pub(crate) fn read<T>(
     visit: impl FnOnce(Value, &Fields) -> T,
 ) -> Result<T, NestedError> {
     let text = field.bytes().ok_or(NestedError::NotSerialized)?;
-    let decoded = decode_base64(&text);
+    let has_level = scan.has_nested_values_level();
+    let compressed = text.strip_prefix(ZLIB_PREFIX).filter(|_| has_level);
+    let decoded = match compressed {
+        Some(stream) => {
+            Some(compression::nested_zlib(stream, scan).ok_or(NestedError::Unreadable)?)
+        }
+        None => decode_base64(&text),
+    };
     let text = decoded.as_deref().unwrap_or(&text);
+    let unknown = match has_level && !is_placeholder(text) {
+        true => NestedError::Unreadable,
+        false => NestedError::NotSerialized,
+    };
     let is_attribute = matches!(field, Value::SpringAttribute(_));
     let (read, error): (Parser, _) = match text {
         _ if text.starts_with(java::SIGNATURE) => (java::read, NestedError::Unreadable),
         _ if is_attribute => (read_jackson, NestedError::Unreadable),
         [b'{', b'"', ..] => (json::read_with_root, NestedError::Unreadable),
-        [b'{' | b'[', ..] => (json::read_with_root, NestedError::NotSerialized),
+        [b'{' | b'[', ..] => (json::read_with_root, unknown),
         [0x80, 2..=5, ..] | [b'(', b'd', b'p', ..] => (read_pickle, NestedError::Unreadable),
         [b'a' | b'O', b':', b'0'..=b'9', ..] => (php::read_serialized, NestedError::Unreadable),
         _ if php::starts_with_variable(text) => (php::read_variables, NestedError::Unreadable),
-        _ => return Err(NestedError::NotSerialized),
+        _ => return Err(unknown),
     };
-    scan.count_nested_bytes(text.len())
-        .ok_or(NestedError::Unreadable)?;
+    if compressed.is_none() {
+        scan.count_nested_bytes(text.len())
+            .ok_or(NestedError::Unreadable)?;
+    }
     let (root, fields) = read(text, scan).ok_or(error)?;
     Ok(visit(root, &fields))
 }
 
 type Parser = for<'a, 'n> fn(&'a [u8], &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)>;
+
+/// Whether a logout may have left this text in place of the user, like `guest` or `null`.
+fn is_placeholder(text: &[u8]) -> bool {
+    text.len() <= PLACEHOLDER_MAX_BYTES && text.iter().all(|byte| matches!(byte, b' '..=b'~'))
+}
 
 /// Decodes Base64 only if the first few bytes look like a known format.
 fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {

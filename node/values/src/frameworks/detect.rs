@@ -5,15 +5,19 @@
 //! application data, and finally the framework's other fields.
 
 use super::lookup::Lookup;
-use super::{auth_js, better_auth, gitea, php, roundcube, warden};
+use super::{auth_js, better_auth, gitea, php, roundcube, rust, warden};
 use crate::field_names::{SPRING_CONTEXT, SPRING_PRINCIPAL_NAME};
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::Format;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Framework {
+    /// actix-identity.
+    Actix,
     Adonis,
     AuthJs,
+    /// axum-login.
+    Axum,
     BetterAuth,
     Django,
     /// express-openid-connect.
@@ -124,6 +128,10 @@ pub(super) fn candidates(format: Format, fields: &Fields) -> Vec<Framework> {
             let others = [
                 (is_node, Framework::Node),
                 (is_rack, Framework::Rack),
+                (
+                    format == Format::Json && rust::is_actix(fields),
+                    Framework::Actix,
+                ),
                 (is_undetermined, Framework::Other),
             ];
             let by_marker = MARKERS
@@ -165,6 +173,8 @@ fn detect_json(fields: &Fields) -> Option<Framework> {
     let has_csrf_token = fields.has(top, "_csrf_token");
     if is_koa(fields) || fields.group(top, "cookie").is_some() && !has_csrf_token {
         Some(Framework::Node)
+    } else if rust::is_actix(fields) {
+        Some(Framework::Actix)
     } else if has_csrf_token || warden::find_user(fields) != Lookup::Absent {
         Some(Framework::Rack)
     } else if auth_js::is_session(fields) {

@@ -5,8 +5,10 @@
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::Format;
 
+pub(super) const ACTIX: &str = "state";
 pub(super) const ADONIS: &str = "message";
 pub(super) const KEYV: &str = "value";
+pub(super) const TOWER: &str = "1";
 
 struct Envelope {
     /// The field that contains the session.
@@ -57,6 +59,20 @@ const ENVELOPES: &[Envelope] = &[
         marker: ("c", |value| value.is_timestamp()),
         optional_fields: &["t", "v", "x"],
     },
+    // actix-session 0.12 and later.
+    Envelope {
+        session: ACTIX,
+        formats: &[Format::Json],
+        marker: ("v", |value| value == Value::Integer(1)),
+        optional_fields: &[],
+    },
+    // tower-sessions writes a list: the binary session ID, the data, and the expiry.
+    Envelope {
+        session: TOWER,
+        formats: &[Format::Msgpack],
+        marker: ("0", |value| value == Value::Other),
+        optional_fields: &["2"],
+    },
 ];
 
 /// Descends into the envelope's session field and returns its name, or `None` without an envelope.
@@ -68,6 +84,8 @@ pub(super) fn open(format: Format, fields: &mut Fields) -> Option<&'static str> 
             .iter()
             .filter(|name| fields.has(ROOT, name));
         envelope.formats.contains(&format)
+            && (!matches!(envelope.session, ACTIX | TOWER)
+                || fields.scan().has_nested_values_level())
             && fields.get(ROOT, marker).is_some_and(is_valid)
             && fields.root_count() == 2 + optional.count()
     })?;

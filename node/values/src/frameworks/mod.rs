@@ -12,6 +12,7 @@ mod passport;
 mod path_resolver;
 mod php;
 mod roundcube;
+mod rust;
 mod spring;
 mod user_id;
 mod warden;
@@ -21,13 +22,17 @@ use lookup::Lookup;
 pub(crate) use php::is_firewall;
 pub(crate) use user_id::parse_user_id;
 
-use crate::fields::{Fields, GroupId};
+use crate::fields::{Fields, GroupId, ROOT};
 use crate::formats::Format;
 use crate::{Inspection, ParseStatus, Writer};
 
 pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
     let (framework, roots) = enter_session(format, &mut fields);
-    let user = path_resolver::find(&fields, &roots, Lookup::id)
+    let read_id = match framework {
+        Framework::Actix => rust::read_actix_id,
+        _ => Lookup::id,
+    };
+    let user = path_resolver::find(&fields, &roots, read_id)
         .or_else(|| find_unambiguous_login(framework, format, &fields));
     let status = match user {
         Lookup::Unreadable => ParseStatus::Unreadable,
@@ -40,7 +45,7 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         _ => false,
     };
     Inspection {
-        writer: classify_writer(framework, format, &fields),
+        writer: classify_writer(framework, format, &fields, &user),
         user: user.into_option(),
         status,
         is_remembered,
@@ -68,6 +73,8 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
     let framework = match envelope::open(format, fields) {
         None => Framework::detect(format, fields),
         Some(envelope::ADONIS) => Framework::Adonis,
+        Some(envelope::ACTIX) if rust::is_actix(fields) => Framework::Actix,
+        Some(envelope::TOWER) if rust::is_axum(fields) => Framework::Axum,
         // Keyv is a store that other Node.js frameworks use.
         Some(envelope::KEYV) => match Framework::detect(format, fields) {
             framework @ (Framework::BetterAuth | Framework::ExpressOpenId | Framework::Node) => {
@@ -93,8 +100,11 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
 fn find_unambiguous_login(framework: Framework, format: Format, fields: &Fields) -> Lookup {
     let primary = find_login(framework, fields);
     let is_found = matches!(primary, Lookup::Found(_));
-    if framework == Framework::Adonis || is_found && detect::has_framework_signature(format, fields)
-    {
+    let has_envelope = matches!(
+        framework,
+        Framework::Actix | Framework::Adonis | Framework::Axum
+    ) && fields.top() != ROOT;
+    if has_envelope || is_found && detect::has_framework_signature(format, fields) {
         return primary;
     }
     let mut others = detect::candidates(format, fields);
@@ -117,13 +127,17 @@ fn find_unambiguous_login(framework: Framework, format: Format, fields: &Fields)
     }
 }
 
-fn classify_writer(framework: Framework, format: Format, fields: &Fields) -> Writer {
+fn classify_writer(framework: Framework, format: Format, fields: &Fields, user: &Lookup) -> Writer {
     use Framework::*;
     match framework {
         Laravel | Php | Roundcube | Symfony | Yii => Writer::ReadsBeforeWrite,
         // Flask-Session before 0.7 uses pickle and reuses the keys of ended sessions.
         Flask if format == Format::Pickle => Writer::Unknown,
-        Django | ExpressOpenId | Flask | Node | Rack | Scs | Spring => Writer::NewKeyIfEmpty,
+        // Only a login through actix-identity is certain to change the key.
+        Actix if rust::actix_user(fields) == *user => Writer::NewKeyAtLogin,
+        Actix | Axum | Django | ExpressOpenId | Flask | Node | Rack | Scs | Spring => {
+            Writer::NewKeyIfEmpty
+        }
         AuthJs | BetterAuth => Writer::NewKeyAtLogin,
         Gitea => gitea::classify_writer(fields),
         Adonis | Starlette | NoBuiltInLogin | Other => Writer::Unknown,
@@ -135,8 +149,10 @@ fn find_login(framework: Framework, fields: &Fields) -> Lookup {
     let field = |name| Lookup::id_at(fields, fields.top(), name);
     let authlib = || openid::authlib_user(fields);
     match framework {
+        Framework::Actix => rust::actix_user(fields),
         Framework::Adonis => field("auth_web"),
         Framework::AuthJs => field("userId"),
+        Framework::Axum => rust::axum_user(fields),
         Framework::BetterAuth => {
             better_auth::find_user(fields).map_or(Lookup::Absent, Lookup::Found)
         }

@@ -7,7 +7,7 @@ use crate::apply::Entry;
 use crate::limits::APPLICATIONS_MAX;
 use crate::queries::late_saves::key_record;
 use crate::rows::{DroppedSaves, ObservedBehavior};
-use curfew_model::codec::QUARANTINE_LEVEL;
+use curfew_model::codec::{QUARANTINE_LEVEL, STORE_EVIDENCE_LEVEL};
 use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
 
 /// [`ObservedBehavior::login_ended_at`] is rounded down to a multiple of this, so that its row is
@@ -23,11 +23,16 @@ impl State {
         replaced: Option<&Session>,
         revoked: Option<&Session>,
     ) {
+        let now = Some(new.started_at).filter(|_| self.has_level(STORE_EVIDENCE_LEVEL));
         self.update_behavior(&new.client_id, |behavior| {
             behavior.has_stored_session = true;
+            if key_record(new).metadata.is_remembered {
+                behavior.remembered_at = now;
+            }
             match (replaced, revoked) {
                 (_, Some(revoked)) => {
-                    behavior.relogin_delay_ms = Some(ms_since_end(revoked, new.started_at))
+                    behavior.relogin_delay_ms = Some(ms_since_end(revoked, new.started_at));
+                    behavior.relogin_at = now;
                 }
                 _ if key_record(new).metadata.has_new_key => {
                     behavior.login_keeps_key.get_or_insert(false);

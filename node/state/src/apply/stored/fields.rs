@@ -55,6 +55,8 @@ impl State {
             if old_protection != (store.new_key_at_login, store.quarantine_ms) {
                 store.behavior.dropped = None;
                 store.behavior.relogin_delay_ms = None;
+                store.behavior.relogin_at = None;
+                store.behavior.remembered_at = None;
             }
             if let Some(patterns) = keys
                 .non_session

@@ -1,0 +1,70 @@
+//! Fields that are compressed or opaque, as in Magento's sessions.
+
+use curfew_values::{ParseStatus, StoredHash, inspect_at_level};
+use miniz_oxide::deflate::compress_to_vec_zlib;
+use proptest::prelude::*;
+
+use super::{find_user, inspect_with_paths};
+
+const PATH: &str = "data.customer_base.id";
+const LOGIN: &[u8] = br#"customer_base|a:1:{s:2:"id";i:7;}"#;
+
+fn compress(content: &[u8]) -> Vec<u8> {
+    [b":gz:", &compress_to_vec_zlib(content, 1)[..]].concat()
+}
+
+fn session(data: &[u8]) -> Vec<u8> {
+    StoredHash([(&b"data"[..], data)].into()).encode()
+}
+
+fn status(data: &[u8]) -> ParseStatus {
+    inspect_with_paths(&session(data), &[PATH]).status
+}
+
+#[test]
+fn compressed_field_is_read_from_level_24() {
+    let value = session(&compress(LOGIN));
+    assert_eq!(find_user(&value, &[PATH]).unwrap(), "7");
+    let old = inspect_at_level(23, b"", &value, &[PATH.to_owned()]);
+    assert_eq!((old.user, old.status), (None, ParseStatus::Parsed));
+}
+
+#[test]
+fn opaque_field_is_unreadable_but_a_placeholder_is_anonymous() {
+    for data in [
+        &b":sn:\x05\x10abc"[..],
+        b":gz:x",
+        b"c2VjcmV0IHNlY3JldCBzZWNyZXQ=",
+    ] {
+        assert_eq!(status(data), ParseStatus::Unreadable);
+    }
+    for data in [&b""[..], b"guest", b"0", &compress(b"cart|i:1;")] {
+        assert_eq!(status(data), ParseStatus::Parsed);
+    }
+}
+
+#[test]
+fn corrupt_streams_share_the_size_limit() {
+    let mut stream = compress(&vec![0; 6 << 20]);
+    stream.pop();
+    let value = StoredHash(
+        [b"a1", b"a2", b"a3"]
+            .map(|name| (&name[..], &stream[..]))
+            .into(),
+    )
+    .encode();
+    assert_eq!(
+        inspect_with_paths(&value, &["a*.id"]).status,
+        ParseStatus::TooLarge
+    );
+}
+
+proptest! {
+    #[test]
+    fn damaged_stream_is_never_anonymous(index: prop::sample::Index, byte: u8) {
+        let mut data = compress(LOGIN);
+        *index.get_mut(&mut data) = byte;
+        let inspection = inspect_with_paths(&session(&data), &[PATH]);
+        prop_assert!(inspection.user.as_deref() == Some("7") || inspection.status == ParseStatus::Unreadable);
+    }
+}
