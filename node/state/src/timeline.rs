@@ -3,10 +3,14 @@
 //!
 //! A *timeline* is a run of log entries with a random ID. Each process starts one before proposing
 //! anything as the leader. If disks are rolled back, reused log indexes thus get a new timeline ID.
-//! If memory is rolled back too, the ID may stay the same, but the entries' timestamps differ.
+//!
+//! If memory is rolled back too, the ID may stay the same. The archive writer therefore commits
+//! `ConfirmArchive` before each upload, and only if its history contains the archive. A rolled-back
+//! cluster can't do so, so its last confirmation stays behind the archive's. Changes that were
+//! archived without a quorum have no confirmation, and differ only in their timestamps.
 
 use crate::State;
-use crate::rows::ClusterMetadata;
+use crate::rows::{ClusterMetadata, ClusterTime};
 use curfew_model::command::Outcome;
 use curfew_model::domain::{HistoryPoint, HistoryTime, LogIndex};
 use serde::{Deserialize, Serialize};
@@ -32,15 +36,17 @@ pub(crate) type RecentTimes = VecDeque<(LogIndex, HistoryTime)>;
 impl State {
     #[must_use]
     pub fn history_point(&self) -> HistoryPoint {
+        let time = self.tables.time.singleton();
         HistoryPoint {
             index: self.last_applied,
             timeline: self.timelines().last().map(|timeline| timeline.id),
             time: Some(self.history_time()),
+            confirmed_index: time.and_then(|time| time.confirmed_index),
         }
     }
 
     /// Returns whether `point` is this state or an earlier one. A point that predates all retained
-    /// timelines can't be compared, and is assumed to be an earlier state.
+    /// timelines is assumed to belong to one that was dropped.
     #[must_use]
     pub fn history_contains(&self, point: HistoryPoint) -> bool {
         let timelines = self.timelines();
@@ -54,6 +60,7 @@ impl State {
         let times = self.recent_time_at(point.index).zip(point.time);
         point.index <= self.last_applied
             && is_same_timeline
+            && point.confirmed_index <= self.history_point().confirmed_index
             && point.time <= Some(end)
             && times.is_none_or(|(local, other)| local == other)
     }
@@ -72,6 +79,15 @@ impl State {
                 previous_end: self.history_time(),
             });
             self.tables.cluster.put(cluster, &mut self.ledger);
+        }
+        Outcome::Done
+    }
+
+    pub(crate) fn confirm_archive(&mut self) -> Outcome {
+        if let Some(time) = self.tables.time.singleton() {
+            let mut time = ClusterTime::clone(time);
+            time.confirmed_index = Some(self.last_applied);
+            self.tables.time.put(time, &mut self.ledger);
         }
         Outcome::Done
     }

@@ -37,6 +37,10 @@ pub trait Storage: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Returns whether space is running out, so that older restore points must be given up.
     fn is_low_on_space(&self, directory: &Path) -> bool;
+    /// Returns whether a write has stopped making progress and can't be canceled.
+    fn has_stalled_write(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -5,6 +5,7 @@ pub(crate) mod directory;
 pub(crate) mod files;
 pub(crate) mod inventory;
 pub(crate) mod revocation_log;
+mod stall;
 pub(crate) mod storage;
 
 pub use activity::ActivityMonitor;

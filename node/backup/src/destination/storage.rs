@@ -1,6 +1,7 @@
 //! Stores the archive in a directory or a bucket.
 
 use super::files::{BackupFiles, PendingBackup};
+use super::stall::{StallDetector, WatchedWriter};
 use crate::archive::{Archive, Storage, WriteContent};
 use crate::bucket::is_s3;
 use crate::format::PendingBackupFile;
@@ -34,6 +35,7 @@ pub(crate) fn open_archive(
             files,
             node,
             full_errors: AtomicU32::new(0),
+            stalls: StallDetector::default(),
         }),
         destination,
         cluster,
@@ -47,6 +49,8 @@ struct ArchiveStorage {
     node: NodeId,
     /// How many writes have run out of space since that was last reported.
     full_errors: AtomicU32,
+    /// Watches only writes to a directory, because uploads to a bucket time out on their own.
+    stalls: StallDetector,
 }
 
 impl Storage for ArchiveStorage {
@@ -79,6 +83,10 @@ impl Storage for ArchiveStorage {
         self.files.remove(path)
     }
 
+    fn has_stalled_write(&self) -> bool {
+        self.stalls.has_stalled()
+    }
+
     fn is_low_on_space(&self, directory: &Path) -> bool {
         // Some network file systems report no size at all.
         let is_low = |disk: rustix::fs::StatVfs| {
@@ -107,6 +115,7 @@ impl ArchiveStorage {
                 None => self.files.put_object(path, object.buffer),
             };
         }
+        let watched = self.stalls.watch();
         // Never create the destination itself, because it may be a missing mount.
         for directory in [2, 1]
             .into_iter()
@@ -117,7 +126,7 @@ impl ArchiveStorage {
         let temp_path = path.with_added_extension(format!("{}.part", self.node));
         let pending = PendingBackupFile::create_with_temp_path(path, temp_path)?;
         inherit_owner(pending.file(), path)?;
-        write_content(&mut pending.file())?;
+        write_content(&mut WatchedWriter(&watched, pending.file()))?;
         pending.finish()
     }
 }

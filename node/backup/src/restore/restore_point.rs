@@ -304,6 +304,15 @@ impl RestorePoint {
             Some(time) => archive.load_until(&backups, GapPolicy::Accept, time)?,
             None => None,
         };
+        if let Some(time) = self.discarded_until()
+            && discarded.is_none()
+        {
+            self.warnings.push(format!(
+                "an earlier restore discarded history up to {time}, but the archive of cluster {id} doesn't \
+                 reach back that far. Any discarded revocations can't be told apart from its later logouts, \
+                 so they all apply. To ignore that cluster, move its files out of the destination"
+            ));
+        }
         let discarded = discarded.as_ref().map(|loaded| &loaded.state);
         let active_before = self.active_sessions();
         self.state

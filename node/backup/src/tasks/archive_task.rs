@@ -1,7 +1,7 @@
 //! Runs the archiver on a timer, and reports its status.
 
 use super::blocking::{run_blocking, truncate_middle};
-use super::history::require_tips;
+use super::history::{CONFIRM_TIMEOUT, confirm_archive, require_tips};
 use crate::archive::{ArchiveError, Archiver};
 use crate::destination::files::BackupFiles;
 use curfew_consensus::raft::{ArchiveStatus, Cluster};
@@ -104,6 +104,13 @@ impl ArchiveTask {
         require_tips(&self.cluster, &self.archiver.missing_tips());
         let started_at = self.cluster.now();
         let barrier_at = self.cluster.barrier().await.ok().map(|_| started_at);
+        if barrier_at.is_some()
+            && self.cluster.data_problem().is_none()
+            && self.archiver.should_confirm()
+        {
+            // If this fails, the changes are archived anyway, and the next round confirms them.
+            let _ = wait::timeout(CONFIRM_TIMEOUT, confirm_archive(&self.cluster)).await;
+        }
         self.run_step(move |archiver, now_ms| archiver.write_changes(now_ms, barrier_at))
             .await
     }

@@ -3,7 +3,23 @@
 use super::blocking::run_blocking;
 use crate::archive::{Archive, ArchiveError, Tip};
 use curfew_consensus::raft::Cluster;
+use curfew_model::command::Command;
+use curfew_platform::random;
 use std::io;
+use std::time::Duration;
+
+/// How long a confirmation can delay an upload.
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Commits `ConfirmArchive`, and waits until this node has applied it.
+pub(super) async fn confirm_archive(cluster: &Cluster) {
+    if let Ok(write) = cluster
+        .propose(random::command_id(), Command::ConfirmArchive)
+        .await
+    {
+        let _ = cluster.wait_for_applied(write.index, CONFIRM_TIMEOUT).await;
+    }
+}
 
 /// Makes the node stop if it still lacks archived changes after the next read barrier, which
 /// indicates a rollback. Ignores unauthenticated `tips`, because they could be forged.

@@ -16,6 +16,8 @@ pub struct HistoryPoint {
     pub timeline: Option<u64>,
     /// The time of the last command. Releases before 0.4.0 did not record it.
     pub time: Option<HistoryTime>,
+    /// The index of the last `ConfirmArchive` entry.
+    pub confirmed_index: Option<LogIndex>,
 }
 
 /// The reason why a cluster must stop serving. The peer protocol depends on the variants' order.

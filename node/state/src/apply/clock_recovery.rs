@@ -92,6 +92,7 @@ impl State {
                 last_at: to,
                 recoveries,
                 recovery_index: entry.index,
+                confirmed_index: self.history_point().confirmed_index,
             },
             &mut self.ledger,
         );

@@ -94,13 +94,13 @@ impl State {
         self.last_applied = index;
     }
 
-    /// Advances cluster time and returns it. Two commands leave the time unchanged. `RecoverClock`
-    /// does because its own timestamp comes from the faulty clock. `BeginTimeline` does because it
-    /// must record the previous command's time.
+    /// Advances cluster time and returns it. `RecoverClock` leaves the time unchanged, because its
+    /// own timestamp comes from the faulty clock. So do the commands that only mark the history,
+    /// because timelines and archive files must record the time of the last real change.
     fn resolve_entry_time(&mut self, at: Timestamp, command: &Command) -> Timestamp {
         if matches!(
             command,
-            Command::RecoverClock(_) | Command::BeginTimeline(_)
+            Command::RecoverClock(_) | Command::BeginTimeline(_) | Command::ConfirmArchive
         ) {
             self.last_applied_at()
         } else {
@@ -250,6 +250,7 @@ impl State {
             Command::BoundSessionBytes(average) => with_index(self.limit_session_bytes(average)),
             Command::ShareAuditLog => with_index(self.enable_fair_audit_pruning()),
             Command::BeginTimeline(id) => with_index(self.begin_timeline(id)),
+            Command::ConfirmArchive => with_index(self.confirm_archive()),
             Command::RaiseLevel(level) => with_index(self.raise_format_level(level)),
             Command::StoreSession(put) => self.save_session_once(entry, meta, put),
             Command::EndStoredSession(end) => self.apply_once(entry, meta, |state| {

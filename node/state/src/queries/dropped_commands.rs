@@ -136,6 +136,7 @@ impl State {
             | Command::ShareAuditLog
             | Command::RaiseLevel(_)
             | Command::BeginTimeline(_)
+            | Command::ConfirmArchive
             | Command::RenewStoredSession(_)
             | Command::NoteSessionRead(_)
             | Command::PutData(_)

@@ -126,6 +126,9 @@ pub(crate) struct ClusterTime {
     pub(crate) recoveries: u16,
     /// The log index of the last clock recovery, or 0.
     pub(crate) recovery_index: LogIndex,
+    /// The index of the last `ConfirmArchive` entry.
+    #[serde(with = "Since::<24>")]
+    pub(crate) confirmed_index: Option<LogIndex>,
 }
 
 impl Record for ClusterTime {

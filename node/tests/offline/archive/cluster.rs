@@ -24,6 +24,8 @@ pub(super) struct Cluster {
     pub(super) now_ms: u64,
     pub(super) secret: u8,
     pub(super) has_stopped: bool,
+    /// Whether writers succeed in committing `ConfirmArchive`.
+    pub(super) confirms: bool,
 }
 
 impl Cluster {
@@ -38,6 +40,7 @@ impl Cluster {
             now_ms: 1_767_261_600_000,
             secret: 1,
             has_stopped: false,
+            confirms: false,
         };
         cluster.commit(Command::Init(golden::init()));
         cluster.commit(Command::RaiseLevel(NEWEST_LEVEL));
@@ -173,7 +176,12 @@ impl Cluster {
                 .iter()
                 .any(|tip| tip.is_authentic && !state.history_contains(tip.point));
         }
-        node.archiver
+        if has_quorum && self.confirms && node.archiver.should_confirm() {
+            self.commit(Command::ConfirmArchive);
+            self.nodes[id].apply_up_to(&self.log);
+        }
+        self.nodes[id]
+            .archiver
             .write_changes(self.now_ms, has_quorum.then_some(Timestamp(self.now_ms)))
     }
 

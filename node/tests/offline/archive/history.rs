@@ -84,6 +84,33 @@ fn memory_rollback_is_detected_after_a_restart() {
     assert_writes_nothing(&mut cluster);
 }
 
+#[test]
+fn memory_rollback_without_a_clock_jump_is_detected_after_any_number_of_restarts() {
+    for restarts in [1, 1_030] {
+        let mut cluster = Cluster::new();
+        cluster.confirms = true;
+        let session = cluster.log_in("ann");
+        cluster.run_rounds(2);
+        let snapshot_len = cluster.log.len();
+        cluster.log_out(session);
+        cluster.run_rounds(4);
+        assert_eq!(
+            cluster.log.len(),
+            snapshot_len + 2,
+            "idle rounds write nothing"
+        );
+
+        cluster.log.truncate(snapshot_len);
+        for _ in 0..5 {
+            cluster.log_in("bob");
+        }
+        (0..restarts).for_each(|_| cluster.begin_timeline());
+        cluster.nodes[0] = cluster.node_from_disk(0, cluster.log.len());
+        assert_writes_nothing(&mut cluster);
+        assert!(cluster.has_stopped);
+    }
+}
+
 /// Restores the memory of a running writer after a logout was archived.
 fn resume_old_writer(does_head_cover_logout: bool) -> Cluster {
     let mut cluster = Cluster::new();

@@ -40,7 +40,8 @@ struct Scenario {
 
 impl Scenario {
     fn new(seed: u64) -> Self {
-        let cluster = Cluster::new();
+        let mut cluster = Cluster::new();
+        cluster.confirms = true;
         let old_bucket = cluster.storage.files().stored.clone();
         Self {
             rng: StdRng::seed_from_u64(seed),
@@ -146,10 +147,16 @@ impl Scenario {
         }
     }
 
+    fn has_lost_confirmation(&self) -> bool {
+        let lost = self.archived.iter().skip(self.snapshot_len);
+        lost.filter_map(|entry| entry.request.as_ref())
+            .any(|request| request.command == Command::ConfirmArchive)
+    }
+
     fn restart(&mut self, id: usize) {
         let applied = self.cluster.nodes[id].applied;
-        if self.was_memory_restored && !self.is_healthy() {
-            // Within one timeline, only the entry times in memory tell two histories apart.
+        if self.was_memory_restored && !self.is_healthy() && !self.has_lost_confirmation() {
+            // Only the entry times in memory identify changes that were archived without a quorum.
             self.cluster.nodes[id] = self.cluster.node_from_log(id, applied);
             return;
         }
@@ -183,7 +190,7 @@ impl Scenario {
         self.cluster.log.truncate(self.snapshot_len);
         self.cluster.has_stopped = false;
         // A running archiver follows only `head`, so it can't see a loss that `head` doesn't cover.
-        let is_visible = self.is_healthy() || self.head_len() == self.archived.len();
+        let is_visible = self.is_healthy() || self.head_len() > self.snapshot_len;
         let memory = self.memory.take().filter(|_| is_visible);
         self.was_memory_restored = memory.is_some();
         if let Some((nodes, needs_timeline)) = memory {

@@ -45,7 +45,8 @@ commands! {
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
-        BeginTimeline 2;
+        BeginTimeline 2,
+        ConfirmArchive 2;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -114,6 +115,7 @@ impl<'a> Generator<'a> {
             Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
             Kind::ShareAuditLog => Command::ShareAuditLog,
             Kind::BeginTimeline => Command::BeginTimeline(self.random_below(4)),
+            Kind::ConfirmArchive => Command::ConfirmArchive,
             Kind::RaiseLevel => {
                 let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);
                 Command::RaiseLevel(NEWEST_LEVEL.min(level + 1))

@@ -4,6 +4,7 @@ use super::progress::{ArchiveStatus, Progress, has_elapsed};
 use crate::archive::files::{Archive, ArchiveError, Head, Tip, none_if_lost};
 use crate::archive::layout::ArchiveFile;
 use crate::format::BackupHeader;
+use curfew_model::codec::TIMELINE_LEVEL;
 use curfew_model::domain::{HistoryPoint, NodeId, Timestamp};
 use curfew_state::{ChangeSet, ChangeTracker, View};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -69,6 +70,19 @@ impl Archiver {
         let mut tips = self.progress().tips.clone().unwrap_or_default();
         tips.retain(|tip| !self.contains(tip));
         tips
+    }
+
+    /// Returns whether to commit `ConfirmArchive` before [`Self::write_changes`]. Call this only
+    /// after [`Self::read_head`] and a read barrier have succeeded.
+    pub fn should_confirm(&self) -> bool {
+        let progress = self.progress();
+        let state = self.view.read();
+        let point = state.history_point();
+        let contains_all = |tips: &[Tip]| tips.iter().all(|tip| state.history_contains(tip.point));
+        progress.status.is_writer
+            && state.has_level(TIMELINE_LEVEL)
+            && point.confirmed_index < Some(point.index)
+            && progress.tips.as_deref().is_some_and(contains_all)
     }
 
     pub(super) fn contains(&self, tip: &Tip) -> bool {
@@ -181,14 +195,15 @@ impl Archiver {
         Ok(())
     }
 
-    /// Rewrites the `head` file during a long upload, so that standbys don't take over. A stalled
-    /// upload eventually fails, which stops these renewals.
+    /// Rewrites the `head` file during a long upload, so that standbys don't take over. The renewals
+    /// stop if the upload stalls.
     pub fn renew_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let progress = self.progress();
         let is_due = progress.uploads_in_flight > 0
             && progress.status.is_writer
             && progress.has_quorum
             && !progress.has_upload_failed
+            && !self.archive.storage.has_stalled_write()
             && has_elapsed(progress.head_written_ms, HEAD_RENEWAL_MS, now_ms);
         drop(progress);
         if is_due && let Some((header, head)) = none_if_lost(self.archive.head())?.flatten() {

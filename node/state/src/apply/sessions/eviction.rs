@@ -14,6 +14,7 @@ use crate::limits::{
 use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::command::{Rejection, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
+use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ impl EvictionPlan {
     /// accepted even if it frees too little space. Otherwise, a state filled with small sessions
     /// could block all writes.
     fn is_full(&self) -> bool {
-        self.sessions.len() >= ANONYMOUS_EVICTIONS_MAX
+        self.sessions.len() >= page_size(ANONYMOUS_EVICTIONS_MAX)
     }
 
     fn add(&mut self, state: &State, rev: LogIndex) {
@@ -123,8 +124,11 @@ impl State {
             return Ok(plan);
         }
         let is_enough = |plan: &EvictionPlan| plan.data_bytes >= excess.min(added);
-        for rev in self.eviction_candidates(data).take(ANONYMOUS_EVICTIONS_MAX) {
-            let at_soft_limit = plan.sessions.len() >= ANONYMOUS_EVICTIONS_PER_ENTRY;
+        for rev in self
+            .eviction_candidates(data)
+            .take(page_size(ANONYMOUS_EVICTIONS_MAX))
+        {
+            let at_soft_limit = plan.sessions.len() >= page_size(ANONYMOUS_EVICTIONS_PER_ENTRY);
             if plan.data_bytes >= excess || at_soft_limit && is_enough(&plan) {
                 break;
             }
