@@ -60,11 +60,20 @@ impl ReportLine {
         let curfew = unit.format(self.curfew.median);
         match &self.peer {
             Some(peer) => {
+                // Show the round with the median ratio, so that the figures in the row agree.
                 let Summary {
-                    median, min, max, ..
-                } = peer.ratio;
+                    rounds: ratios,
+                    min,
+                    max,
+                    ..
+                } = &peer.ratio;
+                let mut rounds: Vec<usize> = (0..ratios.len()).collect();
+                rounds.sort_by(|left, right| ratios[*left].total_cmp(&ratios[*right]));
+                let round = rounds[(rounds.len() - 1) / 2];
+                let median = ratios[round];
                 let name = peer.name;
-                let value = unit.format(peer.figure.median);
+                let curfew = unit.format(self.curfew.rounds[round]);
+                let value = unit.format(peer.figure.rounds[round]);
                 format!(
                     "| {label} | {curfew} | {name}: {value} | {median:.2} ({min:.2} to {max:.2}) |"
                 )
@@ -109,7 +118,7 @@ mod tests {
             .with_peer("etcd", vec![1_000.0, 500.0, 3_000.0]);
         assert_eq!(
             line.to_markdown(),
-            "| Logins | 4,000/s | etcd: 1,000/s | 3.00 (1.00 to 8.00) |"
+            "| Logins | 9,000/s | etcd: 3,000/s | 3.00 (1.00 to 8.00) |"
         );
     }
 
