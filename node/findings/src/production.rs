@@ -4,12 +4,15 @@ use super::check::{Check, Finding};
 use super::formatting::{CONFIGURE_BACKUP_HINT, format_nodes};
 use curfew_consensus::raft::{MemberStatus, ProductionReadiness};
 use curfew_model::domain::NodeId;
+use std::collections::BTreeSet;
 
 /// Fixed and per-session memory overhead, from the formula in docs/run/hardware.md.
 const BASE_BYTES: u64 = 350_000_000;
 const INDEX_BYTES: u64 = 400;
 /// The share of memory that a proposed limit uses, leaving headroom for the OS and larger sessions.
 const PROPOSED_PERCENT: u64 = 80;
+
+const SAVE_SECRETS_HINT: &str = "On that machine, run `sudo curfew secret save --out FOLDER`. Store the folder separately from the nodes and the backups. Afterward, pass `--key-file FOLDER/root.key` to `curfew doctor` and other commands.";
 
 pub struct ProductionChecker<'a> {
     pub members: &'a [MemberStatus],
@@ -28,7 +31,26 @@ impl ProductionChecker<'_> {
             self.check_memory(),
             self.check_root_key(),
         ];
-        findings.into_iter().flatten().collect()
+        self.check_settings()
+            .chain(findings.into_iter().flatten())
+            .collect()
+    }
+
+    /// Returns one finding for each distinct list of ignored settings.
+    fn check_settings(&self) -> impl Iterator<Item = Finding> {
+        let lists: BTreeSet<_> = self
+            .readiness_reports()
+            .map(|(_, report)| &report.ignored_settings)
+            .collect();
+        lists.into_iter().filter(|list| !list.is_empty()).filter_map(|list| {
+            let ids = self.member_ids(|report| report.ignored_settings == *list)?;
+            let title = format!("{} settings that differ from the cluster's policy", format_nodes(&ids, "has", "have"));
+            let finding = Check::SettingIgnored
+                .finding(title, "These settings apply only to a new cluster, so they have no effect.")
+                .step(format!("To apply them, run `curfew policy set {}`.", list.join(" ")))
+                .step("To keep the current policy, remove them from the configuration, and restart the nodes one at a time.");
+            Some(finding)
+        })
     }
 
     /// Returns the `production_ready` finding if every member has reported its readiness.
@@ -136,9 +158,11 @@ impl ProductionChecker<'_> {
             format_nodes(&ids, "has", "have")
         );
         let effect = "Anyone who can read this disk gains full admin access. You also need a copy of the cluster secret to restore a backup.";
-        Some(Check::RootKeyInData.finding(title, effect).step(
-            "On that machine, run `sudo curfew secret save --out FOLDER`. Store the folder separately from the nodes and the backups. Afterward, pass `--key-file FOLDER/root.key` to `curfew doctor` and other commands.",
-        ))
+        Some(
+            Check::RootKeyInData
+                .finding(title, effect)
+                .step(SAVE_SECRETS_HINT),
+        )
     }
 
     fn readiness_reports(&self) -> impl Iterator<Item = (NodeId, &ProductionReadiness)> {
@@ -157,6 +181,18 @@ impl ProductionChecker<'_> {
             .readiness_reports()
             .filter(|(_, report)| predicate(report));
         Some(matching.map(|(id, _)| id).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())
+    }
+}
+
+/// Adapts the remedies for a node that `curfew service` doesn't manage, such as a container.
+pub fn replace_systemd_steps(findings: &mut [Finding]) {
+    for step in findings.iter_mut().flat_map(|finding| &mut finding.remedy) {
+        if step == CONFIGURE_BACKUP_HINT {
+            "On each node, set `backup.directory` to a directory on another disk or machine, or to `s3://bucket/prefix`. With the Helm chart, set `backup.bucket` or `backup.existingClaim` instead.".clone_into(step);
+        } else if step == SAVE_SECRETS_HINT {
+            *step = step.replace("sudo ", "")
+                + " In a container, follow docs/run/containers.md#replace-the-root-api-key instead.";
+        }
     }
 }
 

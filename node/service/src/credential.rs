@@ -14,9 +14,9 @@ use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_crypto::tokens::{RefreshToken, SessionToken, VerifiedJwt};
+use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
-    Acr, Factor, Policy, SESSION_TOKEN_PREFIX, Session, Timestamp, TokenHash,
+    Acr, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionId, Timestamp, TokenHash,
 };
 use curfew_state::State;
 use serde_json::Value;
@@ -28,6 +28,29 @@ pub const TOKEN_IN_JWT_FIELD: &str =
     "session_jwt contains a session token; send it as session_token";
 pub const JWT_IN_TOKEN_FIELD: &str = "session_token contains a JWT; send it as session_jwt";
 const REFRESH_HINT: &str = "send the refresh token to /v1/sessions/refresh";
+
+/// Says what kind of credential `text` looks like and which route takes it, without quoting it.
+pub fn describe_credential(text: &str) -> Option<&'static str> {
+    if is_jwt(text) {
+        Some(
+            "this is a JWT; to validate or renew it, send it as session_jwt to POST /v1/sessions/authenticate",
+        )
+    } else if SessionToken::parse(text).is_ok() {
+        Some(
+            "this is a session token; to validate it or get a JWT, send it as session_token to POST /v1/sessions/authenticate",
+        )
+    } else if RefreshToken::parse(text).is_some() {
+        Some("this is a refresh token; send it as refresh_token to POST /v1/sessions/refresh")
+    } else if text.starts_with(API_KEY_PREFIX) {
+        Some("this is an API key; send it as Authorization: Bearer <key>")
+    } else if text.parse::<SessionId>().is_ok() {
+        Some(
+            "this is a session ID, which is not a credential; look it up with GET /v1/sessions/{session_id}",
+        )
+    } else {
+        None
+    }
+}
 
 /// A credential presented for a session. Tokens are looked up by hash.
 #[derive(Debug)]
@@ -57,10 +80,8 @@ impl SessionCredential {
         let malformed = |_| {
             let detail = if is_jwt(text) {
                 JWT_IN_TOKEN_FIELD
-            } else if RefreshToken::parse(text).is_some() {
-                REFRESH_HINT
             } else {
-                MALFORMED_TOKEN
+                describe_credential(text).unwrap_or(MALFORMED_TOKEN)
             };
             Problem::new(Kind::TokenInvalid, detail)
         };

@@ -30,6 +30,8 @@ mod session;
 pub(crate) mod terminal;
 mod verifier;
 
+pub use args::help::command;
+
 use args::{ClusterArgs, ClusterCommand, CurfewCommand, DemoArgs, ServeArgs, VerifierArgs, help};
 use curfew_server::boot::serve::LaunchOptions;
 use curfew_server::config::{Config, Flags};

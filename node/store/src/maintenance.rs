@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 const LOG_TARGET: &str = "curfew_consensus::store::keeper";
 
@@ -120,7 +120,7 @@ impl SpaceMonitor {
                     .saturating_add(self.ballast_bytes.saturating_mul(2))
         {
             match allocate(&ballast, self.ballast_bytes) {
-                Ok(()) => info!(
+                Ok(()) => debug!(
                     target: LOG_TARGET,
                     ballast_bytes = self.ballast_bytes,
                     "the node created the ballast file"

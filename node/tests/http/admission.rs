@@ -95,7 +95,7 @@ fn route_exists_only_on_its_own_listener() {
 fn unknown_paths_and_methods_are_rejected() {
     let node = node();
     for target in [
-        "/",
+        "/docs/x",
         "/v1",
         "/v1/sessions/",
         "/v2/sessions",

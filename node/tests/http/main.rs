@@ -10,6 +10,7 @@ mod compatibility;
 mod confirm;
 mod feed;
 mod forward_auth;
+mod hints;
 mod log_scanner;
 mod node;
 mod oauth;

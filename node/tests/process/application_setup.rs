@@ -86,7 +86,7 @@ fn joining_node_inherits_and_persists_redis_setting() {
     let [invitation, _] = run_admin("cluster invite");
     // Sentinel binds to the Redis listener's IP address, so use one that no other test uses.
     let peer = free_address().to_string();
-    let start_second_node = |line: &str| {
+    let second_node = || {
         let mut command = curfew();
         command
             .env("CURFEW_INVITATION", &invitation)
@@ -94,8 +94,40 @@ fn joining_node_inherits_and_persists_redis_setting() {
             .env("CURFEW__API__LISTEN", free_address().to_string())
             .env("CURFEW__REDIS__LISTEN", "127.0.0.2:0")
             .env("CURFEW__SENTINEL__ADVERTISE", "second.example:7407");
+        command
+    };
+    // Local failures must leave the single-use invitation for the last attempt. The Sentinel port
+    // matters only because of the inherited setting.
+    let peer_port = peer
+        .parse::<std::net::SocketAddr>()
+        .expect("an address")
+        .port();
+    let sentinel = format!("127.0.0.3:{}", peer_port + 5);
+    let occupied = std::net::TcpListener::bind(&sentinel).expect("a free port");
+    for (variable, value, reason) in [
+        ("CURFEW__ADMIN__LISTEN", sentinel.as_str(), "admin.listen"),
+        ("CURFEW__REDIS__LISTEN", "127.0.0.3:0", "sentinel.listen"),
+        (
+            "CURFEW_CLUSTER_SECRET",
+            "the-secret-of-another-cluster-0123456789abcdef",
+            "does not belong",
+        ),
+    ] {
+        let output = second_node()
+            .env(variable, value)
+            .args(["join", "--data-dir", variable])
+            .output()
+            .expect("the command runs");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && stderr.contains(reason),
+            "{stderr}"
+        );
+    }
+    drop(occupied);
+    let start_second_node = |line: &str| {
         RunningProcess::start(
-            &mut command,
+            &mut second_node(),
             &format!("{line} --data-dir second"),
             "is ready",
         )

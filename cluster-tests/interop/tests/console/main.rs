@@ -1,5 +1,6 @@
 //! Tests of the console and the demo in a real browser. Run them with `scripts/interop console`.
 
+mod api_reference;
 mod cluster_view;
 mod demo;
 mod dialogs;
@@ -7,4 +8,5 @@ mod first_application;
 mod helpers;
 mod many_sessions;
 mod navigation;
+mod token_theft;
 mod tour;

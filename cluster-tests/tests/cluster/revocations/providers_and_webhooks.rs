@@ -25,6 +25,7 @@ use cluster_tests::cluster::{ClusterPlan, INITIAL_SECRET, TestCluster};
 use cluster_tests::conditions::{self, assert_holds_for, wait_until};
 use cluster_tests::http::HttpResponse;
 use cluster_tests::mock::{ALLOW_LOOPBACK, MockProvider, MockReceiver, ProviderKey};
+use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisClient, RedisReply};
 use cluster_tests::stored_sessions::{login_value, new_key};
 use serde_json::{Value, json};
@@ -144,6 +145,34 @@ fn provider_gets_503_when_logout_cannot_be_committed() {
     shop.cluster.start(2);
     shop.push_logout(1, &shop.logout_token(&login), 200);
     shop.authenticate(2, &login, 401);
+}
+
+#[test]
+fn lagging_node_confirms_a_logout_only_after_its_last_batch() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 3);
+    let leader = shop.cluster.wait_all_fresh();
+    let follower = 1 + leader % 3;
+    // One log entry revokes up to 250 sessions.
+    let id_token = shop.provider.id_token(SHOP, "ada", "ada");
+    for _ in 0..251 {
+        let body = json!({"user_id": new_user(), "id_token": id_token});
+        shop.post_api(leader, "/v1/sessions", &body, 201);
+    }
+    // Replication is delayed, but the replies to the follower's own writes are not.
+    shop.cluster
+        .set_link(leader, follower, LinkState::Delay(200));
+    shop.push_logout(
+        follower,
+        &shop.provider.logout_token(SHOP, "ada", None),
+        200,
+    );
+    let remaining = shop.post_api(
+        leader,
+        "/v1/sessions/revoke",
+        &json!({"application": SHOP, "dry_run": true}),
+        200,
+    );
+    assert_eq!(remaining["revoked"], 0, "{remaining}");
 }
 
 #[test]

@@ -541,6 +541,7 @@ pub(crate) fn new_node() -> (NewNode, TcpListener) {
     let (listener, peer) = bind_listener();
     (
         NewNode {
+            preflight: None,
             key: NodeKey::generate(),
             store_uuid: random::store_uuid(),
             peer,

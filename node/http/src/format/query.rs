@@ -50,9 +50,10 @@ impl Query {
         }
         for (index, (name, _)) in pairs.iter().enumerate() {
             if !allowed.contains(&name.as_str()) {
-                return Err(Problem::new(
-                    Kind::UnknownField,
-                    format!("unknown parameter {}", sanitize_name(name)),
+                return Err(Problem::unknown_name(
+                    "query parameter",
+                    sanitize_name(name),
+                    allowed,
                 ));
             }
             if pairs.iter().take(index).any(|(key, _)| key == name) {

@@ -7,6 +7,7 @@ use super::body::has_body;
 use super::call::{Call, Effect};
 use super::console_cookie;
 use super::context::ApiContext;
+use super::hints;
 use super::oauth_client::{self, ClientApiKey};
 use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
 use crate::format::header::single_header;
@@ -25,6 +26,7 @@ use curfew_service::arrival::Arrival;
 use curfew_service::audit::AuditContext;
 use curfew_service::auth::{API_KEY_MAX_BYTES, is_api_key};
 use curfew_service::caller::Caller;
+use curfew_service::credential::describe_credential;
 use curfew_service::custom_token::{MALFORMED_TOKEN, hash_custom_token};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::is_jwt;
@@ -49,7 +51,9 @@ impl Call {
         started: BootTime,
         audit: Rc<AuditContext>,
     ) -> Result<Self, Problem> {
-        let route = path.find(request.method())?;
+        let route = path
+            .find(request.method())
+            .map_err(|problem| hints::suggest_routes(problem, path.listener, &request))?;
         let is_proxy_route = matches!(route.access, RouteAccess::Proxy(_));
         // Ignore the query string on proxy routes, because it belongs to the user's original
         // request.
@@ -155,9 +159,9 @@ impl Call {
         match self.checked_console_token()? {
             Some(token) => self.shared.identify_console(token).await,
             None => {
-                self.shared
-                    .identify(&tokens::hash_api_key(bearer_token(self.headers())?))
-                    .await
+                let key = bearer_token(self.headers())?;
+                let result = self.shared.identify(&tokens::hash_api_key(key)).await;
+                result.map_err(|problem| hints::explain_api_key(problem, key))
             }
         }
     }
@@ -209,7 +213,7 @@ fn user_token_hash(headers: &HeaderMap) -> Result<TokenHash, Problem> {
     }
     let hash = SessionToken::parse(text).map(|token| token.hash());
     hash.or_else(|_| hash_custom_token(text))
-        .or_else(|_| invalid(MALFORMED_TOKEN))
+        .or_else(|_| invalid(describe_credential(text).unwrap_or(MALFORMED_TOKEN)))
 }
 
 fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {

@@ -43,6 +43,8 @@ pub struct HttpSettings {
     pub admin_trusted_proxies: Vec<IpNetwork>,
     /// Whether browsers reach the `admin` listener over HTTPS, directly or through a TLS proxy.
     pub admin_has_tls: bool,
+    /// Whether a container runtime or another supervisor takes the place of `curfew service`.
+    pub has_external_supervisor: bool,
     /// This node's timing settings, used to validate policy changes.
     pub timing: NodeTiming,
     /// The fields in which applications store the user ID.

@@ -5,6 +5,7 @@ use super::audit_guard::AuditGuard;
 use super::call::{Call, LogSubject};
 use super::client_address::client_address;
 use super::context::ApiContext;
+use super::hints;
 use super::idempotency::IDEMPOTENCY_KEY;
 use super::route::{ListenerName, PathRoutes, RouteAccess};
 use crate::error_response::{ErrorRecipient, build_error_response};
@@ -69,6 +70,7 @@ pub(crate) async fn handle_request(
             Err(problem) => Err(problem),
         };
         let mut response = result.unwrap_or_else(|problem| {
+            let problem = hints::locate_unknown_name(problem, path.route(&info.method));
             let problem = if is_idempotent {
                 problem.with_earlier_attempt_warning()
             } else {

@@ -14,6 +14,7 @@ pub(crate) mod console_cookie;
 pub(crate) mod context;
 pub(crate) mod dispatch;
 pub(crate) mod handler;
+mod hints;
 pub(crate) mod idempotency;
 mod oauth_client;
 pub(crate) mod position;

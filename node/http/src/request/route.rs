@@ -196,7 +196,7 @@ impl PathRoutes {
     /// unsupported method.
     pub(crate) fn find(&self, method: &Method) -> Result<&'static Route, Problem> {
         if self.routes.is_empty() {
-            let detail = "there is no such resource on this listener; docs/reference/http-api.md lists the routes of each listener";
+            let detail = "there is no such resource on this listener";
             return Err(Problem::new(Kind::NoRoute, detail));
         }
         self.route(method)

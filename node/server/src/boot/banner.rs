@@ -163,6 +163,7 @@ fn startup_message(
     if let Some(sentinel) = sentinel {
         let _ = writeln!(text, "  sentinel {sentinel}");
     }
+    let _ = writeln!(text, "  console {}://{admin}/console", schemes.admin);
     if schemes.uses_ca {
         let file = data_dir.join(CA_FILE);
         let _ = writeln!(

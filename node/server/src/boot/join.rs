@@ -1,22 +1,29 @@
 //! `curfew join`: requests admission to a cluster and saves the returned secrets and settings. The
 //! node then starts normally.
 
-use super::ports::bind;
+use super::ports::{Ports, bind};
 use super::runtimes::run_on_thread;
 use super::settings::{store_settings, update_member_file};
 use super::{BootError, secrets};
 use crate::config::{
-    CLUSTER_SECRET_FILE, Config, Flags, JoinSettings, MEMBERS_MAX, NodeAddress, SavedFlags, Secret,
-    replace_secret_file,
+    CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, Flags, JoinSettings, ListenAddress,
+    MEMBERS_MAX, NodeAddress, SavedFlags, Secret, replace_secret_file,
 };
-use curfew_consensus::raft::{self, InvitationCode, JoinGrant, NewNode};
+use curfew_connection::tls::IssuedCertificate;
+use curfew_consensus::raft::{
+    self, InheritedSettings, InvitationCode, JoinGrant, JoinPreview, NewNode,
+};
+use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_platform::random;
 use curfew_store::{Identity, Store};
 use nix::ifaddrs::getifaddrs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_node::boot::join";
+const FOREIGN_SECRET: &str = "the cluster secret in the settings does not belong to this cluster: remove it \
+    from the settings, because the cluster provides the correct one";
 
 /// Joins the inviting cluster and returns the reloaded settings. `config` must have been loaded
 /// with `flags`.
@@ -26,6 +33,7 @@ pub(super) async fn join(
     code: InvitationCode,
 ) -> Result<Config, BootError> {
     let listener = bind("peer.listen", "CURFEW__PEER__LISTEN", &config.peer_listen())?;
+    check_can_start(config.clone())?;
     let data_dir =
         std::path::absolute(&config.node.data_dir).unwrap_or_else(|_| config.node.data_dir.clone());
     let settings = store_settings(&config);
@@ -43,7 +51,15 @@ pub(super) async fn join(
     }
     let peer = config.peer_address();
     let api = config.api_address();
+    let preflight = {
+        let flags = flags.clone();
+        move |preview: &JoinPreview| {
+            check_can_join(&flags, preview)
+                .map_err(|error| format!("{error}. The invitation was not used"))
+        }
+    };
     let node = NewNode {
+        preflight: Some(Arc::new(preflight)),
         key: secrets::load_node_key(&data_dir)?,
         store_uuid: identity.store_uuid(),
         peer: peer.to_string(),
@@ -70,6 +86,60 @@ pub(super) async fn join(
     Ok(config)
 }
 
+/// Checks the ports and files that the node needs, except the peer port, which is already bound.
+fn check_can_start(mut config: Config) -> Result<(), BootError> {
+    config.secrets()?;
+    config.outbound_cas()?;
+    config.certificates(&IssuedCertificate::default())?;
+    let mut any_port = config.peer_listen().0;
+    any_port.set_port(0);
+    config.peer.listen = Some(ListenAddress(any_port));
+    Ports::bind(&config).map(drop)
+}
+
+/// Checks that the node can start with the settings that it would inherit.
+fn check_can_join(flags: &Flags, preview: &JoinPreview) -> Result<(), BootError> {
+    let config = Config::load(flags)?;
+    let has_own_secret =
+        config.cluster.secret_file.is_some() || std::env::var_os(CLUSTER_SECRET_VARIABLE).is_some();
+    let is_shared = |secret: &Secret| {
+        let secret = ClusterSecret::from_bytes(secret.reveal().as_bytes());
+        let ring = secret.and_then(|secret| SecretRing::new(vec![secret]));
+        ring.is_ok_and(|ring| preview.secret_ids.contains(&ring.first_id()))
+    };
+    if has_own_secret && !config.secrets()?.cluster.iter().any(is_shared) {
+        return Err(BootError::Join(FOREIGN_SECRET.to_owned()));
+    }
+    save_flags(&config.node.data_dir, &flags.to_saved(), preview.inherited)?;
+    let advertise = Some(config.peer_address().to_string());
+    check_can_start(Config::load(&Flags {
+        advertise,
+        ..flags.clone()
+    })?)
+}
+
+fn save_flags(
+    data_dir: &Path,
+    local: &SavedFlags,
+    inherited: InheritedSettings,
+) -> Result<(), BootError> {
+    let flags = SavedFlags {
+        tls: local.tls.or(Some(inherited.tls)),
+        redis: local.redis.or(Some(inherited.redis)),
+        advertise: None,
+    };
+    flags
+        .save(data_dir)
+        .map_err(|error| write_error(data_dir.to_owned(), error))
+}
+
+fn write_error(path: PathBuf, error: std::io::Error) -> BootError {
+    BootError::Join(format!(
+        "{} cannot be written: {error}; fix the problem, then run `curfew join` again with the same data directory",
+        path.display()
+    ))
+}
+
 /// Saves the admission, writing [`JoinSettings`] last to mark completion. A node that crashes
 /// before then repeats its request and gets the same response.
 fn save_admission(
@@ -80,12 +150,6 @@ fn save_admission(
     code: &InvitationCode,
     admission: JoinGrant,
 ) -> Result<(), BootError> {
-    let write_error = |path: PathBuf, error: std::io::Error| {
-        BootError::Join(format!(
-            "{} cannot be written: {error}; fix the problem, then run `curfew join` again with the same data directory",
-            path.display()
-        ))
-    };
     let JoinGrant {
         node_id,
         secrets,
@@ -102,14 +166,7 @@ fn save_admission(
     identity
         .set_cluster_id(code.cluster)
         .map_err(|error| write_error(data_dir.join("cluster"), error))?;
-    let flags = SavedFlags {
-        tls: local_flags.tls.or(Some(inherited.tls)),
-        redis: local_flags.redis.or(Some(inherited.redis)),
-        advertise: None,
-    };
-    flags
-        .save(data_dir)
-        .map_err(|error| write_error(data_dir.to_owned(), error))?;
+    save_flags(data_dir, local_flags, inherited)?;
     // A former member may have used this machine's address.
     let other_members = members
         .iter()
@@ -139,9 +196,7 @@ fn check_secrets(config: &Config) -> Result<(), BootError> {
     {
         return Ok(());
     }
-    Err(BootError::Join(
-        "the cluster secret in the settings does not belong to this cluster: remove it from the settings; the data directory contains the correct one".to_owned(),
-    ))
+    Err(BootError::Join(FOREIGN_SECRET.to_owned()))
 }
 
 /// Detects the peer address to advertise. Returns `None` if one is configured or the whole cluster

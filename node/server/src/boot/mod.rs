@@ -383,7 +383,7 @@ async fn start_tasks(
     let path = data_dir.path.clone();
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
-    runtime.spawn(production_readiness::watch(cluster.clone(), config));
+    production_readiness::register(cluster, config);
     runtime.spawn(persist_cluster_metadata(cluster.clone(), path));
     runtime.spawn(log_setting_mismatches(
         cluster.clone(),

@@ -59,12 +59,14 @@ async fn start(
     LaunchOptions { flags, invitation }: LaunchOptions,
     telemetry: Telemetry,
 ) -> Result<(Node, banner::Schemes), BootError> {
+    let is_joining = invitation.is_some();
     let config = match invitation {
         Some(code) => join::join(config, &flags, code).await?,
         None => config,
     };
     let schemes = banner::Schemes::from_config(&config);
-    let node = Node::start(config, telemetry).await?;
+    let mut node = Node::start(config, telemetry).await?;
+    node.resumed &= !is_joining;
     let saved_flags = flags.to_saved();
     let data_dir = node.data_dir.path.clone();
     // A node with a full disk must still start.

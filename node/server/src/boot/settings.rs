@@ -72,6 +72,7 @@ pub(super) fn api_settings(config: &Config) -> curfew_http::HttpSettings {
         body_max_bytes: to_usize(config.api.body_max_bytes),
         metrics_public: config.admin.metrics_public,
         api_is_proxied: config.api.behind_tls_proxy,
+        has_external_supervisor: config.node.supervised || std::process::id() == 1,
         admin_is_proxied: config.admin.behind_tls_proxy,
         api_trusted_proxies: config.api.trusted_proxies.clone(),
         admin_trusted_proxies: config.admin.trusted_proxies.clone(),
@@ -238,7 +239,7 @@ pub(super) fn to_usize(n: u64) -> usize {
 
 const METADATA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Logs once if this node's issuer, audience, or root key differs from the cluster's.
+/// Logs once if a setting that applies only to a new cluster differs from the cluster's value.
 pub(super) async fn log_setting_mismatches(
     cluster: Cluster,
     config: Config,
@@ -260,6 +261,29 @@ pub(super) async fn log_setting_mismatches(
         tracing::warn!(
             target: LOG_TARGET,
             "this node has a root API key that the cluster does not accept; if the correct key is lost, run `curfew api-keys reset-root`"
+        );
+    }
+    while !cluster.freshness().fresh {
+        wait::sleep(Duration::from_millis(100)).await;
+    }
+    let ignored = config.ignored_settings(&cluster.view().read()).join(" ");
+    if !ignored.is_empty() {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "some configured settings have no effect, because they apply only to a new cluster; to apply them, run `curfew policy set {ignored}`"
+        );
+    }
+    let members = cluster.member_addresses();
+    for peer in config
+        .cluster
+        .peers
+        .iter()
+        .filter(|peer| !members.contains_key(&peer.id))
+    {
+        tracing::warn!(
+            target: LOG_TARGET,
+            node = peer.id,
+            "cluster.peers lists a node that is not a member; remove the entry, or add the node with `curfew cluster invite`"
         );
     }
 }

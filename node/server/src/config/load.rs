@@ -87,6 +87,9 @@ impl Config {
         };
         config.expose_default_listeners(&layers);
         config.apply_redis_defaults();
+        config.policy.mark_explicit(|name| {
+            describe_source(layers.find_metadata(&format!("policy.{name}"))) != DEFAULT_SOURCE
+        });
         let problems =
             validation::validate(&config, &|key| describe_source(layers.find_metadata(key)));
         if problems.is_empty() {

@@ -1,15 +1,54 @@
 //! `[policy]`: the initial policy of a new cluster. Once the cluster has formed, only the
 //! replicated policy applies.
 
-use curfew_http::{AlgName, Exchange, LimitName, PolicyOverrides};
+use super::Config;
+use curfew_http::{AlgName, Exchange, LimitName, PolicyOverrides, diff_policies};
 use curfew_model::domain::{Policy, Preset, SETTINGS, find_setting};
+use curfew_state::State;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde_json::Value;
 use std::fmt;
 
-/// `[policy]`: a preset and its overrides.
-#[derive(Clone, Debug, PartialEq)]
-pub struct PolicySettings(pub PolicyOverrides);
+/// `[policy]`: a preset and its overrides, and the names of the settings that the operator set.
+#[derive(Clone, Debug)]
+pub struct PolicySettings(pub PolicyOverrides, Vec<String>);
+
+impl PartialEq for PolicySettings {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Config {
+    /// Returns the explicit settings that differ from the cluster's, as shell arguments for
+    /// `curfew policy set`.
+    pub(crate) fn ignored_settings(&self, state: &State) -> Vec<String> {
+        let Some(current_issuer) = state.issuer() else {
+            return Vec::new();
+        };
+        let changes = diff_policies(state.policy(), &self.policy.policy()).into_iter();
+        let arguments = changes
+            .filter(|change| self.policy.1.contains(&change.name))
+            .map(|change| match change.to {
+                Value::String(text) => format!("{}={text}", change.name),
+                Value::Object(_) => format!(
+                    "{}='{}'",
+                    change.name,
+                    change.to.to_string().replace('\'', "\\u0027")
+                ),
+                value => format!("{}={value}", change.name),
+            });
+        let issuer = self
+            .cluster
+            .issuer
+            .iter()
+            .filter(|issuer| *issuer != current_issuer);
+        arguments
+            .chain(issuer.map(|issuer| format!("issuer={issuer}")))
+            .collect()
+    }
+}
 
 impl Default for PolicySettings {
     /// Sets every value that has a default independent of the preset.
@@ -32,7 +71,7 @@ impl Default for PolicySettings {
                 settings.set_number(setting.name, value);
             }
         }
-        Self(settings)
+        Self(settings, Vec::new())
     }
 }
 
@@ -41,6 +80,23 @@ fn is_numeric_setting(name: &str) -> bool {
 }
 
 impl PolicySettings {
+    /// Records which settings are explicit. A preset stands for the settings that it determines.
+    pub(super) fn mark_explicit(&mut self, is_explicit: impl Fn(&str) -> bool) {
+        let names = SETTINGS.iter().map(|setting| setting.name);
+        self.1 = names
+            .filter(|name| is_explicit(name))
+            .map(str::to_owned)
+            .collect();
+        if is_explicit("preset") {
+            let [weakest, strictest] = [Preset::Aal1, Preset::Aal3].map(Policy::from_preset);
+            self.1.extend(
+                diff_policies(&weakest, &strictest)
+                    .into_iter()
+                    .map(|change| change.name),
+            );
+        }
+    }
+
     #[must_use]
     pub fn preset(&self) -> Preset {
         self.0.preset.unwrap_or_default()

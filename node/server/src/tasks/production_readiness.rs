@@ -3,14 +3,9 @@
 
 use crate::config::{Config, ROOT_KEY_FILE};
 use curfew_consensus::raft::Cluster;
-use curfew_platform::clock::wait;
-use std::time::Duration;
 
-/// How often to check for the root API key file.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Records the readiness information and returns a future that keeps it up to date.
-pub(crate) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = ()> + use<> {
+/// Records the readiness information. Whatever can change is checked again for each report.
+pub(crate) fn register(cluster: &Cluster, config: &Config) {
     let is_supervised = config.node.supervised || has_known_supervisor();
     let memory_bytes = memory_bytes();
     cluster.with_readiness(|readiness| {
@@ -18,13 +13,12 @@ pub(crate) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = (
         readiness.memory_bytes = memory_bytes;
     });
     let root_key_path = config.node.data_dir.join(ROOT_KEY_FILE);
-    async move {
-        loop {
-            let exists = root_key_path.exists();
-            cluster.with_readiness(|readiness| readiness.has_root_key_file = exists);
-            wait::sleep(CHECK_INTERVAL).await;
-        }
-    }
+    let view = cluster.view().clone();
+    let config = config.clone();
+    cluster.set_readiness_probe(move |readiness| {
+        readiness.has_root_key_file = root_key_path.exists();
+        readiness.ignored_settings = config.ignored_settings(&view.read());
+    });
 }
 
 /// Detects systemd, supervisord, or a container runtime. Process IDs are checked too, because a

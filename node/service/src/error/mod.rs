@@ -158,6 +158,8 @@ pub struct Problem {
 /// A more specific cause than [`Kind`] provides.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RejectionCause {
+    /// The sanitized name of a field or query parameter that the route does not accept.
+    UnknownName(String),
     /// The replicated state is full until sessions end or the policy changes.
     Capacity,
     /// Another session has the same token.
@@ -213,6 +215,27 @@ impl Problem {
     /// Creates the error for an invalid value in the body, query string, or path.
     pub fn invalid_field(detail: impl Into<String>) -> Self {
         Self::new(Kind::InvalidField, detail)
+    }
+
+    /// Rejects a field or a query parameter, as `noun` says, and lists the accepted ones.
+    #[must_use]
+    pub fn unknown_name(noun: &str, name: String, accepted: &[&str]) -> Self {
+        let alternatives = match accepted {
+            [] => format!("this request takes no {noun}s"),
+            [only] => format!("the only accepted {noun} is {only}"),
+            _ => format!("the accepted {noun}s are {}", accepted.join(", ")),
+        };
+        let detail = format!("the {noun} {name} is not recognized; {alternatives}");
+        Self {
+            cause: Some(RejectionCause::UnknownName(name)),
+            ..Self::new(Kind::UnknownField, detail)
+        }
+    }
+
+    /// Replaces the message for people.
+    #[must_use]
+    pub fn with_detail(self, detail: String) -> Self {
+        Self { detail, ..self }
     }
 
     pub(crate) fn value_too_large(detail: impl Into<String>) -> Self {

@@ -4,7 +4,7 @@
 //! string value from the caller.
 
 use super::sanitize::format_path;
-use crate::error::{Kind, Problem};
+use crate::error::Problem;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Expected, IntoDeserializer, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
@@ -26,7 +26,7 @@ pub(super) fn from_fields<T: DeserializeOwned>(fields: Map<String, Value>) -> Re
 #[derive(Debug, thiserror::Error)]
 enum BodyError {
     #[error("is not recognized")]
-    Unknown(String),
+    Unknown(String, &'static [&'static str]),
     #[error("is required")]
     Missing(String),
     #[error("{0}")]
@@ -39,17 +39,15 @@ fn into_problem(error: serde_path_to_error::Error<BodyError>) -> Problem {
     match (&cause, path.last()) {
         // Most types reject an unknown field while reading its name, so the path already includes
         // it.
-        (BodyError::Unknown(name), Some(Segment::Map { key })) if key == name => {}
-        (BodyError::Unknown(name) | BodyError::Missing(name), _) => {
+        (BodyError::Unknown(name, _), Some(Segment::Map { key })) if key == name => {}
+        (BodyError::Unknown(name, _) | BodyError::Missing(name), _) => {
             path.push(Segment::Map { key: name.clone() })
         }
         (BodyError::Invalid(_), _) => {}
     }
     let path = format_path(&path);
     match cause {
-        BodyError::Unknown(_) => {
-            Problem::new(Kind::UnknownField, format!("the field {path} {cause}"))
-        }
+        BodyError::Unknown(_, accepted) => Problem::unknown_name("field", path, accepted),
         _ if path.is_empty() => Problem::invalid_field(format!("the body {cause}")),
         _ => Problem::invalid_field(format!("{path} {cause}")),
     }
@@ -87,8 +85,8 @@ impl serde::de::Error for BodyError {
         Self::Invalid(format!("must be {prefix}{last}"))
     }
 
-    fn unknown_field(field: &str, _: &'static [&'static str]) -> Self {
-        Self::Unknown(field.to_owned())
+    fn unknown_field(field: &str, accepted: &'static [&'static str]) -> Self {
+        Self::Unknown(field.to_owned(), accepted)
     }
 
     fn missing_field(field: &'static str) -> Self {
@@ -192,6 +190,21 @@ impl<'de> Deserializer<'de> for RedactingDeserializer {
         visitor.visit_newtype_struct(self)
     }
 
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, BodyError> {
+        if self.0.is_string() {
+            let fields = fields.join(", ");
+            return Err(BodyError::Invalid(format!(
+                "must be an object, not a string; its fields are {fields}"
+            )));
+        }
+        self.deserialize_any(visitor)
+    }
+
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -208,7 +221,7 @@ impl<'de> Deserializer<'de> for RedactingDeserializer {
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map identifier
         ignored_any
     }
 }
@@ -225,6 +238,7 @@ impl IntoDeserializer<'_, BodyError> for RedactingDeserializer {
 mod tests {
     use super::super::{DateTime, parse_object};
     use super::*;
+    use crate::error::Kind;
     use proptest::prelude::*;
     use serde::Deserialize;
 
@@ -340,14 +354,15 @@ mod tests {
             parse_error(r#"{"nam":"a"}"#),
             (
                 Kind::UnknownField,
-                "the field nam is not recognized".to_owned()
+                "the field nam is not recognized; the accepted fields are name, number, flag, at, mode, items, free".to_owned()
             )
         );
         assert_eq!(
             parse_error(r#"{"name":"a","items":[{"x":1}]}"#),
             (
                 Kind::UnknownField,
-                "the field items[0].x is not recognized".to_owned()
+                "the field items[0].x is not recognized; the only accepted field is method"
+                    .to_owned()
             )
         );
         assert!(!parse_error(r#"{"cft_secret":1}"#).1.contains("secret"));

@@ -354,7 +354,7 @@ mod tests {
                 .expect("unknown field");
             assert_eq!(
                 problem.detail(),
-                "the field (a credential) is not recognized"
+                "the field (a credential) is not recognized; this request takes no fields"
             );
             assert!(!parse_error(&format!("{{\"{secret}\":1,\"{secret}\":1}}")).contains("secret"));
         }

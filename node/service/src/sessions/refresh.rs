@@ -6,7 +6,7 @@ use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
 use crate::credential::{
-    StepUp, ValidatedSession, VerifiedCredential, unknown_credential, validate,
+    StepUp, ValidatedSession, VerifiedCredential, describe_credential, unknown_credential, validate,
 };
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
@@ -34,7 +34,7 @@ impl ServiceCall<'_> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
         let token = RefreshToken::parse(text).ok_or_else(|| {
             let detail = "the refresh token is malformed; it must be cft_ followed by 96 base64url characters";
-            Problem::new(Kind::TokenInvalid, detail)
+            Problem::new(Kind::TokenInvalid, describe_credential(text).unwrap_or(detail))
         })?;
         let hashed = token.hashed();
         let secret = VerifiedCredential::Token(hashed.secret);

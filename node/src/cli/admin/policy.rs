@@ -1,7 +1,7 @@
 //! `curfew policy get|settings|set|diff`.
 
 use crate::cli::Console;
-use crate::cli::args::{PolicyArgs, PolicyChangeArgs, PolicyCommand};
+use crate::cli::args::{PolicyArgs, PolicyChangeArgs, PolicyCommand, parse_duration};
 use crate::cli::client::http::NodeClient;
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
@@ -15,6 +15,9 @@ use std::path::Path;
 const PATH: &str = "/admin/v1/policy";
 /// The rows above the settings in the output of `curfew policy get`.
 const HEADER_ROWS: [&str; 3] = ["version", "since", "position"];
+/// The suffixes of the settings that are durations, each with its unit in milliseconds.
+const DURATION_SUFFIXES: [(&str, u64); 3] =
+    [("_ms", 1), ("_seconds", 1_000), ("_days", 86_400_000)];
 
 pub(crate) fn run(console: &mut Console<'_>, args: PolicyArgs) -> Result<(), CliError> {
     let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
@@ -176,7 +179,17 @@ fn build_body(
         if !seen_names.insert(name) {
             return Err(CliError::Usage(format!("{name} is set twice")));
         }
-        body.insert(name.to_owned(), parse_setting(value));
+        let mut value = parse_setting(value);
+        let unit = DURATION_SUFFIXES
+            .iter()
+            .find(|(suffix, _)| name.ends_with(suffix));
+        if let (Some((_, unit_ms)), Some(text)) = (unit, value.as_str())
+            && text.starts_with(|first: char| first.is_ascii_digit())
+        {
+            let invalid = |reason| CliError::Usage(format!("{name}: {text:?} {reason}"));
+            value = parse_duration(text, *unit_ms).map_err(invalid)?.into();
+        }
+        body.insert(name.to_owned(), value);
     }
     if body.is_empty() {
         Err(CliError::Usage(

@@ -1,6 +1,6 @@
 //! The arguments of `curfew api-keys`.
 
-use super::common::{KeyOutputArgs, TargetArgs, parse_seconds};
+use super::common::{KeyOutputArgs, TargetArgs, parse_seconds, seconds};
 use super::node::ServeArgs;
 use clap::{Args, Subcommand};
 
@@ -61,7 +61,7 @@ pub(crate) struct CreateKeyArgs {
     pub(crate) new_key_at_login: bool,
     /// Time until the key expires, in seconds or with a unit (s, m, h, or d), such as 90d [default:
     /// never]
-    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     pub(crate) expires_in: Option<u64>,
     #[command(flatten)]
     pub(crate) output: KeyOutputArgs,
@@ -83,7 +83,7 @@ pub(crate) struct RotateKeyArgs {
     #[arg(value_name = "ID|NAME")]
     pub(crate) id_or_name: String,
     /// Seconds that the old secret remains valid. 0 invalidates it immediately
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(long, value_name = "DURATION", default_value_t = 0, value_parser = seconds(0..=u64::MAX))]
     pub(crate) overlap_seconds: u64,
     #[command(flatten)]
     pub(crate) output: KeyOutputArgs,

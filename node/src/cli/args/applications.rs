@@ -1,6 +1,6 @@
 //! The arguments of `curfew applications`.
 
-use super::common::{KeyOutputArgs, TargetArgs, parse_seconds};
+use super::common::{KeyOutputArgs, TargetArgs, parse_duration};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -113,14 +113,10 @@ pub(crate) struct AddApplicationArgs {
     pub(crate) output: KeyOutputArgs,
 }
 
-/// Parses a duration into milliseconds. Unlike [`parse_seconds`], also accepts zero and `ms`.
-fn parse_milliseconds(text: &str) -> Result<u64, &'static str> {
-    let ms = match text.strip_suffix("ms") {
-        Some(number) => number.parse().ok(),
-        None if matches!(text, "0" | "0s") => Some(0),
-        None => parse_seconds(text)
-            .ok()
-            .map(|seconds| seconds.saturating_mul(1_000)),
-    };
-    ms.ok_or("expected a whole number followed by ms, s, or m, such as 2s")
+/// Parses a duration into milliseconds. A bare number means seconds.
+fn parse_milliseconds(text: &str) -> Result<u64, String> {
+    let bare = text
+        .parse()
+        .map(|seconds: u64| seconds.saturating_mul(1_000));
+    bare.or_else(|_| parse_duration(text, 1))
 }

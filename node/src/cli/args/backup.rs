@@ -151,7 +151,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "EXPORT")]
     pub(crate) revocations: Option<PathBuf>,
     /// Restore the state as of this time (RFC 3339) and discard all later changes. If that undoes
-    /// any revocations, --accept-resurrection is also required
+    /// any revocations, --accept-resurrection is also required. The destination must have an
+    /// archive, and you can't combine this flag with --revocations
     #[arg(long, value_name = "TIME", conflicts_with = "revocations")]
     pub(crate) until: Option<curfew_model::domain::Timestamp>,
     /// Cluster to restore, if the destination contains several

@@ -1,6 +1,8 @@
 //! The arguments of `curfew bench`. clap turns the `///` comments on commands and flags into the
 //! `--help` text.
 
+use super::common::seconds;
+use clap::builder::TypedValueParser as _;
 use clap::{Args as ClapArgs, Subcommand};
 use std::path::PathBuf;
 
@@ -33,7 +35,7 @@ pub(crate) struct RevocationArgs {
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) subscribers: u32,
     /// Duration of the measurement in seconds (1 to 600)
-    #[arg(long, value_name = "N", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=600))]
+    #[arg(long, value_name = "DURATION", default_value_t = 30, value_parser = seconds(1..=600).try_map(u32::try_from))]
     pub(crate) seconds: u32,
     /// URL of a node's api listener. Repeat the flag to distribute the verifiers across several
     /// nodes [default: CURFEW_URL, or the local node]

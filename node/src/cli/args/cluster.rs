@@ -1,6 +1,6 @@
 //! The arguments of `curfew cluster`.
 
-use super::common::TargetArgs;
+use super::common::{TargetArgs, seconds};
 use clap::{Args, Subcommand};
 use curfew_state::INVITATION_USES_MAX;
 
@@ -89,7 +89,7 @@ pub(crate) struct InviteArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=INVITATION_USES_MAX))]
     pub(crate) uses: u64,
     /// Seconds until the invitation expires, up to one week [default: 1800]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "DURATION", value_parser = seconds(0..=u64::MAX))]
     pub(crate) expires_in: Option<u64>,
 }
 

@@ -4,7 +4,9 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use curfew_http::types::ConfirmLevel;
 use curfew_server::config::Interval;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
 const CONNECTION_HEADING: &str = "Connection options";
 
@@ -75,4 +77,42 @@ pub(super) fn parse_seconds(text: &str) -> Result<u64, String> {
     text.parse::<Interval>()
         .map(Interval::seconds)
         .map_err(str::to_owned)
+}
+
+/// Parses a duration into a number of units that are `unit_ms` long, which is also what a bare
+/// number means.
+pub(in crate::cli) fn parse_duration(text: &str, unit_ms: u64) -> Result<u64, String> {
+    if let Ok(units) = text.parse() {
+        return Ok(units);
+    }
+    let ms = match text.strip_suffix("ms") {
+        Some(number) => number.parse().ok(),
+        None if matches!(text, "0s" | "0m" | "0h" | "0d") => Some(0),
+        None => parse_seconds(text)
+            .ok()
+            .and_then(|seconds| seconds.checked_mul(1_000)),
+    };
+    match ms {
+        Some(ms) if ms.is_multiple_of(unit_ms) => Ok(ms / unit_ms),
+        Some(_) => Err(format!(
+            "is not a multiple of {:?}",
+            Duration::from_millis(unit_ms)
+        )),
+        None => Err("is not a whole number, or one followed by ms, s, m, h, or d".to_owned()),
+    }
+}
+
+/// Returns a parser for a duration in seconds within `range`.
+pub(super) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = u64> {
+    duration(1_000, range)
+}
+
+pub(super) fn duration(
+    unit_ms: u64,
+    range: RangeInclusive<u64>,
+) -> impl TypedValueParser<Value = u64> {
+    move |text: &str| match parse_duration(text, unit_ms)? {
+        units if range.contains(&units) => Ok(units),
+        units => Err(format!("{units} is not in {range:?}")),
+    }
 }

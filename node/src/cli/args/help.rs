@@ -2,7 +2,7 @@
 //! Parsing, `--help`, shell completions, and man pages all use the resulting [`command`].
 
 use super::command::Args;
-use clap::{Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use std::ffi::OsString;
 
 /// Help wraps at the terminal's width, or at this many columns if the terminal is wider.
@@ -49,6 +49,24 @@ const ALIASES: &[(&str, &str)] = &[
     ("verifier", "verifiers"),
     ("webhook", "webhooks"),
 ];
+
+/// The commands that create something. Each also answers to `create` and `add`.
+const CREATING_COMMANDS: [&str; 4] = ["create", "add", "start", "new"];
+
+/// The commands that use the `api` listener. The others use `admin`.
+const API_COMMANDS: [&str; 2] = ["curfew session", "curfew revocations"];
+
+/// The commands that contact no node, each with the inherited flags that it still uses.
+const OFFLINE_COMMANDS: &[(&str, &[&str])] = &[
+    ("curfew api-keys reset-root", &["config"]),
+    ("curfew backup check", &["config", "json"]),
+    ("curfew backup delete", &["config", "json"]),
+    ("curfew backup list", &["config", "json"]),
+    ("curfew secret new", &["json"]),
+    ("curfew secret save", &["config"]),
+];
+
+const DURATION_HELP: &str = "A DURATION can have a unit, as in 90s, 15m, 12h, or 7d.";
 
 /// Each example is a comment line followed by a command line. It appears in the help of the command
 /// that it runs and of that command's parents, except for `curfew` itself.
@@ -110,7 +128,7 @@ source <(curfew completions bash)
 ";
 
 /// Returns the complete definition of the `curfew` command.
-pub(in crate::cli) fn command() -> Command {
+pub fn command() -> Command {
     let root = Args::command().mut_subcommands(|command| decorate(command, "curfew"));
     let list = grouped_list(&root);
     root.max_term_width(WIDTH_MAX)
@@ -120,6 +138,22 @@ pub(in crate::cli) fn command() -> Command {
 
 /// Parses a command line. Unlike `Args::try_parse_from`, this accepts the aliases.
 pub(in crate::cli) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
+    let words: Vec<_> = args
+        .iter()
+        .map(|arg| arg.to_str().unwrap_or_default())
+        .collect();
+    // Backups and invitations are created by commands that have no verb to alias.
+    let args = match words[..] {
+        [_, "backup" | "backups", "create" | "add", ..] => [&args[..2], &args[3..]].concat(),
+        [
+            _,
+            "cluster",
+            "invitation" | "invitations",
+            "create" | "add",
+            ..,
+        ] => [&args[..2], &["invite".into()], &args[4..]].concat(),
+        _ => args.to_vec(),
+    };
     Args::from_arg_matches(&command().try_get_matches_from(args)?)
 }
 
@@ -127,7 +161,18 @@ pub(in crate::cli) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
 fn decorate(command: Command, parent: &str) -> Command {
     let name = command.get_name().to_owned();
     let path = format!("{parent} {name}");
-    let mut command = command.mut_subcommands(|subcommand| decorate(subcommand, &path));
+    let mut command =
+        hide_unused_flags(command, &path).mut_subcommands(|subcommand| decorate(subcommand, &path));
+    if CREATING_COMMANDS.contains(&name.as_str()) {
+        command = command.aliases(["create", "add"].into_iter().filter(|alias| *alias != name));
+    }
+    let is_duration = |arg: &Arg| {
+        arg.get_value_names()
+            .is_some_and(|names| names == ["DURATION"])
+    };
+    if command.get_arguments().any(is_duration) {
+        command = prepend_footer(command, DURATION_HELP.to_owned());
+    }
     for &(singular, plural) in ALIASES {
         if name == singular {
             command = command.alias(plural);
@@ -143,7 +188,42 @@ fn decorate(command: Command, parent: &str) -> Command {
     if matching_examples.is_empty() {
         return command;
     }
-    let mut text = format!("Examples:\n{}", matching_examples.join("\n\n"));
+    prepend_footer(
+        command,
+        format!("Examples:\n{}", matching_examples.join("\n\n")),
+    )
+}
+
+/// Hides the shared connection flags that don't apply to a command or to its subcommands. They
+/// still parse, because scripts may pass the same flags to every command.
+fn hide_unused_flags(command: Command, path: &str) -> Command {
+    let unused = if API_COMMANDS.contains(&path) {
+        "admin_url"
+    } else {
+        "url"
+    };
+    let command = command.mut_args(|arg| match arg.is_global_set() && arg.get_id() == unused {
+        true => arg.hide(true),
+        false => arg,
+    });
+    let shared: Vec<Arg> = command
+        .get_arguments()
+        .filter(|arg| arg.is_global_set())
+        .cloned()
+        .collect();
+    command.mut_subcommands(|subcommand| {
+        let path = format!("{path} {}", subcommand.get_name());
+        let Some((_, used)) = OFFLINE_COMMANDS.iter().find(|(name, _)| *name == path) else {
+            return subcommand;
+        };
+        let unused = shared
+            .iter()
+            .filter(|arg| !used.contains(&arg.get_id().as_str()));
+        subcommand.args(unused.map(|arg| arg.clone().hide(true)))
+    })
+}
+
+fn prepend_footer(command: Command, mut text: String) -> Command {
     if let Some(existing) = command.get_after_help() {
         text = format!("{text}\n\n{existing}");
     }
@@ -280,6 +360,22 @@ mod tests {
             ("curfew sessions list ada", "curfew session list ada"),
             ("curfew api-key list", "curfew api-keys list"),
             ("curfew clusters invitation", "curfew cluster invitations"),
+            ("curfew session create ada", "curfew session start ada"),
+            ("curfew backup create --out a", "curfew backup --out a"),
+            ("curfew cluster invitations add", "curfew cluster invite"),
+            ("curfew session add ada", "curfew session start ada"),
+            (
+                "curfew applications create shop",
+                "curfew applications add shop",
+            ),
+            (
+                "curfew cluster invite --expires-in 1h",
+                "curfew cluster invite --expires-in 3600",
+            ),
+            (
+                "curfew api-keys rotate edge --overlap-seconds 0s",
+                "curfew api-keys rotate edge",
+            ),
         ] {
             assert_eq!(parse_line(alias), parse_line(canonical));
         }
@@ -303,6 +399,23 @@ mod tests {
             // Remove the shell syntax around the command.
             let start = line.find("curfew ").unwrap();
             parse_line(line[start..].split(['>', ')']).next().unwrap().trim_end());
+        }
+    }
+
+    #[test]
+    fn help_shows_only_the_flags_that_apply() {
+        for (line, shown, hidden) in [
+            ("session list", "--url <", "--admin-url <"),
+            ("keys rotate", "--admin-url <", "--url <"),
+            ("secret new", "--json", "--key-file <"),
+            ("backup list", "--config <", "--ca-file <"),
+        ] {
+            let line = format!("curfew {line} --help");
+            let help = command()
+                .try_get_matches_from(line.split(' '))
+                .unwrap_err()
+                .to_string();
+            assert!(help.contains(shown) && !help.contains(hidden), "{help}");
         }
     }
 }

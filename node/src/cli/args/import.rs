@@ -1,6 +1,6 @@
 //! The arguments of `curfew import`.
 
-use super::common::TargetArgs;
+use super::common::{TargetArgs, duration};
 use clap::Args;
 use std::path::PathBuf;
 
@@ -53,7 +53,7 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     pub(crate) follow: bool,
     /// With --follow, stop after this many minutes without a change
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=10_080))]
+    #[arg(long, value_name = "DURATION", default_value_t = 10, value_parser = duration(60_000, 1..=10_080))]
     pub(crate) quiet_minutes: u64,
 }
 

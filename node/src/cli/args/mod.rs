@@ -36,6 +36,7 @@ pub(crate) use backup::{
 pub(crate) use cluster::{ClusterArgs, ClusterCommand, InvitationsCommand, InviteArgs};
 pub(crate) use command::{Args, CurfewCommand};
 pub(crate) use common::TargetArgs;
+pub(super) use common::parse_duration;
 pub(crate) use import::{ImportArgs, MissingSessionsAction};
 pub(crate) use keys::{KeysArgs, KeysCommand, ReplaceSecretArgs, SecretArgs, SecretCommand};
 pub(crate) use node::{

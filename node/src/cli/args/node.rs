@@ -142,10 +142,32 @@ pub(crate) enum ServiceCommand {
     ///
     /// The service takes over the node's data and settings and starts at boot. The command lists
     /// its steps before it performs them, and it is safe to run again. Requires root.
+    ///
+    /// If the node is running, the command reads its flags and environment variables from the
+    /// process. Otherwise, pass the same ones to the command. To add --backup, --advertise, --tls,
+    /// or --redis later, run the command again from a directory that contains no node data.
+    ///
+    /// The data moves to /var/lib/curfew, unless it is configured with an absolute path outside of
+    /// home and temporary directories. The binary is copied to /usr/local/bin, unless the Debian
+    /// package is installed. To upgrade, run the command again with the new binary.
+    ///
+    /// The command doesn't restart a node if the cluster would lose its quorum. To accept the
+    /// outage, stop the node yourself first. If the cluster has fewer than three voters, or the
+    /// node doesn't report its status, the command only prints a warning.
+    ///
+    /// The service can write only to its data and backup directories. It can't access home
+    /// directories or bind to ports below 1024.
+    ///
+    /// If several machines share a backup directory, the `curfew` user must have the same UID on
+    /// all of them. When the command creates this user, it reuses the UID of the directory's owner
+    /// if that is an unused system UID.
     Install(InstallArgs),
     /// Remove the service and move the node's data back
     ///
     /// Stops the service and returns the data to its original location. Requires root.
+    ///
+    /// The `curfew` user, the binary, and any copies of secrets stay in place. The configuration is
+    /// saved as /etc/curfew/curfew.toml.removed.
     Uninstall(PlanArgs),
 }
 

@@ -40,7 +40,7 @@ pub(crate) enum PolicyCommand {
 /// The requested policy changes.
 #[derive(Debug, Args)]
 pub(crate) struct PolicyChangeArgs {
-    /// Setting and value, such as jwt_ttl_seconds=120, idle_timeout_seconds=null or
+    /// Setting and value, such as jwt_ttl_seconds=2m, idle_timeout_seconds=null or
     /// refresh_by_expired_jwt='{"within_seconds":60}'
     #[arg(value_name = "KEY=VALUE")]
     pub(crate) settings: Vec<String>,

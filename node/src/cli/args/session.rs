@@ -1,6 +1,6 @@
 //! The arguments of `curfew session`.
 
-use super::common::{ConfirmArgs, TargetArgs};
+use super::common::{ConfirmArgs, TargetArgs, seconds};
 use clap::{Args, Subcommand};
 use curfew_model::domain::Timestamp;
 use std::path::PathBuf;
@@ -53,10 +53,10 @@ pub(crate) struct StartArgs {
     /// ID of the user who owns the session
     pub(crate) user_id: String,
     /// Seconds until the session expires, regardless of activity [default: from the policy]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "DURATION", value_parser = seconds(0..=u64::MAX))]
     pub(crate) ttl_seconds: Option<u64>,
     /// Seconds of inactivity after which the session expires [default: from the policy]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "DURATION", value_parser = seconds(0..=u64::MAX))]
     pub(crate) idle_timeout_seconds: Option<u64>,
     /// Audience (aud) of the session's JWTs. Can be repeated [default: the audience of the API
     /// key's application, or the cluster's default_audience]

@@ -1,5 +1,6 @@
 //! The arguments of `curfew verifier`.
 
+use super::common::seconds;
 use clap::Args;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -40,7 +41,7 @@ pub(crate) struct VerifierArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) audience: Option<String>,
     /// Seconds to keep accepting a JWT after it expires (0 to 10)
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=10))]
+    #[arg(long, value_name = "DURATION", default_value_t = 5, value_parser = seconds(0..=10))]
     pub(crate) leeway_seconds: u64,
     /// What to do while the verifier may be missing recent revocations: fail_closed responds with
     /// 503, ask checks each JWT with a node, and accept keeps accepting JWTs for --accept-seconds
@@ -48,7 +49,7 @@ pub(crate) struct VerifierArgs {
     pub(crate) stale: String,
     /// With --stale accept, seconds to keep accepting JWTs (1 to 86400). A revocation can be
     /// delayed by this long
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "DURATION", value_parser = seconds(1..=86_400))]
     pub(crate) accept_seconds: Option<u64>,
     /// Cookie that contains the JWT, for forward-auth requests without an Authorization: Bearer
     /// header [default: none]

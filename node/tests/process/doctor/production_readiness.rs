@@ -45,7 +45,7 @@ fn each_readiness_finding_clears_after_its_fix() {
     for _ in 0..2 {
         node.run(&["secret", "save", "--out", path_str(&save_dir)], 0);
     }
-    node.wait_until_finding_clears("root_key_in_data");
+    assert_eq!(node.finding("root_key_in_data"), None);
     let key_file = save_dir.join("root.key");
     assert_eq!(fs::read_to_string(&key_file).expect("the key").trim(), key);
     assert_eq!(
@@ -200,4 +200,33 @@ fn new_node_reports_ready_only_when_commands_work() {
     let mut admin = HttpConnection::open(with_tls.node.admin);
     wait_until("the node is ready", || admin.get("/readyz").status == 200);
     assert!(with_tls.node.data_dir.join("ca.pem").exists());
+}
+
+#[test]
+fn edited_policy_is_reported_until_it_is_applied() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]);
+    node.run(&["policy", "set", "jwt_ttl_seconds=2m"], 0);
+    assert_eq!(node.finding("setting_ignored"), None);
+    drop(node);
+
+    let settings = [
+        ("CURFEW__POLICY__PRESET", "aal2"),
+        ("CURFEW__POLICY__SESSION_TTL_SECONDS", "7200"),
+    ];
+    let node = LocalNode::start(&dir, "data", &settings);
+    let finding = node
+        .finding("setting_ignored")
+        .expect("the settings differ");
+    let command = finding["remedy"][0]
+        .as_str()
+        .and_then(|step| step.split('`').nth(1))
+        .expect("a command");
+    assert!(
+        command.contains("session_ttl_seconds=7200") && command.contains("idle_timeout_seconds="),
+        "{command}"
+    );
+    node.node.wait_for_stderr(command);
+    node.run(&command.split(' ').skip(1).collect::<Vec<_>>(), 0);
+    assert_eq!(node.finding("setting_ignored"), None);
 }

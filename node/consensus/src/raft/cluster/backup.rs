@@ -31,6 +31,14 @@ impl Cluster {
         );
     }
 
+    /// Sets a function that adds current values to each readiness report. Only the first call counts.
+    pub fn set_readiness_probe(
+        &self,
+        probe: impl Fn(&mut ProductionReadiness) + Send + Sync + 'static,
+    ) {
+        let _ = self.0.status.readiness_probe.set(Box::new(probe));
+    }
+
     /// Gives access to the production readiness that this node reports to other members.
     pub fn with_readiness<T>(&self, visit: impl FnOnce(&mut ProductionReadiness) -> T) -> T {
         let readiness = &self.0.status.production_readiness;

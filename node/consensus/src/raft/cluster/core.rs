@@ -124,6 +124,7 @@ impl ClusterCore {
             announcer,
             verifier_tracker,
             production_readiness: Mutex::default(),
+            readiness_probe: std::sync::OnceLock::new(),
             backups: Mutex::default(),
             health: std::sync::OnceLock::new(),
         };

@@ -383,6 +383,9 @@ pub struct ProductionReadiness {
     /// Clusters that have files in the backup destination but are not ancestors of this cluster.
     #[serde(with = "codec::Since::<23>")]
     pub foreign_backups: Vec<ClusterId>,
+    /// Configured values that differ from the cluster's, as arguments for `curfew policy set`.
+    #[serde(with = "codec::Since::<24>")]
+    pub ignored_settings: Vec<String>,
 }
 
 /// The status of a node's archive. Nodes below level 23 report their revocation log instead.

@@ -13,10 +13,13 @@ use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
 use bytes::Bytes;
+use curfew_crypto::tokens::RefreshToken;
 use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX, SessionStatus};
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::credential::{SessionCredential, StepUp, TOKEN_IN_JWT_FIELD};
+use curfew_service::credential::{
+    SessionCredential, StepUp, TOKEN_IN_JWT_FIELD, describe_credential,
+};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_service::sessions::authenticate::{AuthenticateParams, Authentication};
@@ -166,8 +169,16 @@ fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Pro
     let level = body.consistency.map_or(default, ReadConsistency::from);
     let credential = match (body.session_token, body.session_jwt) {
         (Some(token), None) => SessionCredential::parse_token(&token)?,
-        (None, Some(jwt)) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
+        (None, Some(jwt))
+            if jwt.starts_with(SESSION_TOKEN_PREFIX) && RefreshToken::parse(&jwt).is_none() =>
+        {
             return Err(Problem::new(Kind::TokenInvalid, TOKEN_IN_JWT_FIELD));
+        }
+        (None, Some(jwt))
+            if !jwt.contains('.')
+                && let Some(detail) = describe_credential(&jwt) =>
+        {
+            return Err(Problem::new(Kind::TokenInvalid, detail));
         }
         (None, Some(jwt)) => SessionCredential::Jwt(jwt),
         _ => {

@@ -628,14 +628,19 @@ mod tests {
             );
         }
         let error = parse_err(&json!({"user_id": "u", "ttl": 1}));
-        assert_eq!(
-            (error.0, error.1.as_str()),
-            (Kind::UnknownField, "the field ttl is not recognized")
+        assert_eq!(error.0, Kind::UnknownField);
+        assert!(
+            error
+                .1
+                .starts_with("the field ttl is not recognized; the accepted fields are user_id, ")
         );
         let error = parse_err(
             &json!({"user_id": "u", "factors": [{"method": "pwd", "at": past, "id": 1}]}),
         );
-        assert_eq!(error.1, "the field factors[0].id is not recognized");
+        assert_eq!(
+            error.1,
+            "the field factors[0].id is not recognized; the accepted fields are method, at"
+        );
     }
 
     #[test]

@@ -124,6 +124,7 @@ pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<JoinGr
         .map(|peer| peer.peer.clone());
     let addresses: Vec<_> = others.chain(settings.join.iter().cloned()).collect();
     let applicant = JoinCandidate {
+        preflight: None,
         store_uuid: local.store_uuid(),
         peer: settings.advertised.peer.clone(),
         api: settings.advertised.api.clone(),

@@ -15,7 +15,9 @@ use crate::raft::peers::wire::{
     BackupStatus, MemberHealth, MemberInfo, NodeInfo, PROTOCOL, PeerRequest, PeerResponse,
     ProductionReadiness,
 };
-use curfew_model::codec::{DIRECT_USE_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL};
+use curfew_model::codec::{
+    DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL,
+};
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
@@ -118,6 +120,7 @@ pub struct ClusterStatus {
     pub waiting_for: Option<String>,
 }
 
+type ReadinessProbe = Box<dyn Fn(&mut ProductionReadiness) + Send + Sync>;
 type HealthSource = Box<dyn Fn() -> Option<MemberHealth> + Send + Sync>;
 
 /// Reports the status of this node and of the cluster.
@@ -132,6 +135,7 @@ pub(crate) struct StatusReporter {
     pub(crate) verifier_tracker: Arc<VerifierTracker>,
     pub(crate) backups: Mutex<BackupStatus>,
     pub(crate) production_readiness: Mutex<ProductionReadiness>,
+    pub(crate) readiness_probe: OnceLock<ReadinessProbe>,
     pub(crate) health: OnceLock<HealthSource>,
 }
 
@@ -269,6 +273,12 @@ impl StatusReporter {
         readiness
             .foreign_backups
             .retain(|_| protocol >= LINEAGE_LEVEL);
+        if let Some(probe) = self.readiness_probe.get() {
+            probe(&mut readiness);
+        }
+        readiness
+            .ignored_settings
+            .retain(|_| protocol >= IGNORED_SETTINGS_LEVEL);
         health.production_readiness = (protocol >= SEQUENCE_IDS_LEVEL).then_some(readiness);
         Some(health)
     }

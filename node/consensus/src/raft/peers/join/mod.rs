@@ -39,6 +39,7 @@ const RETRY_DELAY_MS: u64 = 500;
 const PROOF_LABEL: &[u8] = b"curfew join v1";
 /// Identifies a rejection from a node that has no cluster.
 const NO_CLUSTER: &str = "no cluster yet";
+const RELEASES_WITHOUT_PREVIEW: [&str; 4] = ["0.0.", "0.1.", "0.2.", "0.3."];
 
 /// The new node's first message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -56,8 +57,20 @@ tagged! {
         2 => Rejected(String),
         /// The member does not know the invitation; another member may.
         3 => Unknown,
+        /// Like `Proof`, for a new node that runs version 0.4.0 or later.
+        4 => ProofWithPreview(([u8; 32], JoinPreview)),
     }
 }
+
+/// What a new node needs to check its own settings before it uses up the invitation.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JoinPreview {
+    pub inherited: InheritedSettings,
+    pub secret_ids: Vec<[u8; 8]>,
+}
+
+/// Returns why the new node could not start as a member of the previewed cluster.
+pub type JoinPreflight = Arc<dyn Fn(&JoinPreview) -> Result<(), String> + Send + Sync>;
 
 /// Sent by the new node after it has verified the member's proof.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +131,7 @@ pub(crate) async fn authenticate(
     let JoinRequest {
         cluster,
         invitation,
-        ..
+        release,
     } = receive(&mut frames).await?;
     let local_cluster = local.cluster_id();
     if local_cluster != Some(cluster) {
@@ -148,7 +161,19 @@ pub(crate) async fn authenticate(
         .as_ref()
         .try_into()
         .expect("HMAC-SHA256 has 32 bytes");
-    send(&mut frames, &JoinResponse::Proof(proof)).await?;
+    let response = if RELEASES_WITHOUT_PREVIEW
+        .iter()
+        .any(|old| release.starts_with(old))
+    {
+        JoinResponse::Proof(proof)
+    } else {
+        let preview = JoinPreview {
+            inherited: local.settings.inherited,
+            secret_ids: local.secret.ids(),
+        };
+        JoinResponse::ProofWithPreview((proof, preview))
+    };
+    send(&mut frames, &response).await?;
     let AdmissionRequest {
         secret,
         store_uuid,
@@ -243,6 +268,7 @@ pub(crate) struct JoinCandidate {
     pub(crate) peer: String,
     /// The advertised API address.
     pub(crate) api: String,
+    pub(crate) preflight: Option<JoinPreflight>,
 }
 
 /// A node that wants to join.
@@ -253,6 +279,7 @@ pub struct NewNode {
     pub peer: String,
     /// The advertised API address.
     pub api: String,
+    pub preflight: Option<JoinPreflight>,
 }
 
 /// An operator-facing message that explains why a node could not join.
@@ -282,6 +309,7 @@ pub async fn join(
         store_uuid: node.store_uuid,
         peer: node.peer.clone(),
         api: node.api.clone(),
+        preflight: node.preflight.clone(),
     };
     tokio::select! {
         result = join_with_retry(code, &candidate, &tls) => result,
@@ -416,17 +444,22 @@ async fn request_admission(
         .await?;
         receive::<JoinResponse>(&mut frames).await
     };
-    match with_timeout(HANDSHAKE_TIMEOUT_MS, exchange).await? {
+    let (proof, preview) = match with_timeout(HANDSHAKE_TIMEOUT_MS, exchange).await? {
         JoinResponse::Rejected(reason) => return Ok(JoinOutcome::Rejected(reason)),
         JoinResponse::Unknown => return Ok(JoinOutcome::UnknownInvitation),
-        JoinResponse::Proof(proof) => {
-            let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
-            if hmac::verify(&key, &[PROOF_LABEL, &binding].concat(), &proof).is_err() {
-                return Ok(JoinOutcome::Rejected(format!(
-                    "{address} does not know the invitation: another program or another cluster uses this address"
-                )));
-            }
-        }
+        JoinResponse::Proof(proof) => (proof, None),
+        JoinResponse::ProofWithPreview((proof, preview)) => (proof, Some(preview)),
+    };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
+    if hmac::verify(&key, &[PROOF_LABEL, &binding].concat(), &proof).is_err() {
+        return Ok(JoinOutcome::Rejected(format!(
+            "{address} does not know the invitation: another program or another cluster uses this address"
+        )));
+    }
+    if let Some((preflight, preview)) = node.preflight.as_ref().zip(preview)
+        && let Err(reason) = preflight(&preview)
+    {
+        return Ok(JoinOutcome::Rejected(reason));
     }
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
     let request = AdmissionRequest {

@@ -40,6 +40,7 @@ pub struct RotateRequest {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WithdrawRequest {
+    /// Why the key is being withdrawn.
     pub reason: Option<String>,
     pub confirm: Option<ConfirmLevel>,
 }

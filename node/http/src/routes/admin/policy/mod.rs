@@ -23,13 +23,13 @@ use curfew_service::write::AppliedWrite;
 use curfew_state::State;
 pub use enums::{AlgName, Exchange, LimitName};
 pub(crate) use request::PolicyRequest;
-pub use response::PolicyResponse;
 pub(crate) use response::PolicyView;
+pub use response::{PolicyResponse, diff_policies};
 pub use settings::PolicyOverrides;
 pub use settings::{SettingList, SettingView};
 
 use request::PolicyChange;
-use response::{AuditLimits, SettingChangeView, diff_policies};
+use response::{AuditLimits, SettingChangeView};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::admin::policy";

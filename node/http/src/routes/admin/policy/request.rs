@@ -1,7 +1,7 @@
 //! Parses a policy update: an optional preset and new values for individual settings.
 
 use super::enums::{LimitName, TypName};
-use super::settings::{PolicyOverrides, setting_schemas};
+use super::settings::{NAMES, PolicyOverrides, setting_schemas};
 use curfew_model::domain::{
     ACR_SETS_MAX, AUDIT_RETENTION_SECONDS, AcrTable, JwtTyp, NodeTiming, Policy, check_issuer,
 };
@@ -14,6 +14,18 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::LazyLock;
+
+static FIELDS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+    let extras = [
+        "issuer",
+        "jwt_typ",
+        "audit_entries_max",
+        "audit_retention_seconds",
+        "dry_run",
+    ];
+    [&NAMES[..], &extras].concat()
+});
 
 /// The settings to change. Omitted settings are left unchanged. `null` is allowed only where it
 /// means "none".
@@ -49,6 +61,9 @@ impl<'de> Deserialize<'de> for PolicyRequest {
                         "audit_retention_seconds" => {
                             let RetentionSeconds(seconds) = map.next_value()?;
                             request.audit_retention_seconds = Some(seconds);
+                        }
+                        name if !FIELDS.contains(&name) => {
+                            return Err(serde::de::Error::unknown_field(name, &FIELDS));
                         }
                         name => request.settings.deserialize_setting(name, &mut map)?,
                     }
@@ -87,8 +102,9 @@ impl JsonSchema for PolicyRequest {
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut properties = setting_schemas(generator);
         properties.append(&mut extra_schemas(generator));
-        properties.insert("dry_run".to_owned(), json!({"type": ["boolean", "null"]}));
-        let presets = json!({"type": "string", "enum": ["aal1", "aal2", "aal3"]});
+        let dry_run = json!({"type": ["boolean", "null"], "description": "If `true`, only reports what would change."});
+        properties.insert("dry_run".to_owned(), dry_run);
+        let presets = json!({"type": "string", "enum": ["aal1", "aal2", "aal3"], "description": "A named set of session lifetimes."});
         properties.insert("preset".to_owned(), presets);
         json_schema!({
             "type": "object",

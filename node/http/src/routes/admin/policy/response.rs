@@ -90,7 +90,7 @@ impl SettingChangeView {
 }
 
 /// Returns the settings that differ between two policies.
-pub(super) fn diff_policies(from: &Policy, to: &Policy) -> Vec<SettingChangeView> {
+pub fn diff_policies(from: &Policy, to: &Policy) -> Vec<SettingChangeView> {
     let (Value::Object(from), Value::Object(mut to)) =
         (json!(SettingsView(from)), json!(SettingsView(to)))
     else {

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The names of all settings, for error messages.
-static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+pub(super) static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
     ["preset"]
         .into_iter()
         .chain(SETTINGS.iter().map(|setting| setting.name))
