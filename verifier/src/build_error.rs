@@ -63,4 +63,11 @@ pub enum BuildError {
     /// The verifier's thread or its tokio runtime cannot be started.
     #[error("the thread of the verifier cannot be started: {0}")]
     Thread(#[source] std::io::Error),
+    /// An environment variable is missing or invalid.
+    #[error("{0}")]
+    Environment(String),
+    /// [`Builder::connect`](crate::Builder::connect) failed. The string has the reason for each
+    /// node.
+    #[error("cannot connect to Curfew: {0}")]
+    Connect(String),
 }

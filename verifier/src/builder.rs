@@ -1,7 +1,10 @@
 //! Builds a verifier from its settings.
 
+mod connect;
+mod environment;
+
 use crate::build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
-use crate::client::{AddressError, ApiKeyHeader, Follower, Trust, parse_address};
+use crate::client::{AddressError, ApiKeyHeader, Follower, NodeClient, Trust, parse_address};
 use crate::clock::{Clock, SystemClock};
 use crate::core::Core;
 use crate::events::Observer;
@@ -12,13 +15,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Configures a [`Verifier`]. The nodes, API key, and issuer are required.
+/// Configures a [`Verifier`]. The nodes, API key, and issuer are required, unless you start
+/// with [`Builder::from_env`].
 pub struct Builder {
     nodes: Vec<String>,
     api_key: Option<String>,
     trust: Trust,
     settings: Settings,
     other_issuers: Vec<String>,
+    /// Whether to ask a node for the issuer if none is set.
+    discovers_issuer: bool,
     clock: Arc<dyn Clock>,
     observer: Observer,
 }
@@ -31,6 +37,7 @@ impl Default for Builder {
             trust: Trust::default(),
             settings: Settings::default(),
             other_issuers: Vec::new(),
+            discovers_issuer: false,
             clock: Arc::new(SystemClock),
             observer: Arc::new(|_| {}),
         }
@@ -163,11 +170,7 @@ impl Builder {
     /// See [`BuildError`].
     pub fn build(self) -> Result<(Verifier, Follower), BuildError> {
         let nodes = self.parse_addresses()?;
-        let api_key = self
-            .api_key
-            .as_deref()
-            .and_then(ApiKeyHeader::parse)
-            .ok_or(BuildError::ApiKey)?;
+        let api_key = self.parse_api_key()?;
         let Self {
             trust,
             settings,
@@ -176,7 +179,10 @@ impl Builder {
             observer,
             ..
         } = self;
-        if settings.issuer.as_deref().is_none_or(str::is_empty)
+        if settings
+            .issuer
+            .as_deref()
+            .map_or(!self.discovers_issuer, str::is_empty)
             || other_issuers.iter().any(String::is_empty)
         {
             return Err(BuildError::Issuer);
@@ -197,6 +203,19 @@ impl Builder {
         let state = Arc::new(VerifierState::new(core, observer));
         let (handle, follower) = Follower::new(state.clone(), nodes, api_key, &trust, stale)?;
         Ok((Verifier::new(state, handle), follower))
+    }
+
+    /// Builds an HTTP client with the same nodes, API key, and trusted CAs as the verifier.
+    #[doc(hidden)]
+    pub fn node_client(&self) -> Result<NodeClient, BuildError> {
+        NodeClient::new(self.parse_addresses()?, self.parse_api_key()?, &self.trust)
+    }
+
+    fn parse_api_key(&self) -> Result<ApiKeyHeader, BuildError> {
+        let api_key = self.api_key.as_deref();
+        api_key
+            .and_then(ApiKeyHeader::parse)
+            .ok_or(BuildError::ApiKey)
     }
 
     fn parse_addresses(&self) -> Result<Vec<Arc<str>>, BuildError> {

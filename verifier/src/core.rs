@@ -295,7 +295,8 @@ impl Core {
     /// # Errors
     /// See [`Refused`]. An unknown key results in [`Refused::Stale`], because a stale verifier may
     /// have missed a key rotation.
-    pub(crate) fn verify_without_lease(&self, jwt: &str) -> Result<Verified, Refused> {
+    #[doc(hidden)]
+    pub fn verify_without_lease(&self, jwt: &str) -> Result<Verified, Refused> {
         let now = self.clock.reading();
         let clear_count = self.memory.clear_count();
         let stale = Refused::Stale {
@@ -320,13 +321,30 @@ impl Core {
                 .check(jws.payload(), jws.kid())
                 .map_err(to_rejection)
         })?;
-        let revocation = self.memory.knows(&claims).map(Invalidation::Revoked);
+        self.recheck(&claims)?;
+        Ok(Verified(Arc::new(CachedJwt::new(0, clear_count, claims))))
+    }
+
+    /// Fails if a JWT that was accepted earlier is now known to be revoked, outdated, or expired.
+    #[doc(hidden)]
+    pub fn recheck(&self, claims: &Claims) -> Result<(), Refused> {
+        let revocation = self.memory.knows(claims).map(Invalidation::Revoked);
         ensure_not_revoked(revocation.or_else(|| {
             self.memory
-                .has_changed(&claims)
+                .has_changed(claims)
                 .then_some(Invalidation::SessionChanged)
         }))?;
-        Ok(Verified(Arc::new(CachedJwt::new(0, clear_count, claims))))
+        if self.has_expired(claims) {
+            return Err(Refused::Expired);
+        }
+        Ok(())
+    }
+
+    /// Returns the settings.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     /// Returns the error for a JWT with an unknown key: stale while a fetch may still deliver the

@@ -5,16 +5,11 @@
 //! during a failure. [`StaleMode`] controls what it does when it has no such proof.
 //!
 //! ```no_run
-//! # async fn serve(key: String, jwt: &str) -> Result<(), curfew_verifier::BuildError> {
-//! use curfew_verifier::{Refused, Verifier};
+//! # async fn serve(jwt: &str) -> Result<(), curfew_verifier::BuildError> {
+//! use curfew_verifier::{Builder, Refused};
 //!
-//! let verifier = Verifier::builder()
-//!     .nodes(["http://127.0.0.1:7410", "http://127.0.0.1:7420", "http://127.0.0.1:7430"])
-//!     .api_key(key) // needs the scope revocations:read
-//!     .issuer("http://127.0.0.1:7410")
-//!     .observer(|fact| eprintln!("{fact:?}"))
-//!     .start()?;
-//! verifier.ready().await; // until then every JWT is refused as stale
+//! // Reads the variables that `curfew applications add` prints.
+//! let verifier = Builder::from_env()?.connect().await?;
 //! match verifier.verify(jwt) {
 //!     Ok(verified) => println!("hello {}", verified.claims().user_id),
 //!     Err(Refused::Stale { retry_after_seconds }) => println!("503, come back in {retry_after_seconds} s"),
@@ -23,6 +18,8 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! To log users in and manage their cookies, use the `curfew-sessions` crate.
 //!
 //! Optional features, all disabled by default:
 //!
@@ -83,6 +80,9 @@ pub use watch::{Ended, Reason, WATCHES_MAX, Watch};
 
 #[doc(hidden)]
 pub use build_error::ACCEPT_MAX;
+// Exported so that `curfew-sessions` shares the HTTP client, timers, and random numbers.
+#[doc(hidden)]
+pub use client::{HttpResponse, NodeClient, NodeRequest, jitter, nonce, sleep, timeout};
 #[doc(hidden)]
 pub use keys::Keys;
 #[doc(hidden)]

@@ -1,12 +1,17 @@
 //! The verifier's public interface.
 
-use crate::client::FollowerHandle;
+use crate::client::{FollowerHandle, timeout};
+use crate::core::Core;
 use crate::state::VerifierState;
 use crate::status::{Status, VerdictKind};
-use crate::watch::Watch;
+use crate::watch::{Reason, Watch};
 use crate::{Refused, Verified};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often [`Verifier::invalidated`] checks for a session change or an expired JWT.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Verifies a cluster's JWTs. Clones share the same state, and the feed follower stops when the
 /// last clone is dropped.
@@ -77,6 +82,39 @@ impl Verifier {
     /// was created.
     pub fn watch(&self, verified: &Verified) -> Watch {
         self.0.state.watches.watch(verified, &self.0.state.core)
+    }
+
+    /// Waits until an accepted JWT is no longer valid, and returns the reason. Use it to end a
+    /// stream or a WebSocket. It needs a tokio runtime.
+    ///
+    /// Like [`watch`](Self::watch), it reports a revocation immediately. It also reports a session
+    /// change or the JWT's expiration, within half a second.
+    pub async fn invalidated(&self, verified: &Verified) -> Refused {
+        let mut watch = self.watch(verified);
+        loop {
+            if let Err(reason) = self.core().recheck(verified.claims()) {
+                return reason;
+            }
+            if let Some(ended) = timeout(RECHECK_INTERVAL, watch.ended()).await {
+                return match ended.reason {
+                    Reason::Session | Reason::User | Reason::All | Reason::AnotherCluster => {
+                        Refused::Revoked
+                    }
+                    Reason::Key => Refused::KeyWithdrawn,
+                    Reason::Gap => Refused::Expired,
+                    Reason::TooManyWatches | Reason::Stopped => Refused::Stale {
+                        retry_after_seconds: 1,
+                    },
+                };
+            }
+        }
+    }
+
+    /// Returns the keys, revocations, and lease.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn core(&self) -> &Core {
+        &self.0.state.core
     }
 
     /// The current status of the verifier.

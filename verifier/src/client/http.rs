@@ -5,8 +5,9 @@ use super::timers;
 use super::tls::tls_fault;
 use crate::BuildError;
 use crate::events::Loss;
+use crate::feed::Position;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
-use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url};
+use reqwest::{Client, ClientBuilder, Method, RequestBuilder, Response, Url};
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,11 +44,15 @@ pub(super) struct HttpClient {
 }
 
 /// A fully buffered response.
-pub(super) struct HttpResponse {
-    pub(super) status: u16,
+pub struct HttpResponse {
+    /// The HTTP status.
+    pub status: u16,
     /// Whether the node reports that it is stale.
     pub(super) stale: bool,
-    pub(super) body: Vec<u8>,
+    /// The position of a write in the log.
+    pub position: Option<Position>,
+    /// The body.
+    pub body: Vec<u8>,
 }
 
 impl HttpClient {
@@ -133,6 +138,15 @@ impl HttpClient {
         }
     }
 
+    /// Starts a request that is authenticated with `bearer`, or by default with the API key.
+    pub(super) fn request(&self, method: Method, url: Url, bearer: Option<&str>) -> RequestBuilder {
+        let request = self.client.request(method, url);
+        match bearer {
+            Some(token) => request.bearer_auth(token),
+            None => self.with_api_key(request),
+        }
+    }
+
     fn with_api_key(&self, request: RequestBuilder) -> RequestBuilder {
         request
             .header(AUTHORIZATION, self.api_key.0.clone())
@@ -150,7 +164,7 @@ async fn fetch_with_timeout(
         .unwrap_or(Err(Loss::TimedOut))
 }
 
-async fn fetch(
+pub(super) async fn fetch(
     request: RequestBuilder,
     max_bytes: usize,
     header_timeout: Duration,
@@ -161,6 +175,8 @@ async fn fetch(
         .ok_or(Loss::TimedOut)?
         .map_err(|error| classify_http_error(&error))?;
     let stale = response.headers().contains_key("Curfew-Stale");
+    let position = response.headers().get("Curfew-Position");
+    let position = position.and_then(|value| value.to_str().ok()?.parse().ok());
     let mut body = Vec::new();
     while let Some(chunk) = response
         .chunk()
@@ -177,6 +193,7 @@ async fn fetch(
     Ok(HttpResponse {
         status: response.status().as_u16(),
         stale,
+        position,
         body,
     })
 }

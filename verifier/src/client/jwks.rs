@@ -79,6 +79,12 @@ async fn fetch(
     let mut stale_body = None;
     let changes = core.key_changes();
     for node in context.nodes_by_preference(nodes) {
+        if core.settings().issuer.is_none() {
+            let Some(issuer) = fetch_issuer(context, node, header_timeout).await else {
+                continue;
+            };
+            core.set_issuer(issuer);
+        }
         // Request keys for all algorithms, because old JWTs remain valid after the algorithm
         // changes.
         let Ok(url) = build_url(node, "/.well-known/jwks.json", &[("alg", "all")]) else {
@@ -110,4 +116,20 @@ async fn fetch(
     let stale_body = stale_body.filter(|_| core.keys().is_empty());
     let key_count = stale_body.and_then(|body| feed::store_jwks(core, &body).ok());
     key_count.map_or(FetchOutcome::Failed, FetchOutcome::StoredStale)
+}
+
+async fn fetch_issuer(context: &FollowerContext, node: &str, timeout: Duration) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct Metadata {
+        issuer: String,
+    }
+
+    let url = build_url(node, "/.well-known/openid-configuration", &[]).ok()?;
+    let response = context
+        .http
+        .get_public(url, JWKS_MAX_BYTES, timeout)
+        .await
+        .ok()?;
+    let Metadata { issuer } = serde_json::from_slice(&response.body).ok()?;
+    (response.status == 200 && !issuer.is_empty()).then_some(issuer)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Returns 128 random bits as base64url. A response that was written before the request cannot
 /// contain this value.
-pub(super) fn nonce() -> String {
+pub fn nonce() -> String {
     URL_SAFE_NO_PAD.encode(random_bytes::<16>())
 }
 
@@ -31,7 +31,7 @@ pub(super) fn full_jitter(duration: Duration) -> Duration {
 }
 
 /// Returns a random duration between `duration / 2` and `duration`.
-pub(super) fn jitter(duration: Duration) -> Duration {
+pub fn jitter(duration: Duration) -> Duration {
     duration / 2 + full_jitter(duration / 2)
 }
 

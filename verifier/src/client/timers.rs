@@ -11,12 +11,13 @@ use std::time::Duration;
 #[cfg(not(test))]
 use tokio::time;
 
-pub(super) async fn sleep(duration: Duration) {
+/// Waits for at least `duration`.
+pub async fn sleep(duration: Duration) {
     time::sleep(duration).await;
 }
 
 /// Returns the future's output, or `None` if it takes longer than `duration`.
-pub(super) async fn timeout<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub async fn timeout<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
     time::timeout(duration, future).await.ok()
 }
 

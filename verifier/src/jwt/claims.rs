@@ -46,7 +46,7 @@ impl Claims {
 
 /// Returns the log index of the last session change reflected in these claims, or 0 if the claim is
 /// missing or invalid.
-pub(crate) fn last_change_index(claims: &Map<String, Value>) -> u64 {
+pub fn last_change_index(claims: &Map<String, Value>) -> u64 {
     let index = claims.get("curfew_change").and_then(Value::as_u64);
     index.filter(|index| *index <= INTEGER_MAX).unwrap_or(0)
 }

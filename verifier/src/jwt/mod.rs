@@ -19,7 +19,6 @@ mod verifying_key;
 #[cfg(test)]
 mod wycheproof;
 
-pub(crate) use claims::last_change_index;
 pub use claims::{AllClaims, Claims};
 pub use error::{JWT_MAX_BYTES, JwsError, JwtError};
 pub use json::JsonError;
@@ -29,7 +28,7 @@ pub use text::{Audience, Text};
 pub use verifying_key::JwkError;
 
 #[doc(hidden)]
-pub use claims::{CLAIMS_DEPTH_MAX, INTEGER_MAX};
+pub use claims::{CLAIMS_DEPTH_MAX, INTEGER_MAX, last_change_index};
 #[doc(hidden)]
 pub use json::object;
 #[doc(hidden)]

@@ -57,8 +57,16 @@ impl CrossSite {
         }
     }
 
+    /// Returns the trusted origins, in the form that browsers send.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn trusted_origins(&self) -> &[String] {
+        self.trusted_origins.as_deref().unwrap_or_default()
+    }
+
     /// Whether the request may be forged. `authority` is the URI's host, HTTP/2's form of `Host`.
-    pub(super) fn is_forged<'a>(
+    #[doc(hidden)]
+    pub fn is_forged<'a>(
         &self,
         method: &str,
         authority: Option<&str>,

@@ -12,7 +12,6 @@ mod authenticator;
 #[cfg(any(feature = "actix-web", feature = "tower"))]
 mod caching;
 mod credential;
-#[cfg(any(feature = "actix-web", feature = "tower"))]
 mod cross_site;
 mod response;
 mod token_source;
@@ -20,7 +19,6 @@ mod token_source;
 pub mod tower;
 
 pub use credential::one_user;
-#[cfg(any(feature = "actix-web", feature = "tower"))]
 pub use cross_site::{CrossSite, NoOrigin};
 pub use response::Answer;
 pub use token_source::{Carrier, Malformed, NoCookieName};

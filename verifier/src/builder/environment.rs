@@ -1,0 +1,150 @@
+//! Reads a verifier's settings from the environment.
+
+use super::Builder;
+use crate::{BuildError, StaleMode};
+use std::time::Duration;
+
+impl Builder {
+    /// Reads the settings from the variables that `curfew applications add` prints. You can then
+    /// override them with the other methods.
+    ///
+    /// | Variable | Default |
+    /// |---|---|
+    /// | `CURFEW_URL`, separated by commas | `http://127.0.0.1:7400` |
+    /// | `CURFEW_API_KEY` or `CURFEW_KEY_FILE` | Required |
+    /// | `CURFEW_ISSUER`, separated by commas | The issuer that a node reports |
+    /// | `CURFEW_AUDIENCE` | `curfew` |
+    /// | `CURFEW_CA_FILE` | The system's CAs |
+    /// | `CURFEW_STALE`: `fail_closed`, `ask`, or `accept` | `fail_closed` |
+    /// | `CURFEW_ACCEPT_SECONDS` | Required with `accept` |
+    ///
+    /// # Errors
+    /// Returns [`BuildError::Environment`] if a variable is missing or invalid.
+    pub fn from_env() -> Result<Self, BuildError> {
+        Self::from_variables(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+    }
+
+    fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, BuildError> {
+        let variable = |name: &str| normalize(&lookup(name)?);
+        let file = |name: &str| {
+            variable(name)
+                .map(|path| read_file(name, &path))
+                .transpose()
+        };
+        let api_key = match variable("CURFEW_API_KEY") {
+            Some(key) => key,
+            None => file("CURFEW_KEY_FILE")?.ok_or_else(|| invalid(
+                "neither CURFEW_API_KEY nor CURFEW_KEY_FILE is set; run `curfew applications add NAME > NAME.env`, and export the variables in that file",
+            ))?,
+        };
+        let urls = variable("CURFEW_URL").unwrap_or_else(|| "http://127.0.0.1:7400".to_owned());
+        let stale = parse_stale_mode(variable("CURFEW_STALE"), variable("CURFEW_ACCEPT_SECONDS"))?;
+        let mut builder = Self::default()
+            .nodes(urls.split([',', ' ']).filter_map(normalize))
+            .api_key(api_key)
+            .stale(stale);
+        if let Some(issuers) = variable("CURFEW_ISSUER") {
+            let mut issuers = issuers.split(',').filter_map(normalize);
+            builder.settings.issuer = issuers.next();
+            builder.other_issuers = issuers.collect();
+        } else {
+            builder.discovers_issuer = true;
+        }
+        if let Some(audience) = variable("CURFEW_AUDIENCE") {
+            builder = builder.audience(audience);
+        }
+        // Without this feature, `build` rejects HTTPS addresses.
+        #[cfg(feature = "tls")]
+        if let Some(pem) = file("CURFEW_CA_FILE")? {
+            builder = builder.ca_pem(pem);
+        }
+        Ok(builder)
+    }
+}
+
+fn parse_stale_mode(
+    mode: Option<String>,
+    seconds: Option<String>,
+) -> Result<StaleMode, BuildError> {
+    match (mode.as_deref(), seconds.map(|seconds| seconds.parse())) {
+        (None | Some("fail_closed"), None) => Ok(StaleMode::FailClosed),
+        (Some("ask"), None) => Ok(StaleMode::AskANode),
+        (Some("accept"), Some(Ok(seconds))) => {
+            Ok(StaleMode::AcceptUntil(Duration::from_secs(seconds)))
+        }
+        (Some("accept"), _) => Err(invalid(
+            "CURFEW_STALE=accept requires a whole number in CURFEW_ACCEPT_SECONDS",
+        )),
+        (_, Some(_)) => Err(invalid(
+            "CURFEW_ACCEPT_SECONDS requires CURFEW_STALE=accept",
+        )),
+        _ => Err(invalid("CURFEW_STALE must be fail_closed, ask, or accept")),
+    }
+}
+
+/// Errors omit the path, because it may be an API key in the wrong variable.
+fn read_file(variable: &str, path: &str) -> Result<String, BuildError> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| invalid(&format!("cannot read the file in {variable}: {error}")))?;
+    normalize(&text).ok_or_else(|| invalid(&format!("the file in {variable} is empty")))
+}
+
+/// Strips the byte order mark, whitespace, and quotes that editors and shells add.
+fn normalize(text: &str) -> Option<String> {
+    let text = text.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\"'".contains(c));
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+fn invalid(message: &str) -> BuildError {
+    BuildError::Environment(message.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: (&str, &str) = ("CURFEW_API_KEY", "cfk_secret");
+
+    fn read(variables: &[(&str, &str)]) -> Result<Builder, BuildError> {
+        Builder::from_variables(|name| {
+            let variable = variables.iter().find(|variable| variable.0 == name)?;
+            Some(variable.1.to_owned())
+        })
+    }
+
+    #[test]
+    fn errors_identify_the_variable_without_its_value() {
+        for (variables, expected) in [
+            (&[][..], "applications add"),
+            (&[("CURFEW_KEY_FILE", "cfk_secret")], "CURFEW_KEY_FILE"),
+            (&[KEY, ("CURFEW_STALE", "open")], "must be fail_closed"),
+            (&[KEY, ("CURFEW_STALE", "accept")], "whole number"),
+            (
+                &[KEY, ("CURFEW_ACCEPT_SECONDS", "5")],
+                "requires CURFEW_STALE",
+            ),
+            (&[KEY, ("CURFEW_ISSUER", ",")], "set the issuer"),
+        ] {
+            let error = read(variables)
+                .and_then(Builder::build)
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains(expected) && !error.contains(KEY.1),
+                "{error}"
+            );
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn padding_and_quotes_are_ignored(padding in "[\u{feff}\r\n \"']{0,4}", name in "[a-zé]{1,9}") {
+            let value = format!("{padding}{name}{padding}");
+            let list = format!("{value}, {value}");
+            let builder = read(&[(KEY.0, &value), ("CURFEW_URL", &list), ("CURFEW_ISSUER", &list)]).unwrap();
+            assert_eq!(builder.nodes, [name.as_str(); 2]);
+            assert_eq!(builder.other_issuers, [name.as_str()]);
+            assert_eq!(builder.api_key, Some(name));
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Single requests to a node's HTTP API. The caller implements failover and retries.
+
+use super::http::{ApiKeyHeader, HttpClient, HttpResponse, fetch};
+use super::timers;
+use super::tls::Trust;
+use super::url::build_url;
+use crate::{BuildError, Loss};
+use std::sync::Arc;
+use std::time::Duration;
+
+const RESPONSE_MAX_BYTES: usize = 64 * 1024 * 1024;
+
+/// An HTTP client for a cluster's nodes.
+pub struct NodeClient {
+    http: HttpClient,
+    nodes: Vec<Arc<str>>,
+}
+
+/// A request to the HTTP API.
+#[derive(Default)]
+pub struct NodeRequest<'a> {
+    /// The HTTP method.
+    pub method: &'a str,
+    /// The path, which must begin with a slash.
+    pub path: &'a str,
+    /// The query parameters, not yet encoded.
+    pub query: &'a [(&'a str, &'a str)],
+    /// The credential to send instead of the API key.
+    pub bearer: Option<&'a str>,
+    /// An additional header.
+    pub header: Option<(&'static str, String)>,
+    /// The JSON body, or `Null` for none.
+    pub body: serde_json::Value,
+}
+
+impl NodeClient {
+    pub(crate) fn new(
+        nodes: Vec<Arc<str>>,
+        api_key: ApiKeyHeader,
+        trust: &Trust,
+    ) -> Result<Self, BuildError> {
+        let http = HttpClient::new(api_key, |client| trust.apply(client, &nodes))?;
+        Ok(Self { http, nodes })
+    }
+
+    /// Returns the addresses of the nodes. There is at least one.
+    #[must_use]
+    pub fn nodes(&self) -> &[Arc<str>] {
+        &self.nodes
+    }
+
+    /// Sends a request, and returns the response regardless of its status.
+    pub async fn send(
+        &self,
+        node: &str,
+        request: &NodeRequest<'_>,
+        timeout: Duration,
+    ) -> Result<HttpResponse, Loss> {
+        let url = build_url(node, request.path, request.query)?;
+        let method = request.method.parse().map_err(|_| Loss::Unreachable)?;
+        let mut builder = self.http.request(method, url, request.bearer);
+        if let Some((name, value)) = &request.header {
+            builder = builder.header(*name, value);
+        }
+        if !request.body.is_null() {
+            builder = builder
+                .header("content-type", "application/json")
+                .body(request.body.to_string());
+        }
+        let response = timers::timeout(timeout, fetch(builder, RESPONSE_MAX_BYTES, timeout));
+        response.await.unwrap_or(Err(Loss::TimedOut))
+    }
+}
