@@ -1,0 +1,177 @@
+//! A client for the application API.
+
+mod breaker;
+mod requests;
+mod responses;
+pub(crate) mod transport;
+
+pub use requests::{Change, Login, Revoke};
+pub use responses::{Device, Factor, Revoked, Secret, SessionInfo, SessionResponse};
+
+use crate::{Error, ErrorKind};
+use curfew_verifier::{NodeRequest, SessionId};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::{Access, Failover, Transport};
+
+pub(crate) const AUTHENTICATE_PATH: &str = "/v1/sessions/authenticate";
+
+/// Creates, checks, changes, and revokes sessions.
+///
+/// Each method tries the nodes in turn, for up to 3 seconds for a read and 10 seconds for a write.
+/// Retries never apply a write twice. If all of them fail, the error is [`ErrorKind::Unavailable`]
+/// if the write was not applied, and [`ErrorKind::OutcomeUnknown`] if it may have been.
+///
+/// ```
+/// use curfew_sessions::{Login, Revoke};
+/// # #[tokio::main] async fn main() -> Result<(), curfew_sessions::Error> {
+/// # let client = curfew_sessions::testing::Fake::new().curfew().client().clone();
+///
+/// client.start(Login::new("ada").claim("role", "admin")).await?;
+/// let result = client.revoke(Revoke::user("ada").confirm_everywhere()).await?;
+/// assert_eq!(result.revoked, 1);
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct Client(pub(crate) Arc<dyn Transport>);
+
+impl Client {
+    /// Creates a client from [the environment](curfew_verifier::Builder::from_env).
+    pub fn from_env() -> Result<Self, Error> {
+        Self::new(&curfew_verifier::Builder::from_env()?)
+    }
+
+    /// Creates a client with the nodes, API key, and CAs in `settings`.
+    pub fn new(settings: &curfew_verifier::Builder) -> Result<Self, Error> {
+        Ok(Self(Arc::new(Failover::new(settings.node_client()?))))
+    }
+
+    /// Creates a session. Only this response contains its session token.
+    pub async fn start(&self, login: Login) -> Result<SessionResponse, Error> {
+        self.request("POST", "/v1/sessions", login.0).await
+    }
+
+    /// Validates a session token, and returns the session with a current JWT.
+    pub async fn authenticate(&self, session_token: &str) -> Result<SessionResponse, Error> {
+        self.check(json!({"session_token": session_token})).await
+    }
+
+    /// Extends a session so that it lasts at least `ttl` from now.
+    pub async fn extend(
+        &self,
+        session_token: &str,
+        ttl: Duration,
+    ) -> Result<SessionResponse, Error> {
+        let body = json!({"session_token": session_token, "extend_seconds": ttl.as_secs()});
+        self.request("POST", AUTHENTICATE_PATH, body).await
+    }
+
+    /// Returns a session, even if it has ended.
+    pub async fn get(&self, id: SessionId) -> Result<SessionInfo, Error> {
+        let path = format!("/v1/sessions/{id}");
+        let response: SessionResponse = self.request("GET", &path, Value::Null).await?;
+        Ok(response.session)
+    }
+
+    /// Returns a user's active sessions, oldest first.
+    pub async fn list(&self, user_id: &str) -> Result<Vec<SessionInfo>, Error> {
+        #[derive(Deserialize)]
+        struct Page {
+            sessions: Vec<SessionInfo>,
+            next_cursor: Option<String>,
+        }
+
+        let mut sessions = Vec::new();
+        let mut cursor: Option<String> = None;
+        loop {
+            let mut query = vec![
+                ("user_id", user_id),
+                ("status", "active"),
+                ("limit", "1000"),
+            ];
+            query.extend(cursor.as_deref().map(|cursor| ("cursor", cursor)));
+            let mut request = new_request("GET", "/v1/users/sessions", Value::Null);
+            request.query = &query;
+            let page: Page = self.send(request, Access::Read).await?;
+            sessions.extend(page.sessions);
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(sessions);
+            }
+        }
+    }
+
+    /// Changes a session's claims or attributes, or adds a factor.
+    pub async fn change(&self, id: SessionId, change: Change) -> Result<SessionResponse, Error> {
+        self.request("PATCH", &format!("/v1/sessions/{id}"), change.0)
+            .await
+    }
+
+    /// Revokes sessions. An unknown or ended session is not an error.
+    pub async fn revoke(&self, revoke: Revoke) -> Result<Revoked, Error> {
+        self.request("POST", "/v1/sessions/revoke", revoke.0).await
+    }
+
+    /// Calls a JSON route that has no dedicated method. To send no body, pass [`Value::Null`].
+    pub async fn request<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        body: Value,
+    ) -> Result<T, Error> {
+        // Without the slash, the path could change the host that receives the API key.
+        let access = match (method, path.starts_with('/')) {
+            ("GET", true) => Access::Read,
+            ("POST" | "PUT" | "PATCH" | "DELETE", true) => Access::Write,
+            _ => {
+                return Err(Error::settings(
+                    "specify a method such as GET and a path that begins with /",
+                ));
+            }
+        };
+        self.send(new_request(method, path, body), access).await
+    }
+
+    pub(crate) async fn check(&self, body: Value) -> Result<SessionResponse, Error> {
+        self.send(new_request("POST", AUTHENTICATE_PATH, body), Access::Read)
+            .await
+    }
+
+    pub(crate) async fn send<T: DeserializeOwned>(
+        &self,
+        request: NodeRequest<'_>,
+        access: Access,
+    ) -> Result<T, Error> {
+        // The parser's message is discarded, because it can quote a token.
+        serde_json::from_value(self.0.send(request, access).await?).map_err(|_| {
+            let kind = match access {
+                Access::Read => ErrorKind::Invalid,
+                Access::Write => ErrorKind::OutcomeUnknown,
+            };
+            Error::new(
+                kind,
+                "unexpected_response",
+                "the response does not have the expected fields",
+            )
+        })
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+pub(crate) fn new_request<'a>(method: &'a str, path: &'a str, body: Value) -> NodeRequest<'a> {
+    NodeRequest {
+        method,
+        path,
+        body,
+        ..NodeRequest::default()
+    }
+}

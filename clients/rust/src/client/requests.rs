@@ -1,0 +1,139 @@
+//! Request builders. They don't implement `Debug`, because they can contain credentials.
+
+use curfew_verifier::SessionId;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// A session to create for a user whom you have authenticated.
+#[derive(Clone)]
+#[must_use]
+pub struct Login(pub(crate) Value);
+
+impl Login {
+    /// Describes a session with the cluster's default lifetime.
+    pub fn new(user_id: impl Into<String>) -> Self {
+        Self(json!({"user_id": user_id.into(), "factors": []}))
+    }
+
+    /// Records a factor that you have verified, such as `pwd` or `otp` (RFC 8176).
+    pub fn factor(mut self, method: &str) -> Self {
+        let factors = self.0["factors"].as_array_mut();
+        factors
+            .expect("`new` creates the array")
+            .push(json!({"method": method}));
+        self
+    }
+
+    /// Adds a claim, such as a role, to the session's JWTs.
+    pub fn claim(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.0["claims"][name] = value.into();
+        self
+    }
+
+    /// Stores a value with the session, without including it in JWTs.
+    pub fn attribute(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.0["attributes"][name] = value.into();
+        self
+    }
+
+    /// Sets the session's lifetime, in whole seconds.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.0["ttl_seconds"] = ttl.as_secs().into();
+        self
+    }
+
+    /// Sets the session's idle timeout, in whole seconds.
+    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
+        self.0["idle_timeout_seconds"] = timeout.as_secs().into();
+        self
+    }
+
+    /// Links the session to an ID token that you have verified, so that a logout at the identity
+    /// provider revokes it.
+    pub fn id_token(mut self, id_token: &str) -> Self {
+        self.0["id_token"] = id_token.into();
+        self
+    }
+}
+
+/// A change to a session.
+#[derive(Clone, Default)]
+#[must_use]
+pub struct Change(pub(crate) Value);
+
+impl Change {
+    /// Describes an empty change.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Records a factor that you have just verified. This also replaces the session token.
+    pub fn factor(mut self, method: &str) -> Self {
+        self.0["add_factor"] = json!({"method": method});
+        self
+    }
+
+    /// Sets a claim, or removes it if `value` is null.
+    pub fn claim(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.0["claims"][name] = value.into();
+        self
+    }
+
+    /// Sets an attribute, or removes it if `value` is null.
+    pub fn attribute(mut self, name: &str, value: impl Into<Value>) -> Self {
+        self.0["attributes"][name] = value.into();
+        self
+    }
+
+    /// Makes verifiers reject the JWTs with the old claims. Otherwise, other processes may use
+    /// those JWTs until they expire.
+    pub fn apply_now(mut self) -> Self {
+        self.0["apply"] = "now".into();
+        self
+    }
+}
+
+/// The sessions to revoke.
+#[derive(Clone)]
+#[must_use]
+pub struct Revoke(pub(crate) Value);
+
+impl Revoke {
+    /// Selects one session.
+    pub fn session(id: SessionId) -> Self {
+        Self(json!({"session_id": id.to_string()}))
+    }
+
+    /// Selects the session that a session token belongs to.
+    pub fn token(session_token: &str) -> Self {
+        Self(json!({"session_token": session_token}))
+    }
+
+    /// Selects the session that a JWT belongs to.
+    pub fn jwt(jwt: &str) -> Self {
+        Self(json!({"session_jwt": jwt}))
+    }
+
+    /// Selects all of a user's sessions.
+    pub fn user(user_id: &str) -> Self {
+        Self(json!({"user_id": user_id}))
+    }
+
+    /// Keeps one of the user's sessions active.
+    pub fn except(mut self, id: SessionId) -> Self {
+        self.0["except_session_id"] = id.to_string().into();
+        self
+    }
+
+    /// Records the reason for the revocation.
+    pub fn reason(mut self, reason: &str) -> Self {
+        self.0["reason"] = reason.into();
+        self
+    }
+
+    /// Waits until all nodes and verifiers reject the sessions.
+    pub fn confirm_everywhere(mut self) -> Self {
+        self.0["confirm"] = "everywhere".into();
+        self
+    }
+}

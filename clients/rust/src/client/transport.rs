@@ -1,0 +1,212 @@
+//! Tries a call on each node in turn until one returns a result or the timeout expires.
+
+use super::breaker::Breaker;
+use crate::{BoxFuture, Error, ErrorKind, lock};
+use curfew_verifier::clock::{Clock as _, SystemClock};
+use curfew_verifier::feed::Position;
+use curfew_verifier::{Loss, NodeClient, NodeRequest, TlsFault, jitter, nonce, sleep};
+use serde_json::Value;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// Reads don't need a leader, so they don't have to outlast an election.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+/// Delivers calls to a real or fake cluster.
+pub(crate) trait Transport: Send + Sync {
+    fn send<'a>(
+        &'a self,
+        request: NodeRequest<'a>,
+        access: Access,
+    ) -> BoxFuture<'a, Result<Value, Error>>;
+}
+
+pub(super) struct Failover {
+    http: NodeClient,
+    /// The index of the node to try first.
+    preferred: AtomicUsize,
+    /// The position of the latest write. Reads send it, so that they see that write on any node.
+    position: Mutex<Option<Position>>,
+    /// Separate, because a cluster with full disks still serves reads.
+    reads: Breaker,
+    writes: Breaker,
+}
+
+/// A call, and what its attempts have revealed so far.
+struct Call<'a> {
+    request: NodeRequest<'a>,
+    access: Access,
+    may_be_applied: bool,
+    /// Whether a node kept the call waiting, as opposed to refusing or closing the connection.
+    was_slow: bool,
+}
+
+impl Transport for Failover {
+    fn send<'a>(
+        &'a self,
+        mut request: NodeRequest<'a>,
+        access: Access,
+    ) -> BoxFuture<'a, Result<Value, Error>> {
+        request.header = match access {
+            Access::Write => Some(("idempotency-key", nonce())),
+            Access::Read => lock(&self.position)
+                .as_ref()
+                .map(|position| ("curfew-position", position.to_string())),
+        };
+        Box::pin(async move {
+            let mut call = Call {
+                request,
+                access,
+                may_be_applied: false,
+                was_slow: false,
+            };
+            self.retry(&mut call).await.map_err(|mut error| {
+                if access == Access::Write && call.may_be_applied {
+                    error.kind = ErrorKind::OutcomeUnknown;
+                }
+                error
+            })
+        })
+    }
+}
+
+impl Failover {
+    pub(super) fn new(http: NodeClient) -> Self {
+        Self {
+            http,
+            preferred: AtomicUsize::new(0),
+            position: Mutex::default(),
+            reads: Breaker::default(),
+            writes: Breaker::default(),
+        }
+    }
+
+    async fn retry(&self, call: &mut Call<'_>) -> Result<Value, Error> {
+        let (breaker, timeout) = match call.access {
+            Access::Read => (&self.reads, READ_TIMEOUT),
+            Access::Write => (&self.writes, WRITE_TIMEOUT),
+        };
+        let probe = breaker.admit(now())?;
+        let deadline = now() + timeout;
+        let nodes = self.http.nodes();
+        // Reserve time for two more nodes, in case one hangs.
+        let attempt_timeout = timeout / nodes.len().min(3) as u32;
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut index = first;
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let error = match self.attempt(&nodes[index], call, attempt_timeout).await {
+                Err(error) if error.kind == ErrorKind::Unavailable => error,
+                result => {
+                    breaker.record_response();
+                    return result;
+                }
+            };
+            index = (index + 1) % nodes.len();
+            self.preferred.store(index, Ordering::Relaxed);
+            let has_tried_all = index == first;
+            if now() + backoff >= deadline || (has_tried_all && probe.is_some()) {
+                // These calls wait for other machines, so they can fail while the rest succeed.
+                let body = &call.request.body;
+                if body["confirm"] != "everywhere" && body["consistency"] != "strict" {
+                    breaker.record_failure(now(), call.was_slow, &error);
+                }
+                return Err(error);
+            }
+            if has_tried_all {
+                sleep(jitter(backoff)).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        node: &str,
+        call: &mut Call<'_>,
+        timeout: Duration,
+    ) -> Result<Value, Error> {
+        let response = self
+            .http
+            .send(node, &call.request, timeout)
+            .await
+            .map_err(|failure| {
+                call.was_slow |= failure == Loss::TimedOut;
+                call.may_be_applied |= match &failure {
+                    Loss::Tls(fault) => matches!(fault, TlsFault::Other(_)),
+                    failure => *failure != Loss::Unreachable,
+                };
+                Error::unavailable(format!("{node}: {failure}"))
+            })?;
+        let body = match (response.status, serde_json::from_slice(&response.body)) {
+            (204, _) => Value::Null,
+            (200..300, Ok(body)) => body,
+            (status, body) => {
+                let error = parse_problem(status, &body.unwrap_or_default());
+                call.was_slow = true;
+                // A proxy's error doesn't reveal whether it forwarded the request.
+                call.may_be_applied |=
+                    matches!(status, 410 | 500 | 504) || error.code() == "unexpected_response";
+                if error.code() == "position_ahead" && call.access == Access::Read {
+                    // The cluster was restored from a backup that predates the latest write.
+                    *lock(&self.position) = None;
+                    call.request.header = None;
+                }
+                return Err(error);
+            }
+        };
+        if let Some(new) = response.position {
+            let mut latest = lock(&self.position);
+            if latest
+                .as_ref()
+                .is_none_or(|old| old.cluster != new.cluster || old.index < new.index)
+            {
+                *latest = Some(new);
+            }
+        }
+        Ok(body)
+    }
+}
+
+fn parse_problem(status: u16, problem: &Value) -> Error {
+    // The code is copied to a response header.
+    let is_code = |code: &&str| {
+        code.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    let code = problem["code"]
+        .as_str()
+        .filter(is_code)
+        .unwrap_or("unexpected_response");
+    let kind = match (status, code) {
+        (408 | 429 | 502..=504, _) | (_, "position_ahead") => ErrorKind::Unavailable,
+        (_, "unexpected_response" | "api_key_missing" | "api_key_invalid") => ErrorKind::Invalid,
+        (_, "reauthentication_required") => ErrorKind::StepUpRequired,
+        (401, _) => ErrorKind::LoginRequired,
+        (404, "session_not_found") => ErrorKind::NotFound,
+        (409, _) => ErrorKind::Conflict,
+        _ => ErrorKind::Invalid,
+    };
+    match problem["detail"].as_str() {
+        Some(detail) => Error::new(kind, code, detail),
+        None => Error::new(
+            kind,
+            code,
+            format!("received status {status}, but not from Curfew; check CURFEW_URL"),
+        ),
+    }
+}
+
+fn now() -> Duration {
+    Duration::from_micros(SystemClock.boot_us())
+}

@@ -1,0 +1,92 @@
+//! The application's connection to a cluster.
+
+use crate::error::warn;
+use crate::identity::checker::Checker;
+use crate::web::cookie::CookiePolicy;
+use crate::{Client, CookieSettings, Error};
+use curfew_verifier::{Fact, Verifier};
+use std::fmt;
+use std::sync::Arc;
+
+/// A connection to a cluster. Create one per process, and clone it as needed.
+#[derive(Clone)]
+pub struct Curfew {
+    pub(crate) checker: Arc<Checker>,
+    pub(crate) cookies: Arc<CookiePolicy>,
+}
+
+/// A [`Curfew`] that is not connected yet. To specify the connection settings in code, convert a
+/// [`verifier::Builder`](curfew_verifier::Builder) with `Builder::from`.
+#[derive(Debug)]
+pub struct Builder(curfew_verifier::Builder);
+
+impl Curfew {
+    /// Reads [the variables](curfew_verifier::Builder::from_env) that `curfew applications add`
+    /// prints.
+    pub fn from_env() -> Result<Builder, Error> {
+        Ok(Builder(
+            curfew_verifier::Builder::from_env()?.observer(log_event),
+        ))
+    }
+
+    /// Replaces the cookie and cross-site settings. Fails if a setting is invalid.
+    pub fn with_cookies(self, settings: CookieSettings) -> Result<Self, Error> {
+        let cookies = Arc::new(CookiePolicy::new(settings)?);
+        Ok(Self { cookies, ..self })
+    }
+
+    /// Returns the client, for operations such as revoking another user's sessions.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.checker.client
+    }
+
+    /// Returns the verifier, for example to report its status in a health check.
+    #[must_use]
+    pub fn verifier(&self) -> &Verifier {
+        &self.checker.verifier
+    }
+
+    pub(crate) fn new(client: Client, verifier: Verifier) -> Self {
+        let cookies = CookiePolicy::new(CookieSettings::new()).expect("the defaults are valid");
+        Self {
+            checker: Arc::new(Checker::new(client, verifier)),
+            cookies: Arc::new(cookies),
+        }
+    }
+}
+
+impl Builder {
+    /// Connects to the cluster. Fails if the API key is rejected, a certificate is not trusted, or
+    /// no node is ready within 30 seconds.
+    pub async fn connect(self) -> Result<Curfew, Error> {
+        Ok(Curfew::new(Client::new(&self.0)?, self.0.connect().await?))
+    }
+
+    /// Connects in the background, so that the application can start during an outage.
+    pub fn start(self) -> Result<Curfew, Error> {
+        Ok(Curfew::new(Client::new(&self.0)?, self.0.start()?))
+    }
+}
+
+impl From<curfew_verifier::Builder> for Builder {
+    fn from(settings: curfew_verifier::Builder) -> Self {
+        Self(settings)
+    }
+}
+
+impl fmt::Debug for Curfew {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Curfew").field(self.verifier()).finish()
+    }
+}
+
+fn log_event(event: &Fact) {
+    match event {
+        Fact::Stale => warn("the revocation feed is interrupted; reconnecting"),
+        Fact::KeyRefused { node, status } => {
+            warn(format!("{node} rejected the API key with status {status}"))
+        }
+        _ => log::debug!(target: "curfew_sessions", "{event:?}"),
+    }
+}

@@ -1,0 +1,178 @@
+//! Errors, and the HTTP responses that represent them.
+
+use curfew_verifier::{BuildError, Refused};
+use std::fmt;
+use std::io::Write as _;
+
+/// The category of an [`Error`], which determines how to handle it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The user is not logged in, or the session has ended (401).
+    LoginRequired,
+    /// The session is active, but the user must verify a factor (401).
+    StepUpRequired,
+    /// The request may be forged, or is not allowed during an impersonation (403).
+    Forbidden,
+    /// The session does not exist (404).
+    NotFound,
+    /// The request conflicts with the cluster's state, such as the user's session limit (409).
+    Conflict,
+    /// No node could handle the request, and it was not applied (503). Don't log the user out.
+    Unavailable,
+    /// A write may or may not have been applied (503).
+    OutcomeUnknown,
+    /// The application's settings, API key, or request are invalid (500).
+    Invalid,
+}
+
+/// An error from Curfew. A handler can return it to send a problem document (RFC 9457). It never
+/// contains a credential.
+#[derive(Clone, Debug)]
+pub struct Error {
+    pub(crate) kind: ErrorKind,
+    code: String,
+    message: String,
+    /// Step-up parameters for `WWW-Authenticate` (RFC 9470).
+    pub(crate) challenge: String,
+}
+
+impl Error {
+    /// Returns the category.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Returns the stable error code, such as `session_revoked`.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        &self.code
+    }
+
+    /// Returns the HTTP status to send to your application's user.
+    #[must_use]
+    pub fn status(&self) -> u16 {
+        match self.kind {
+            ErrorKind::LoginRequired | ErrorKind::StepUpRequired => 401,
+            ErrorKind::Forbidden => 403,
+            ErrorKind::NotFound => 404,
+            ErrorKind::Conflict => 409,
+            ErrorKind::Invalid => 500,
+            ErrorKind::Unavailable | ErrorKind::OutcomeUnknown => 503,
+        }
+    }
+
+    pub(crate) fn new(kind: ErrorKind, code: &str, message: impl fmt::Display) -> Self {
+        Self {
+            kind,
+            code: code.to_owned(),
+            message: message.to_string(),
+            challenge: String::new(),
+        }
+    }
+
+    pub(crate) fn settings(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Invalid, "invalid_settings", message)
+    }
+
+    pub(crate) fn unavailable(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Unavailable, "no_answer", message)
+    }
+
+    pub(crate) fn missing_token() -> Self {
+        Self::new(ErrorKind::LoginRequired, "token_missing", "log in first")
+    }
+
+    pub(crate) fn cross_site() -> Self {
+        let message = "a page on another site sent this request; if that site is yours, add it to trusted_origins";
+        Self::new(ErrorKind::Forbidden, "cross_site_request", message)
+    }
+
+    pub(crate) fn requires_login(&self) -> bool {
+        self.kind == ErrorKind::LoginRequired
+    }
+
+    pub(crate) fn has_session_ended(&self) -> bool {
+        matches!(self.code(), "session_revoked" | "session_expired")
+    }
+
+    /// Returns the response's headers and body, which don't reveal addresses or settings.
+    pub(crate) fn render(&self) -> (Vec<(&'static str, String)>, String) {
+        let mut headers = vec![
+            ("content-type", "application/problem+json".to_owned()),
+            ("cache-control", "no-store".to_owned()),
+        ];
+        let (code, detail) = match self.status() {
+            401 => {
+                headers.push(("www-authenticate", self.www_authenticate()));
+                (self.code(), self.message.as_str())
+            }
+            500 => {
+                warn(self);
+                (
+                    "internal",
+                    "the server cannot use sessions; see its log for the cause",
+                )
+            }
+            503 => {
+                headers.push(("retry-after", "1".to_owned()));
+                (
+                    self.code(),
+                    "sessions are temporarily unavailable; try again",
+                )
+            }
+            _ => (self.code(), self.message.as_str()),
+        };
+        let body = serde_json::json!({"status": self.status(), "code": code, "detail": detail});
+        (headers, body.to_string())
+    }
+
+    fn www_authenticate(&self) -> String {
+        let error = match self.kind {
+            ErrorKind::StepUpRequired => "insufficient_user_authentication",
+            _ if self.code == "token_missing" => return "Bearer".to_owned(),
+            _ => "invalid_token",
+        };
+        format!(
+            r#"Bearer error="{error}", error_description="{}"{}"#,
+            self.code, self.challenge
+        )
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.message, self.code)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<Refused> for Error {
+    fn from(rejection: Refused) -> Self {
+        let kind = match rejection {
+            Refused::Stale { .. } => ErrorKind::Unavailable,
+            _ => ErrorKind::LoginRequired,
+        };
+        Self::new(kind, rejection.code(), &rejection)
+    }
+}
+
+impl From<BuildError> for Error {
+    fn from(error: BuildError) -> Self {
+        match error {
+            BuildError::Connect(_) => Self::new(ErrorKind::Unavailable, "connect_failed", error),
+            _ => Self::settings(error),
+        }
+    }
+}
+
+/// Logs a warning, or prints it if the application has no logger.
+pub(crate) fn warn(message: impl fmt::Display) {
+    if log::max_level() == log::LevelFilter::Off {
+        let _ = writeln!(std::io::stderr(), "curfew: {message}");
+    } else {
+        log::warn!(target: "curfew_sessions", "{message}");
+    }
+}

@@ -1,0 +1,200 @@
+//! The logged-in user, and step-up requirements.
+
+use super::checker::{Checker, is_session_token};
+use super::jwt::Jwt;
+use crate::{Error, ErrorKind};
+use curfew_verifier::jwt::Claims;
+use curfew_verifier::{SessionId, jitter, sleep};
+use serde::Deserialize;
+use serde_json::Value;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+const STREAM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The logged-in user. As a handler's argument, it responds with 401 if nobody is logged in, and
+/// with 503 if Curfew cannot check the session.
+///
+/// To make the login optional, use [`OptionalUser`]. Don't use `Option<User>` in actix-web, which
+/// turns every error into `None`, including an outage.
+#[derive(Clone)]
+pub struct User {
+    pub(crate) checker: Arc<Checker>,
+    pub(crate) jwt: Arc<Jwt>,
+    /// The session token or JWT that authenticated the request.
+    pub(crate) credential: Arc<str>,
+    pub(crate) uses_cookie: bool,
+}
+
+/// A handler argument that contains `None` if nobody is logged in. It still responds with 503 if
+/// Curfew cannot check the session.
+#[derive(Clone, Debug)]
+pub struct OptionalUser(pub Option<User>);
+
+/// An assurance level. The cluster's policy defines which factors reach each level.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Acr {
+    /// Any login.
+    Aal1 = 1,
+    /// Two factors, such as `pwd` and `otp`.
+    Aal2,
+    /// Two factors, including a hardware key.
+    Aal3,
+}
+
+/// How strong and how recent a login must be. See [`User::require`].
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use]
+pub struct StepUp {
+    acr: Option<Acr>,
+    max_age_seconds: Option<u64>,
+}
+
+impl StepUp {
+    /// Accepts any login.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Requires at least this assurance level.
+    pub fn acr(mut self, acr: Acr) -> Self {
+        self.acr = Some(acr);
+        self
+    }
+
+    /// Requires a factor that was verified within this time.
+    pub fn max_age(mut self, max_age: Duration) -> Self {
+        self.max_age_seconds = Some(max_age.as_secs());
+        self
+    }
+}
+
+impl User {
+    /// Returns the user's ID.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        self.claims().user_id.as_str()
+    }
+
+    /// Returns the session's ID, which is not a secret.
+    #[must_use]
+    pub fn session_id(&self) -> SessionId {
+        self.claims().session_id
+    }
+
+    /// Returns the claims. To read a custom claim, call `user.claims().get("role")`.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        &self.jwt.claims
+    }
+
+    /// Returns the JWT, for requests to your other services. Don't log it.
+    #[must_use]
+    pub fn jwt(&self) -> &str {
+        &self.jwt.encoded
+    }
+
+    /// Returns the session token, for clients that don't use cookies, or `None` if the request has
+    /// only a JWT. Don't log it.
+    #[must_use]
+    pub fn session_token(&self) -> Option<&str> {
+        is_session_token(&self.credential).then_some(&*self.credential)
+    }
+
+    /// Returns the staff member who is impersonating the user, if any.
+    #[must_use]
+    pub fn actor(&self) -> Option<&str> {
+        self.claims().get("act")?["sub"].as_str()
+    }
+
+    /// Fails with [`ErrorKind::StepUpRequired`] if the login is too weak or too old.
+    ///
+    /// ```
+    /// use curfew_sessions::{Acr, Error, StepUp, User};
+    /// use std::time::Duration;
+    ///
+    /// async fn delete_account(user: User) -> Result<&'static str, Error> {
+    ///     user.require(StepUp::new().acr(Acr::Aal2).max_age(Duration::from_secs(300)))?;
+    ///     Ok("deleted")
+    /// }
+    /// ```
+    pub fn require(&self, step_up: StepUp) -> Result<(), Error> {
+        let claim = |name| self.claims().get(name).unwrap_or(&Value::Null);
+        // Without factors, `auth_time` is only the start of the session.
+        let verified_at = claim("auth_time")
+            .as_u64()
+            .filter(|_| claim("amr")[0].is_string());
+        let now = self.checker.verifier.core().now_ms() / 1000;
+        let is_recent = |max_age| verified_at.is_some_and(|at| now.saturating_sub(at) < max_age);
+        if Acr::deserialize(claim("acr")).ok() >= step_up.acr
+            && step_up.max_age_seconds.is_none_or(is_recent)
+        {
+            return Ok(());
+        }
+        let message = "this action requires a stronger or more recent login; verify a factor";
+        let mut error = Error::new(
+            ErrorKind::StepUpRequired,
+            "reauthentication_required",
+            message,
+        );
+        error.challenge.extend(
+            step_up
+                .acr
+                .map(|acr| format!(r#", acr_values="aal{}""#, acr as u8)),
+        );
+        error.challenge.extend(
+            step_up
+                .max_age_seconds
+                .map(|age| format!(r#", max_age="{age}""#)),
+        );
+        Err(error)
+    }
+
+    /// Checks the session again, and returns the user with the current claims. This normally needs
+    /// no network call, so a stream can do it for every message.
+    pub async fn reload(&self) -> Result<Self, Error> {
+        let jwt = self
+            .checker
+            .check(&self.credential)
+            .await?
+            .ok_or_else(Error::missing_token)?;
+        Ok(Self {
+            jwt,
+            ..self.clone()
+        })
+    }
+
+    /// Waits until the session ends, and returns the reason. Use it to close a WebSocket.
+    ///
+    /// It also returns if the JWT expires or becomes outdated and cannot be renewed, either because
+    /// the request has no session token or because no node is available.
+    pub async fn ended(&self) -> Error {
+        let core = self.checker.verifier.core();
+        let mut user = self.clone();
+        loop {
+            // Check before sleeping, because a busy `select!` loop keeps restarting this future.
+            let is_invalid = core.recheck(user.claims()).is_err();
+            let permit = self.checker.stream_checks.try_acquire();
+            if is_invalid || permit.is_ok() {
+                match user.reload().await {
+                    Ok(current) => user = current,
+                    Err(error) if is_invalid || error.requires_login() => return error,
+                    Err(_) => {}
+                }
+            }
+            drop(permit);
+            sleep(jitter(STREAM_CHECK_INTERVAL)).await;
+        }
+    }
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("User")
+            .field(&self.id())
+            .field(&self.session_id())
+            .finish()
+    }
+}

@@ -1,0 +1,33 @@
+#![doc = include_str!("../README.md")]
+#![warn(missing_docs)]
+// Without a framework, nothing creates a `Session`, but the client is still useful.
+#![cfg_attr(not(any(feature = "actix-web", feature = "axum")), allow(dead_code))]
+
+#[cfg(feature = "actix-web")]
+pub mod actix;
+#[cfg(feature = "axum")]
+pub mod axum;
+pub mod client;
+mod curfew;
+mod error;
+mod identity;
+#[cfg(feature = "testing")]
+pub mod testing;
+mod web;
+
+pub use client::{Change, Client, Device, Login, Revoke};
+pub use curfew::{Builder, Curfew};
+/// The crate that verifies JWTs, and has the connection settings.
+pub use curfew_verifier as verifier;
+pub use error::{Error, ErrorKind};
+pub use identity::user::{Acr, OptionalUser, StepUp, User};
+pub use web::cookie::CookieSettings;
+pub use web::session::Session;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,108 @@
+//! An in-memory cluster for testing handlers without a node.
+
+mod cluster;
+mod issuer;
+
+use crate::client::transport::{Access, Transport};
+use crate::{BoxFuture, Client, Curfew, Error, Login, lock};
+use cluster::Cluster;
+use curfew_verifier::NodeRequest;
+use serde_json::Value;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// A fake cluster. It signs real JWTs, so your tests run the real middleware and verifier.
+///
+/// Its clock stands still until you call [`advance`](Self::advance). It doesn't enforce limits or
+/// idle timeouts, and it doesn't notify `Verifier::watch`.
+///
+/// ```
+/// use actix_web::{App, test, web};
+/// use curfew_sessions::{Login, User, testing::Fake};
+///
+/// # actix_web::rt::System::new().block_on(async {
+/// let fake = Fake::new();
+/// let me = web::get().to(async |user: User| user.id().to_owned());
+/// let app = test::init_service(App::new().wrap(fake.curfew().actix()).route("/", me)).await;
+///
+/// let request = test::TestRequest::get().insert_header(fake.login(Login::new("ada")));
+/// assert_eq!(test::call_and_read_body(&app, request.to_request()).await, "ada");
+/// # });
+/// ```
+#[derive(Clone)]
+pub struct Fake {
+    cluster: Arc<Mutex<Cluster>>,
+    curfew: Curfew,
+}
+
+impl Fake {
+    /// Creates an empty cluster.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::with_audience("curfew")
+    }
+
+    /// Creates an empty cluster for an application with this audience, which must not be empty.
+    #[must_use]
+    pub fn with_audience(audience: &str) -> Self {
+        let cluster = Cluster::new(audience);
+        let verifier = cluster.issuer.verifier.clone();
+        let cluster = Arc::new(Mutex::new(cluster));
+        Self {
+            curfew: Curfew::new(Client(cluster.clone()), verifier),
+            cluster,
+        }
+    }
+
+    /// Returns the connection to pass to your application.
+    #[must_use]
+    pub fn curfew(&self) -> Curfew {
+        self.curfew.clone()
+    }
+
+    /// Creates a session, and returns the name and value of a header that authenticates with it.
+    #[must_use]
+    pub fn login(&self, login: Login) -> (&'static str, String) {
+        let response = lock(&self.cluster).start(&login.0);
+        let token = response["session_token"].as_str().unwrap_or_default();
+        ("authorization", format!("Bearer {token}"))
+    }
+
+    /// Moves the clock forward, so that JWTs and sessions expire and factors age.
+    pub fn advance(&self, duration: Duration) {
+        lock(&self.cluster).issuer.advance(duration);
+    }
+
+    /// Starts or ends an outage. This advances the clock by two seconds.
+    pub fn set_available(&self, is_available: bool) {
+        lock(&self.cluster).issuer.is_available = is_available;
+        self.advance(Duration::from_millis(issuer::LEASE_MS));
+    }
+
+    /// Returns the number of calls that the cluster has received.
+    #[must_use]
+    pub fn calls(&self) -> u64 {
+        lock(&self.cluster).calls
+    }
+}
+
+impl Default for Fake {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Transport for Mutex<Cluster> {
+    fn send<'a>(
+        &'a self,
+        request: NodeRequest<'a>,
+        _: Access,
+    ) -> BoxFuture<'a, Result<Value, Error>> {
+        Box::pin(async move {
+            let response = lock(self).respond(&request);
+            // Let other requests run, as they would while a response crosses the network.
+            tokio::task::yield_now().await;
+            response
+        })
+    }
+}

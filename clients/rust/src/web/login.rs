@@ -1,0 +1,262 @@
+//! Logins, logouts, and changes to the current session.
+
+use super::session::{Context, NEW_LOGIN_REASON, Session};
+use crate::client::{Secret, SessionResponse};
+use crate::identity::checker::is_session_token;
+use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
+use curfew_verifier::SessionId;
+use serde_json::json;
+use std::time::Duration;
+
+const USER_AGENT_MAX_BYTES: usize = 512;
+
+/// A credential in the request whose session may still be active.
+struct Presented {
+    credential: String,
+    /// `None` if the credential was rejected, for example because it is an expired JWT.
+    session_id: Option<SessionId>,
+}
+
+impl Session {
+    /// Logs a user in and sets the cookie. Call it after you have checked the password. It revokes
+    /// the browser's previous session, which prevents session fixation.
+    pub async fn login(&self, mut login: Login) -> Result<User, Error> {
+        let context = &self.0;
+        context.ensure_cookie_is_writable()?;
+        if context.cookies.is_forged(&context.request) && !context.request.is_callback {
+            return Err(Error::cross_site());
+        }
+        context.add_defaults(&mut login);
+        let mut previous = context.presented_cookies().await?;
+        if let Some(bearer) = context.request.bearer().filter(|_| previous.is_empty()) {
+            previous.extend(
+                context
+                    .classify(bearer)
+                    .await?
+                    .filter(|bearer| bearer.session_id.is_some()),
+            );
+        }
+        // The node replaces one session atomically, so a login succeeds at the session limit.
+        let replaced = previous
+            .iter()
+            .position(|old| old.session_id.is_some() && is_session_token(&old.credential));
+        let replaced = replaced.map(|index| previous.remove(index));
+        if let Some(old) = &replaced {
+            login.0["replaces_token"] = json!(old.credential);
+        }
+        let response = context.checker.client.start(login).await?;
+        if let Some(id) = replaced.and_then(|old| old.session_id) {
+            context.checker.record_revocation(id);
+        }
+        context.revoke(&previous, NEW_LOGIN_REASON).await?;
+        let token = response.session_token.as_ref().map_or("", Secret::expose);
+        let user = context.set_user(token, &response, true)?;
+        context.set_cookie(token, &response)?;
+        Ok(user)
+    }
+
+    /// Revokes every session that the request presents, and deletes the cookie. It also succeeds
+    /// if nobody is logged in.
+    pub async fn logout(&self) -> Result<(), Error> {
+        let Context {
+            cookies, request, ..
+        } = &*self.0;
+        if !cookies.find_revocable(request).is_empty()
+            && (cookies.is_forged(request) || cookies.violates_lax(request))
+        {
+            return Err(Error::cross_site());
+        }
+        let mut presented = self.0.presented_cookies().await?;
+        if let Some(bearer) = request.bearer() {
+            // An invalid JWT revokes nothing, but its session may be active if its key was withdrawn.
+            if presented.is_empty()
+                && let Err(error) = self.0.checker.check(bearer).await
+                && error.code() == "token_invalid"
+            {
+                return Err(error);
+            }
+            presented.extend(self.0.classify(bearer).await?);
+        }
+        self.0.revoke(&presented, "logout").await?;
+        let mut state = lock(&self.0.state);
+        state.user = Some(Err(Error::missing_token()));
+        state.set_cookie = cookies.delete(request);
+        Ok(())
+    }
+
+    /// Revokes the user's sessions on every device, including this one.
+    pub async fn logout_everywhere(&self) -> Result<(), Error> {
+        let revoke = Revoke::user(self.require_user().await?.id());
+        self.0
+            .checker
+            .client
+            .revoke(revoke.reason("logout everywhere"))
+            .await?;
+        self.logout().await
+    }
+
+    /// Revokes the user's sessions on every other device, for example after a password change.
+    pub async fn logout_others(&self) -> Result<(), Error> {
+        let user = self.require_user().await?;
+        let revoke = Revoke::user(user.id()).except(user.session_id());
+        self.0
+            .checker
+            .client
+            .revoke(revoke.reason("logout everywhere"))
+            .await
+            .map(drop)
+    }
+
+    /// Records a factor that you have just verified, such as `otp`, and replaces the session token.
+    pub async fn add_factor(&self, method: &str) -> Result<User, Error> {
+        self.change(Change::new().factor(method)).await
+    }
+
+    /// Changes the session, and returns the user with the new claims. The request must have the
+    /// cookie or the session token.
+    pub async fn change(&self, change: Change) -> Result<User, Error> {
+        let checker = &self.0.checker;
+        self.0.ensure_cookie_is_writable()?;
+        let user = self.require_token().await?;
+        let changed = checker.client.change(user.session_id(), change).await;
+        checker.forget(&user.credential);
+        let changed = changed?;
+        let token = changed
+            .session_token
+            .as_ref()
+            .map_or(&*user.credential, Secret::expose);
+        // The old token is now invalid, so set the cookie before the next call, which can fail.
+        if user.uses_cookie && changed.session_token.is_some() {
+            self.0.set_cookie(token, &changed)?;
+        }
+        self.0
+            .set_user(token, &checker.read_latest(token).await?, user.uses_cookie)
+    }
+
+    /// Extends the session and its cookie so that they last at least `ttl` from now.
+    pub async fn extend(&self, ttl: Duration) -> Result<(), Error> {
+        self.0.ensure_cookie_is_writable()?;
+        let user = self.require_token().await?;
+        let response = self.0.checker.client.extend(&user.credential, ttl).await?;
+        if user.uses_cookie {
+            self.0.set_cookie(&user.credential, &response)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the user, whose credential is a session token.
+    pub(super) async fn require_token(&self) -> Result<User, Error> {
+        let user = self.require_user().await?;
+        if user.session_token().is_none() {
+            let message = "this action requires the session token, but the request has only a JWT";
+            return Err(Error::new(
+                ErrorKind::LoginRequired,
+                "token_missing",
+                message,
+            ));
+        }
+        Ok(user)
+    }
+}
+
+impl Context {
+    fn add_defaults(&self, Login(body): &mut Login) {
+        let user_agent = self
+            .request
+            .header("user-agent")
+            .map(|text| text[..text.floor_char_boundary(USER_AGENT_MAX_BYTES)].to_owned());
+        let ip_address = self
+            .request
+            .peer
+            .map(|address| address.to_canonical().to_string());
+        for (name, value) in [("user_agent", user_agent), ("ip_address", ip_address)] {
+            if value.is_some() && body["attributes"].get(name).is_none() {
+                body["attributes"][name] = json!(value);
+            }
+        }
+        if let Some(audience) = self.checker.audience().filter(|name| *name != "curfew") {
+            body["audience"] = json!([audience]);
+        }
+    }
+
+    /// Includes a token that was issued during this request.
+    async fn presented_cookies(&self) -> Result<Vec<Presented>, Error> {
+        let user = lock(&self.state).user.clone().and_then(Result::ok);
+        let mut tokens = Vec::from_iter(user.as_ref().and_then(User::session_token));
+        tokens.extend(
+            self.cookies
+                .find_revocable(&self.request)
+                .iter()
+                .map(|(_, token)| token),
+        );
+        tokens.dedup();
+        let mut presented = Vec::new();
+        for token in tokens {
+            presented.extend(self.classify(token).await?);
+        }
+        Ok(presented)
+    }
+
+    /// Returns `None` if the session has ended or belongs to another application.
+    async fn classify(&self, credential: &str) -> Result<Option<Presented>, Error> {
+        let session_id = match self.checker.check(credential).await {
+            Ok(Some(jwt)) => Some(jwt.claims.session_id),
+            Ok(None) => return Ok(None),
+            Err(error) if error.has_session_ended() => return Ok(None),
+            Err(error) if error.requires_login() => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Presented {
+            credential: credential.to_owned(),
+            session_id,
+        }))
+    }
+
+    async fn revoke(&self, presented: &[Presented], reason: &str) -> Result<(), Error> {
+        for Presented {
+            credential,
+            session_id,
+        } in presented
+        {
+            let revoke = match session_id {
+                Some(id) => Revoke::session(*id),
+                None if is_session_token(credential) => Revoke::token(credential),
+                None => Revoke::jwt(credential),
+            };
+            self.checker.client.revoke(revoke.reason(reason)).await?;
+            if let Some(id) = session_id {
+                self.checker.record_revocation(*id);
+            }
+        }
+        Ok(())
+    }
+
+    fn ensure_cookie_is_writable(&self) -> Result<(), Error> {
+        if lock(&self.state).has_responded {
+            let message = "the cookie cannot be set; change the session before the handler returns";
+            return Err(Error::new(ErrorKind::Invalid, "response_begun", message));
+        }
+        Ok(())
+    }
+
+    fn set_cookie(&self, token: &str, response: &SessionResponse) -> Result<(), Error> {
+        self.ensure_cookie_is_writable()?;
+        lock(&self.state).set_cookie = Some(self.cookies.issue(
+            &self.request,
+            token,
+            &response.session,
+        )?);
+        Ok(())
+    }
+
+    fn set_user(
+        &self,
+        token: &str,
+        response: &SessionResponse,
+        uses_cookie: bool,
+    ) -> Result<User, Error> {
+        let user = self.new_user(token, self.checker.store(token, response)?, uses_cookie);
+        lock(&self.state).user = Some(Ok(user.clone()));
+        Ok(user)
+    }
+}

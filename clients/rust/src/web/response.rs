@@ -1,0 +1,65 @@
+//! Adds the cookie to a response, and keeps personal responses out of shared caches.
+
+use super::session::Session;
+use crate::{User, lock};
+use std::borrow::Cow;
+
+/// These headers override `Cache-Control` in CDNs and nginx.
+const CDN_HEADERS: [&str; 5] = [
+    "cdn-cache-control",
+    "cloudflare-cdn-cache-control",
+    "vercel-cdn-cache-control",
+    "surrogate-control",
+    "x-accel-expires",
+];
+
+/// A response's headers. actix-web and axum use different versions of the `http` crate.
+pub(crate) trait Headers {
+    fn cache_control(&self) -> impl Iterator<Item = &str>;
+    /// Appends a header, whose value must be visible ASCII.
+    fn add(&mut self, name: &'static str, value: Cow<'static, str>);
+    fn delete(&mut self, name: &'static str);
+}
+
+impl Session {
+    /// Updates the headers, and returns the user for whom the response was produced.
+    pub(crate) fn finish(&self, headers: &mut impl Headers) -> Option<User> {
+        let context = &self.0;
+        let mut state = lock(&context.state);
+        state.has_responded = true;
+        let user = state.user.as_ref()?.as_ref().ok().cloned();
+        let mut directives: Vec<_> = headers
+            .cache_control()
+            .flat_map(|line| line.split(','))
+            .map(|item| item.trim().to_ascii_lowercase())
+            .collect();
+        let has = |name| {
+            directives
+                .iter()
+                .any(|item| item.split('=').next() == Some(name))
+        };
+        let may_delete = state.delete_until_ms.is_some_and(|until_ms| {
+            context.checker.boot_ms() <= until_ms
+                && context.cookies.issued_count() == context.initial_issued_count
+                && !(has("public") || has("s-maxage"))
+        });
+        let deletion = may_delete
+            .then(|| context.cookies.delete(&context.request))
+            .flatten();
+        headers.add("vary", "Cookie, Authorization".into());
+        if let Some(cookie) = state.set_cookie.take().or(deletion) {
+            CDN_HEADERS.iter().for_each(|name| headers.delete(name));
+            headers.delete("cache-control");
+            headers.add("cache-control", "no-store".into());
+            headers.add("set-cookie", cookie.into());
+        } else if user.is_some() && directives.is_empty() {
+            headers.add("cache-control", "private".into());
+        } else if user.is_some() && !has("s-maxage") && !has("no-store") {
+            directives.retain(|item| item != "public" && item != "private");
+            directives.insert(0, "private".to_owned());
+            headers.delete("cache-control");
+            headers.add("cache-control", directives.join(", ").into());
+        }
+        user
+    }
+}

@@ -1,0 +1,114 @@
+//! Retries and errors, with nodes that return scripted responses.
+
+use axum::http::{HeaderMap, StatusCode};
+use curfew_sessions::verifier::{self, Verifier};
+use curfew_sessions::{Builder, Client, ErrorKind, Revoke};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex};
+
+type Requests = Arc<Mutex<Vec<HeaderMap>>>;
+
+/// Starts a node for each status and error code, and records the requests to all of them.
+async fn start_nodes(responses: &[(u16, &'static str)]) -> (verifier::Builder, Requests) {
+    let requests = Requests::default();
+    let mut urls = Vec::new();
+    for &(status, code) in responses {
+        let requests = requests.clone();
+        let respond = move |headers: HeaderMap, _body: String| async move {
+            requests.lock().expect("not poisoned").push(headers);
+            let body = json!({"code": code, "revoked": 1}).to_string();
+            let status = StatusCode::from_u16(status).expect("the status is valid");
+            (status, [("curfew-position", "abc.7")], body)
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a port is free");
+        urls.push(format!(
+            "http://{}",
+            listener.local_addr().expect("it is bound")
+        ));
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
+    }
+    (
+        Verifier::builder()
+            .nodes(urls)
+            .api_key("cfk_secret")
+            .issuer("test"),
+        requests,
+    )
+}
+
+#[tokio::test]
+async fn retries_share_an_idempotency_key_and_reads_follow_writes() {
+    let (settings, requests) = start_nodes(&[(504, "outcome_unknown"), (200, "")]).await;
+    let client = Client::new(&settings).unwrap();
+    let take_keys = || {
+        let requests = std::mem::take(&mut *requests.lock().unwrap());
+        Vec::from_iter(
+            requests
+                .iter()
+                .map(|headers| headers["idempotency-key"].clone()),
+        )
+    };
+    assert_eq!(client.revoke(Revoke::user("ada")).await.unwrap().revoked, 1);
+    let keys = take_keys();
+    assert_eq!(keys[0], keys[1]);
+    client.revoke(Revoke::user("ada")).await.unwrap();
+    assert!(!take_keys().contains(&keys[0]));
+    client
+        .request::<Value>("GET", "/", Value::Null)
+        .await
+        .unwrap();
+    assert_eq!(requests.lock().unwrap()[0]["curfew-position"], "abc.7");
+}
+
+#[tokio::test]
+async fn write_is_unknown_only_if_an_attempt_may_have_been_applied() {
+    for (first, expected) in [
+        ((503, "no_leader"), ErrorKind::Invalid),
+        ((504, "outcome_unknown"), ErrorKind::OutcomeUnknown),
+        ((503, "<a proxy's page>"), ErrorKind::OutcomeUnknown),
+        ((410, "first_answer_gone"), ErrorKind::OutcomeUnknown),
+    ] {
+        let (settings, _) = start_nodes(&[first, (401, "api_key_invalid")]).await;
+        let result = Client::new(&settings)
+            .unwrap()
+            .revoke(Revoke::user("ada"))
+            .await;
+        assert_eq!(result.unwrap_err().kind(), expected, "{first:?}");
+    }
+}
+
+#[tokio::test]
+async fn known_outage_is_not_retried() {
+    let (settings, requests) = start_nodes(&[(503, "node_stale")]).await;
+    let client = Client::new(&settings).unwrap();
+    client.authenticate("token").await.unwrap_err();
+    requests.lock().unwrap().clear();
+    for result in futures::future::join_all((0..20).map(|_| client.authenticate("token"))).await {
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::Unavailable);
+    }
+    assert!(requests.lock().unwrap().len() < 20);
+}
+
+#[tokio::test]
+async fn relative_path_is_rejected() {
+    let (settings, _) = start_nodes(&[(200, "")]).await;
+    let client = Client::new(&settings).unwrap();
+    let result = client.request::<Value>("GET", "?query", Value::Null).await;
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[tokio::test]
+async fn connect_reports_a_rejected_api_key() {
+    let (settings, _) = start_nodes(&[(401, "api_key_invalid")]).await;
+    let error = Builder::from(settings)
+        .connect()
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("rejected the API key") && !error.contains("cfk_secret"),
+        "{error}"
+    );
+}

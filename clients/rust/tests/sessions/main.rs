@@ -1,0 +1,4 @@
+//! Behavior that `clients/suite` cannot observe or configure.
+
+mod client;
+mod middleware;

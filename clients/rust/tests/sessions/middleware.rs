@@ -1,0 +1,166 @@
+//! The middleware with the fake cluster, whose clock and call count the tests control.
+
+use actix_web::dev::ServiceResponse;
+use actix_web::test::{TestRequest, call_service, init_service};
+use actix_web::{App, web};
+use curfew_sessions::testing::Fake;
+use curfew_sessions::{Change, CookieSettings, Curfew, Login, OptionalUser, Revoke, Session, User};
+use futures::FutureExt as _;
+use futures::future::join_all;
+use std::time::Duration;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+async fn post(curfew: &Curfew, path: &str, header: &(&str, String)) -> ServiceResponse {
+    let login =
+        async |session: Session| session.login(Login::new("ada").ttl(HOUR)).await.map(|_| "");
+    let extend = async |session: Session| session.extend(2 * HOUR).await.map(|()| "");
+    let logout = async |session: Session| session.logout().await.map(|()| "");
+    let app = App::new()
+        .wrap(curfew.actix())
+        .route("/public", web::to(async || ""))
+        .route("/me", web::to(async |_: User| ""))
+        .route("/optional", web::to(async |_: OptionalUser| ""))
+        .route("/login", web::to(login))
+        .route("/extend", web::to(extend))
+        .route("/logout", web::to(logout));
+    let request = TestRequest::post().uri(path).insert_header(header.clone());
+    call_service(&init_service(app).await, request.to_request())
+        .await
+        .map_into_boxed_body()
+}
+
+fn set_cookie(response: &ServiceResponse) -> &str {
+    let header = response.headers().get("set-cookie");
+    header
+        .and_then(|value| value.to_str().ok())
+        .expect("a cookie is set")
+}
+
+#[actix_web::test]
+async fn concurrent_requests_share_one_renewal_per_jwt() {
+    let fake = Fake::new();
+    let (curfew, ada) = (fake.curfew(), fake.login(Login::new("ada").ttl(2 * HOUR)));
+    for (calls, status) in [(1, 200), (2, 200), (3, 401)] {
+        let responses = join_all((0..20).map(|_| post(&curfew, "/me", &ada))).await;
+        assert!(responses.iter().all(|response| response.status() == status));
+        assert_eq!(post(&curfew, "/me", &ada).await.status(), status);
+        assert_eq!(fake.calls(), calls);
+        fake.advance(HOUR);
+    }
+}
+
+#[actix_web::test]
+async fn canceled_request_does_not_strand_a_shared_renewal() {
+    let fake = Fake::new();
+    let (curfew, ada) = (fake.curfew(), fake.login(Login::new("ada")));
+    let mut requests = [(); 2].map(|()| Box::pin(post(&curfew, "/me", &ada)));
+    assert!(
+        requests
+            .iter_mut()
+            .all(|request| request.now_or_never().is_none())
+    );
+    let [owner, waiter] = requests;
+    drop(owner);
+    assert_eq!(waiter.await.status(), 200);
+}
+
+#[actix_web::test]
+async fn outage_does_not_make_a_user_anonymous() {
+    let fake = Fake::new();
+    let (curfew, ada) = (fake.curfew(), fake.login(Login::new("ada")));
+    for (is_available, status) in [(true, 200), (false, 503), (true, 200)] {
+        fake.set_available(is_available);
+        assert_eq!(post(&curfew, "/optional", &ada).await.status(), status);
+        assert_eq!(post(&curfew, "/public", &ada).await.status(), 200);
+    }
+}
+
+#[actix_web::test]
+async fn cookie_follows_extensions_and_domain_changes() {
+    let curfew = Fake::new().curfew();
+    let login = post(&curfew, "/login", &("cookie", String::new())).await;
+    let cookie = ("cookie", set_cookie(&login).to_owned());
+    assert!(set_cookie(&post(&curfew, "/extend", &cookie).await).contains("Max-Age=7200;"));
+
+    let curfew = curfew
+        .with_cookies(CookieSettings::new().domain("example.com"))
+        .unwrap();
+    assert_eq!(post(&curfew, "/me", &cookie).await.status(), 401);
+    let login = post(&curfew, "/login", &cookie).await;
+    assert!(set_cookie(&login).starts_with("__Secure-session=cft_"));
+    assert!(set_cookie(&login).ends_with("; Domain=example.com"));
+    assert_eq!(curfew.client().list("ada").await.unwrap().len(), 1);
+}
+
+#[actix_web::test]
+async fn logout_with_an_unusable_jwt_fails() {
+    let issued = Fake::new()
+        .curfew()
+        .client()
+        .start(Login::new("ada"))
+        .await
+        .unwrap();
+    assert!(!format!("{issued:?}").contains("cft_"));
+    let bearer = (
+        "authorization",
+        format!("Bearer {}", issued.session_jwt.unwrap().expose()),
+    );
+    assert_eq!(
+        post(&Fake::new().curfew(), "/logout", &bearer)
+            .await
+            .status(),
+        401
+    );
+}
+
+#[actix_web::test]
+async fn missing_middleware_is_a_server_error() {
+    let app = init_service(App::new().route("/", web::to(async |_: OptionalUser| ""))).await;
+    assert_eq!(
+        call_service(&app, TestRequest::get().to_request())
+            .await
+            .status(),
+        500
+    );
+}
+
+#[test]
+fn invalid_cookie_settings_are_rejected() {
+    let new = CookieSettings::new;
+    for settings in [
+        new().name("a\r\nb"),
+        new().domain("example.com; Secure"),
+        new().name("__Host-id").domain("example.com"),
+        new().secure(false).same_site_none(true),
+        new().trusted_origins(["*"]),
+        new().cross_site_paths(["/*"]),
+    ] {
+        assert!(
+            Fake::new().curfew().with_cookies(settings.clone()).is_err(),
+            "{settings:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn verifier_reports_each_way_that_a_jwt_becomes_invalid() {
+    for code in ["session_revoked", "session_changed", "token_expired"] {
+        let fake = Fake::new();
+        let curfew = fake.curfew();
+        let (client, verifier) = (curfew.client(), curfew.verifier());
+        let started = client.start(Login::new("ada")).await.unwrap();
+        let id = started.session.session_id;
+        let verified = verifier
+            .verify(started.session_jwt.unwrap().expose())
+            .unwrap();
+        let mut invalidated = Box::pin(verifier.invalidated(&verified));
+        assert!((&mut invalidated).now_or_never().is_none());
+        match code {
+            "session_revoked" => drop(client.revoke(Revoke::session(id)).await),
+            "session_changed" => drop(client.change(id, Change::new().apply_now()).await),
+            _ => fake.advance(HOUR),
+        }
+        assert_eq!(invalidated.await.code(), code);
+    }
+}
