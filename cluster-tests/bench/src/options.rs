@@ -23,6 +23,7 @@ pub(crate) enum Benchmark {
     Archive,
     Restore,
     Express,
+    Actix,
     Failover,
     Regions,
     VerifierFailover,

@@ -1,5 +1,6 @@
 //! The benchmarks, each of which produces one or more report lines.
 
+mod actix;
 mod authenticate;
 mod backup;
 mod capacity;
@@ -12,6 +13,7 @@ mod regions;
 mod store;
 mod verifier_failover;
 mod verifiers;
+mod web_application;
 
 use super::options::{BenchOptions, Benchmark};
 use super::populated_node::PopulatedNode;
@@ -101,6 +103,7 @@ fn run_benchmark(
         Benchmark::Archive => backup::measure_archive(bench),
         Benchmark::Restore => backup::measure_restore(bench),
         Benchmark::Express => express::measure(bench),
+        Benchmark::Actix => actix::measure(bench),
         Benchmark::Failover => Ok(failover::measure(bench)),
         Benchmark::Regions => regions::measure(bench),
         Benchmark::VerifierFailover => verifier_failover::measure(bench),
