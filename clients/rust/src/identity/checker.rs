@@ -58,19 +58,18 @@ impl Checker {
         }
     }
 
-    /// Checks a session token or a JWT. The slow paths are boxed to keep this future small.
-    pub(crate) async fn check(&self, credential: &str) -> CheckResult {
+    /// Checks a session token or a JWT.
+    pub(crate) async fn check(self: &Arc<Self>, credential: &str) -> CheckResult {
         if is_session_token(credential) {
-            let key = hash(credential);
-            return match self.find_cached(&key)? {
-                None => Box::pin(self.renew_shared(key, credential)).await,
+            return match self.find_cached(&hash(credential))? {
+                None => self.ask_node(credential).await,
                 jwt => Ok(jwt),
             };
         }
         match self.verifier.core().verify(credential) {
             Ok(verified) => Ok(Some(Jwt::new(credential, verified.claims().clone()))),
             Err(_) if Jwt::decode_unverified(credential, self.audience()).is_none() => Ok(None),
-            Err(Refused::Stale { .. }) => Box::pin(self.verify_remotely(credential)).await,
+            Err(Refused::Stale { .. }) => self.ask_node(credential).await,
             Err(rejection) => Err(rejection.into()),
         }
     }
@@ -142,8 +141,23 @@ impl Checker {
         Ok(None)
     }
 
-    /// Shares one call among concurrent requests. If its owner is canceled, another takes over.
-    async fn renew_shared(&self, key: TokenHash, token: &str) -> CheckResult {
+    /// Runs in a separate task, because other requests may wait for the result while the caller is
+    /// not being polled, as happens to a stream with a slow client.
+    async fn ask_node(self: &Arc<Self>, credential: &str) -> CheckResult {
+        let (checker, credential) = (self.clone(), credential.to_owned());
+        let task = tokio::spawn(async move {
+            if is_session_token(&credential) {
+                checker.renew_shared(&credential).await
+            } else {
+                checker.verify_remotely(&credential).await
+            }
+        });
+        task.await.map_err(Error::unavailable)?
+    }
+
+    /// Shares one call among concurrent requests.
+    async fn renew_shared(&self, token: &str) -> CheckResult {
+        let key = hash(token);
         let renewal = lock(&self.caches).join_renewal(key);
         let mut is_owner = false;
         let result = renewal.get_or_init(|| {

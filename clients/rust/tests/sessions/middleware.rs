@@ -51,7 +51,7 @@ async fn concurrent_requests_share_one_renewal_per_jwt() {
 }
 
 #[actix_web::test]
-async fn canceled_request_does_not_strand_a_shared_renewal() {
+async fn stalled_request_does_not_strand_a_shared_renewal() {
     let fake = Fake::new();
     let (curfew, ada) = (fake.curfew(), fake.login(Login::new("ada")));
     let mut requests = [(); 2].map(|()| Box::pin(post(&curfew, "/me", &ada)));
@@ -60,8 +60,7 @@ async fn canceled_request_does_not_strand_a_shared_renewal() {
             .iter_mut()
             .all(|request| request.now_or_never().is_none())
     );
-    let [owner, waiter] = requests;
-    drop(owner);
+    let [_stalled, waiter] = requests;
     assert_eq!(waiter.await.status(), 200);
 }
 
