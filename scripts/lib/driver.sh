@@ -58,7 +58,7 @@ run_driver() {
     commit="$(git -C "$root" describe --always --dirty --abbrev=12 2>/dev/null || echo unknown)"
     # Job control gives the job its own process group, so Ctrl-C reaches this script instead of the job.
     set -m
-    "$target/release/examples/$name" --dir "$folder" --node "$target/release/curfew" --commit "$commit" "$@" ${arguments[@]+"${arguments[@]}"} </dev/null &
+    "${DRIVER_DIR:-$target/release/examples}/$name" --dir "$folder" --node "$target/release/curfew" --commit "$commit" "$@" ${arguments[@]+"${arguments[@]}"} </dev/null &
     driver=$!
     set +m
     wait "$driver" || code=$?

@@ -243,6 +243,7 @@ const OTHER_TESTS: &[(&str, &str)] = &[
     ),
     ("docs/use/go.md", "clients/suite/go_manual.py"),
     ("docs/use/java.md", "clients/suite/java_manual.py"),
+    ("docs/use/rust.md", "clients/suite/rust_manual.py"),
     ("docs/use/aspnet.md", "clients/suite/aspnet.py"),
     ("docs/use/spring.md", "clients/suite/spring.py"),
     (
