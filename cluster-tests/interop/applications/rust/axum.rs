@@ -1,6 +1,6 @@
 //! An axum application that uses axum-login, with tower-sessions in the store at `REDIS_URL`.
 
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path, State};
 use axum::{Router, http::StatusCode, routing::get};
 use axum_login::tower_sessions::{Session, SessionManagerLayer};
 use axum_login::{AuthManagerLayerBuilder, AuthSession, AuthUser, AuthnBackend};
@@ -57,7 +57,7 @@ async fn logout(auth: AuthSession<Users>) {
 }
 
 /// Between two requests to /step, this handler has read the session but not yet saved it.
-async fn slow(session: Session, barrier: State<Arc<Barrier>>) {
+async fn slow(session: Extension<Session>, barrier: State<Arc<Barrier>>) {
     session.insert("cart", 1).await.expect("the session loads");
     barrier.wait().await;
     barrier.wait().await;
