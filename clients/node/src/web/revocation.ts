@@ -61,14 +61,14 @@ export async function revokeRetired({ client }: Services, tokens: readonly strin
 
 /** Starts a session, and revokes the browser's previous session only if that succeeds. */
 export async function replaceSession(services: Services, presented: readonly PresentedCredential[], request: StartRequest & { user_id: string }): Promise<StartedSession> {
-  const { client } = services;
+  const start = (body: typeof request): Promise<StartedSession> => services.checker.breaker.runWrite((options) => services.client.start(body, options));
   const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
   const previous = cookies.length > 0 ? cookies : presented.filter(({ state }) => state === "active");
   const [first, ...others] = previous;
   let started: StartedSession | null = null;
   if (first?.credential.kind === "token") {
     const replacing = { ...request, replaces_token: first.credential.value };
-    started = await client.start(replacing).catch((error: unknown) => {
+    started = await start(replacing).catch((error: unknown) => {
       // Nodes from earlier releases reject `replaces_token`.
       if (error instanceof RequestRefused && error.status === 400) return null;
       throw error;
@@ -76,7 +76,7 @@ export async function replaceSession(services: Services, presented: readonly Pre
     if (started !== null) recordRevocation(services, first, "replaced");
   }
   const remaining = started === null ? previous : others;
-  started ??= await client.start(request);
+  started ??= await start(request);
   await revokePresented(services, remaining, NEW_LOGIN_REASON);
   // Prevent in-flight requests that carry the rejected cookie from deleting the new one.
   for (const entry of presented) if (entry.isCookie && entry.state === "rejected") recordRevocation(services, entry, "replaced");

@@ -87,7 +87,8 @@ export class RequestSession {
     this.#login = login;
     this.#rejection = rejection;
     this.#presented = presented;
-    this.#hadUser = login !== null;
+    // An unchecked request may have a user, so caches must not store its response as the anonymous page.
+    this.#hadUser = login !== null || rejection instanceof Unavailable;
   }
 
   /** The ID of the logged-in user, or `null`. */

@@ -78,6 +78,15 @@ test("during a known outage, only one request at a time probes the nodes", async
   await Promise.all(Array.from({ length: 20 }, () => sessions.open(request())));
   assert.equal(count, 2);
   await assert.rejects(sessions.open(request("cross-site")), { status: 503 });
+  const page = await sessions.fetch(request(), ({ userId }) => new Response(userId));
+  assert.equal(page.headers.get("cache-control"), "private");
+
+  const visitor = await sessions.open(new Request("https://shop.example", { method: "POST" }));
+  for (const write of [() => visitor.login("ada"), () => visitor.refresh(`cft_${"a".repeat(96)}`)]) {
+    count = 1;
+    await Promise.all([write(), write()].map((call) => assert.rejects(call, { status: 503 })));
+    assert.equal(count, 2);
+  }
 
   count = 0;
   await assert.rejects(new Sessions(settings).open(request()), { status: 503 }, "the default fails closed");

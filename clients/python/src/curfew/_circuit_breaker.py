@@ -53,12 +53,20 @@ class CircuitBreaker:
         finally:
             is_probing.reset(previous)
 
+    def guard_write(self) -> contextlib.AbstractContextManager[None]:
+        """Applies only during a known outage. A failed write doesn't start one, because checks may still work."""
+        return contextlib.nullcontext() if self._known_outage(time.monotonic()) is None else self.guard()
+
+    def _known_outage(self, now: float) -> CurfewError | None:
+        is_over = self._error is None or now - self._failed_at >= OUTAGE_TTL_SECONDS or self._is_cluster_up()
+        return None if is_over else self._error
+
     def _admit(self, now: float) -> bool:
         """Raises if the check must fail immediately. Otherwise, returns whether it is a probe."""
         with self._lock:
-            if self._error is None or now - self._failed_at >= OUTAGE_TTL_SECONDS or self._is_cluster_up():
+            if (error := self._known_outage(now)) is None:
                 return False
             if now < self._next_probe_at:
-                raise copy.copy(self._error)
+                raise copy.copy(error)
             self._next_probe_at = now + self._timeout
             return True

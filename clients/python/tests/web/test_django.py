@@ -200,6 +200,16 @@ def test_anonymous_page_is_still_cached(curfew: StandIn) -> None:
     assert calls == ["/open"]
 
 
+def test_page_from_an_outage_is_not_cached(curfew: StandIn) -> None:
+    with override_settings(MIDDLEWARE=[UPDATE, CURFEW, FETCH], CURFEW={"on_outage": "continue"}):
+        ada = Client()
+        curfew.login("ada", ada)
+        curfew.is_available = False
+        assert ada.get("/open").content == b"Hello None"
+        curfew.is_available = True
+        assert ada.get("/open").content == b"Hello ada"
+
+
 def test_rest_framework_distinguishes_401_from_503(curfew: StandIn) -> None:
     client = APIClient()
     rejection = client.get("/api")

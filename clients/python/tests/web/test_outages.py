@@ -97,6 +97,11 @@ def test_one_request_at_a_time_probes_during_a_known_outage(monkeypatch: pytest.
                 await call
         await asyncio.gather(*(open_session(web) for _ in range(20)))
         assert node.count == 2
+        visitor = await open_session(web, "")
+        for write in (visitor.login("ada"), visitor.refresh("cft_" + "a" * 96)):
+            with pytest.raises(Unavailable):
+                await write
+        assert node.count == 4
         with pytest.raises(Unavailable):
             await open_session(web, site="cross-site")
         node.count = 0

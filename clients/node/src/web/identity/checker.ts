@@ -44,10 +44,10 @@ export interface RefreshResult {
  */
 export class SessionChecker {
   readonly cookieExpiries = new CookieExpiryTracker();
+  readonly breaker: CircuitBreaker;
   readonly #client: Client;
   readonly #verifier: Verifier;
   readonly #audience: string;
-  readonly #breaker: CircuitBreaker;
   readonly #jwts = new JwtCache();
   readonly #rejections = new RejectionCache();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
@@ -56,7 +56,7 @@ export class SessionChecker {
     this.#client = client;
     this.#verifier = verifier;
     this.#audience = settings.audience;
-    this.#breaker = new CircuitBreaker(Math.min(settings.timeoutMs, CHECK_TIMEOUT_MS), () => verifier.core.isReady);
+    this.breaker = new CircuitBreaker(Math.min(settings.timeoutMs, CHECK_TIMEOUT_MS), () => verifier.core.isReady);
   }
 
   /**
@@ -81,7 +81,7 @@ export class SessionChecker {
 
   /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
   async refresh(token: string): Promise<RefreshResult> {
-    const { session, session_jwt, refresh_token } = await this.#client.refresh({ refresh_token: token });
+    const { session, session_jwt, refresh_token } = await this.breaker.runWrite((options) => this.#client.refresh({ refresh_token: token }, options));
     const active = this.#requireCurrent(session_jwt);
     if (active === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
     return { active, session, successor: refresh_token ?? null };
@@ -234,7 +234,7 @@ export class SessionChecker {
   }
 
   async #authenticate(request: AuthenticateRequest): Promise<AuthenticatedSession> {
-    const response = await this.#breaker.run((options) => this.#client.authenticate(request, options));
+    const response = await this.breaker.run((options) => this.#client.authenticate(request, options));
     if (request.session_token != null) this.cookieExpiries.observe(cacheKey(request.session_token), response.session);
     return response;
   }

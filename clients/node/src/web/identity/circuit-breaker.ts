@@ -1,9 +1,16 @@
+import type { CallOptions } from "../../client/client.js";
 import { Unavailable } from "../../errors.js";
 
 /** An outage is forgotten if no check has failed for this long. */
 const OUTAGE_TTL_MS = 10_000;
 /** A probe that fails this slowly is followed by an equally long pause. */
 const SLOW_PROBE_MS = 1000;
+
+interface Outage {
+  readonly error: Unavailable;
+  readonly untilMs: number;
+  nextProbeMs: number;
+}
 
 /**
  * Keeps requests from piling up during an outage. After a check has failed on every node, one request at a time probes
@@ -13,14 +20,14 @@ const SLOW_PROBE_MS = 1000;
 export class CircuitBreaker {
   readonly #timeoutMs: number;
   readonly #isClusterUp: () => boolean;
-  #outage: { readonly error: Unavailable; readonly untilMs: number; nextProbeMs: number } | null = null;
+  #outage: Outage | null = null;
 
   constructor(timeoutMs: number, isClusterUp: () => boolean) {
     this.#timeoutMs = timeoutMs;
     this.#isClusterUp = isClusterUp;
   }
 
-  async run<Result>(check: (options: { timeoutMs: number; isProbe: boolean }) => Promise<Result>): Promise<Result> {
+  async run<Result>(check: (options: CallOptions) => Promise<Result>): Promise<Result> {
     const startMs = performance.now();
     const isProbe = this.#admit(startMs);
     try {
@@ -35,10 +42,19 @@ export class CircuitBreaker {
     }
   }
 
+  /** Like `run`, but only during a known outage. A failed write doesn't start one, because checks may still work. */
+  runWrite<Result>(write: (options?: CallOptions) => Promise<Result>): Promise<Result> {
+    return this.#knownOutage(performance.now()) === null ? write() : this.run(write);
+  }
+
+  #knownOutage(nowMs: number): Outage | null {
+    return this.#outage === null || nowMs >= this.#outage.untilMs || this.#isClusterUp() ? null : this.#outage;
+  }
+
   /** Throws if the check must fail immediately. Otherwise, returns whether it is a probe. */
   #admit(nowMs: number): boolean {
-    const outage = this.#outage;
-    if (outage === null || nowMs >= outage.untilMs || this.#isClusterUp()) return false;
+    const outage = this.#knownOutage(nowMs);
+    if (outage === null) return false;
     // Copy the error, because frameworks add a request's CORS headers to it.
     if (nowMs < outage.nextProbeMs) throw new Unavailable(outage.error.message, outage.error);
     outage.nextProbeMs = nowMs + this.#timeoutMs;

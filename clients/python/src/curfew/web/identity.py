@@ -63,10 +63,10 @@ class Identifier:
         self.cookie_ends = CookieEnds()
         self._issuer = ("", float("-inf"))
         self._has_warned_about_clock = False
-        self._breaker = CircuitBreaker(settings.timeout, lambda: verifier.status.fresh)
+        self.breaker = CircuitBreaker(settings.timeout, lambda: verifier.status.fresh)
 
     async def _ask(self, call: Callable[..., Awaitable[T]], *arguments: str, **fields: str) -> T:
-        with self._breaker.guard():
+        with self.breaker.guard():
             return await call(*arguments, **fields)
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
@@ -162,7 +162,8 @@ class Identifier:
 
         The result is never cached or shared, because a thief and the owner must get different successors.
         """
-        response = await nodes.client.refresh(token)
+        with self.breaker.guard_write():
+            response = await nodes.client.refresh(token)
         identity = self._accept(response, None)
         if identity is None:
             raise _session_changing_error()
@@ -179,7 +180,7 @@ class Identifier:
                 # The verifier has received a revocation or change that this node hasn't applied yet.
                 identity = self._accept(await authenticate(consistency="strict"), token)
         except LoginRequired as error:
-            rejection = Refusal(error.code, await _should_delete_cookie(nodes, self._breaker, token, error.code))
+            rejection = Refusal(error.code, await _should_delete_cookie(nodes, self.breaker, token, error.code))
             self.memory.refuse(key_of(token), rejection)
             raise TokenRefused(rejection) from None
         if identity is None:

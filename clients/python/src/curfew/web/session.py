@@ -86,7 +86,8 @@ class AsyncSession(Visitor):
         self.state.require_checked_credentials()
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
-        response = await self._start(user_id, fields, previous_token)
+        with self.web.identifier.breaker.guard_write():
+            response = await self._start(user_id, fields, previous_token)
         if previous_token is not None:
             for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
                 if token != previous_token:

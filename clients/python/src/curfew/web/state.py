@@ -91,7 +91,8 @@ class LoginState:
     def read(self) -> Identity | None:
         """Returns the user and records that the response depends on the session."""
         self.was_read = True
-        self.was_read_for_user |= self.identity is not None
+        # An unchecked request may have a user, so caches must not store its response as the anonymous page.
+        self.was_read_for_user |= self.identity is not None or self.outage is not None
         return self.identity
 
     def note_call(self, call: Coroutine[Any, Any, Any]) -> None:
