@@ -56,7 +56,7 @@ pub(crate) fn register<Fut: Future<Output = HttpResponse> + 'static>(
     config
         .configure(register_patterns)
         .service(rewrite_scope)
-        .default_service(service(Rc::new(PathRoutes::unknown(listener))));
+        .default_service(service(Rc::new(PathRoutes::unknown(ROUTES, listener))));
 }
 
 #[cfg(test)]

@@ -92,7 +92,10 @@ fn unknown_field_lists_the_alternatives() {
 fn credential_of_the_wrong_kind_is_named_but_not_quoted() {
     let node = node();
     let session = node.create_session("wrong-credential");
-    for (credential, kind) in [(&session.jwt, "a JWT"), (&session.token, "a session token")] {
+    for (credential, kind, status, code) in [
+        (&session.jwt, "a JWT;", 400, "invalid_request"),
+        (&session.token, "a session token;", 401, "api_key_invalid"),
+    ] {
         let bearer = format!("Bearer {credential}");
         let as_api_key = send(
             node.api,
@@ -106,12 +109,12 @@ fn credential_of_the_wrong_kind_is_named_but_not_quoted() {
             &json!({"refresh_token": credential}),
         );
         for response in [
-            as_api_key.expect(401, "api_key_invalid"),
+            as_api_key.expect(status, code),
             as_refresh_token.expect(401, "token_invalid"),
         ] {
             let detail = response.detail();
             assert!(
-                detail.contains(&format!("this is {kind}")) && detail.contains(AUTHENTICATE),
+                detail.contains(kind) && detail.contains(AUTHENTICATE),
                 "{detail}"
             );
             assert!(!detail.contains(credential));

@@ -53,7 +53,7 @@ impl Call {
     ) -> Result<Self, Problem> {
         let route = path
             .find(request.method())
-            .map_err(|problem| hints::suggest_routes(problem, path.listener, &request))?;
+            .map_err(|problem| hints::suggest_routes(problem, path, &request))?;
         let is_proxy_route = matches!(route.access, RouteAccess::Proxy(_));
         // Ignore the query string on proxy routes, because it belongs to the user's original
         // request.
@@ -271,7 +271,7 @@ fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
     if key.len() > API_KEY_MAX_BYTES && is_jwt(key) {
         return Err(Problem::new(
             Kind::InvalidRequest,
-            "the Authorization header contains a JWT; send an API key in the header and the JWT in the body",
+            "the Authorization header contains a JWT; send an API key in the header, and send the JWT as session_jwt to POST /v1/sessions/authenticate",
         ));
     }
     if is_api_key(key) {

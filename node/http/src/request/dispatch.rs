@@ -70,7 +70,7 @@ pub(crate) async fn handle_request(
             Err(problem) => Err(problem),
         };
         let mut response = result.unwrap_or_else(|problem| {
-            let problem = hints::locate_unknown_name(problem, path.route(&info.method));
+            let problem = hints::locate_unknown_name(problem, path, &info.method);
             let problem = if is_idempotent {
                 problem.with_earlier_attempt_warning()
             } else {

@@ -1,26 +1,28 @@
 //! Extends the error for a wrong guess with the request that the caller probably meant. The hints
 //! come from the route table and its schemas, and never quote the path, which may hold a secret.
 
-use super::route::{ListenerName, Route};
-use crate::routes::table::ROUTES;
+use super::route::{ListenerName, PathRoutes, Route};
 use actix_web::HttpRequest;
+use actix_web::http::Method;
 use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_service::credential::describe_credential;
 use curfew_service::error::{Kind, Problem, RejectionCause};
 use schemars::generate::SchemaSettings;
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 const SUGGESTIONS_MAX: usize = 3;
 /// Bounds the work for an unknown path, which anyone can request.
 const PATH_CHARS_MAX: usize = 64;
 /// Words match if they begin alike, as "validate" and "validates" do.
-const STEM_CHARS: usize = 5;
+const STEM_CHARS: usize = 6;
 /// A path that shares no word with a route must be at least this similar to count as a typo.
 const SIMILARITY_MIN: f64 = 0.7;
 
-static INDEX: LazyLock<Vec<IndexedRoute>> =
-    LazyLock::new(|| ROUTES.iter().map(IndexedRoute::new).collect());
+fn index(matched: &PathRoutes) -> &'static [IndexedRoute] {
+    static ROUTES: OnceLock<Vec<IndexedRoute>> = OnceLock::new();
+    ROUTES.get_or_init(|| matched.table.iter().map(IndexedRoute::new).collect())
+}
 
 struct IndexedRoute {
     route: &'static Route,
@@ -63,12 +65,13 @@ fn stems(text: &str) -> BTreeSet<String> {
 /// Adds the closest routes to the error for an unknown path or method.
 pub(super) fn suggest_routes(
     problem: Problem,
-    listener: ListenerName,
+    matched: &PathRoutes,
     request: &HttpRequest,
 ) -> Problem {
+    let listener = matched.listener;
     let path: String = request.path().chars().take(PATH_CHARS_MAX).collect();
     let words = stems(&path);
-    let mut ranked: Vec<_> = INDEX
+    let mut ranked: Vec<_> = index(matched)
         .iter()
         .filter_map(|IndexedRoute { route, stems, .. }| {
             let shared_words = words.intersection(stems).count();
@@ -123,11 +126,17 @@ fn describe_routes<'a>(
 }
 
 /// Says where an unknown field or query parameter belongs, if this or a related route takes it.
-pub(super) fn locate_unknown_name(problem: Problem, route: Option<&'static Route>) -> Problem {
-    let (Some(RejectionCause::UnknownName(name)), Some(route)) = (problem.cause(), route) else {
+pub(super) fn locate_unknown_name(
+    problem: Problem,
+    matched: &PathRoutes,
+    method: &Method,
+) -> Problem {
+    let (Some(RejectionCause::UnknownName(name)), Some(route)) =
+        (problem.cause(), matched.route(method))
+    else {
         return problem;
     };
-    let accepting = INDEX
+    let accepting = index(matched)
         .iter()
         .filter(|other| other.route.group == route.group && other.body_fields.contains(name))
         .map(|other| other.route);
@@ -135,7 +144,7 @@ pub(super) fn locate_unknown_name(problem: Problem, route: Option<&'static Route
         "in the query string".to_owned()
     } else if accepting.clone().any(|other| std::ptr::eq(other, route)) {
         "in the JSON body".to_owned()
-    } else if let Some(routes) = describe_routes(accepting, route.listeners[0]) {
+    } else if let Some(routes) = describe_routes(accepting, matched.listener) {
         format!("to {routes}")
     } else {
         return problem;

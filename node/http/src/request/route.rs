@@ -140,6 +140,8 @@ pub(crate) struct PathRoutes {
     pub(crate) is_local: bool,
     pub(crate) pattern: &'static str,
     pub(crate) routes: Vec<&'static Route>,
+    /// The routes of all paths and listeners, for hints.
+    pub(crate) table: &'static [Route],
 }
 
 impl PathRoutes {
@@ -161,6 +163,7 @@ impl PathRoutes {
                     is_local,
                     pattern: route.pattern,
                     routes: vec![route],
+                    table: routes,
                 }),
             }
         }
@@ -168,12 +171,13 @@ impl PathRoutes {
     }
 
     /// Returns the fallback for unknown paths.
-    pub(crate) fn unknown(listener: ListenerName) -> Self {
+    pub(crate) fn unknown(table: &'static [Route], listener: ListenerName) -> Self {
         Self {
             listener,
             is_local: false,
             pattern: "unknown",
             routes: Vec::new(),
+            table,
         }
     }
 

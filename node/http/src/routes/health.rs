@@ -27,6 +27,7 @@ const FORWARDING_HEADERS: [&str; 2] = ["forwarded", "x-forwarded-for"];
 pub struct Condition {
     pub name: String,
     pub ok: bool,
+    /// Whether the node must meet this condition to be ready.
     pub needed: bool,
     pub detail: String,
 }
@@ -57,6 +58,7 @@ impl Condition {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Readiness {
     pub status: String,
+    /// The names of the required conditions that are not met.
     pub failing: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<Condition>>,

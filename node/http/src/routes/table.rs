@@ -1046,6 +1046,10 @@ mod tests {
             .expect("in the table");
         assert_eq!(session.allowed_methods(), "GET, HEAD, PATCH, DELETE");
         assert!(session.route(&Method::HEAD).is_some() && session.route(&Method::PUT).is_none());
-        assert!(PathRoutes::unknown(ListenerName::Api).routes.is_empty());
+        assert!(
+            PathRoutes::unknown(ROUTES, ListenerName::Api)
+                .routes
+                .is_empty()
+        );
     }
 }

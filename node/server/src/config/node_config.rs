@@ -52,6 +52,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the `curfew policy set` arguments for the settings that have no effect.
+    pub(crate) fn ignored_settings(&self, state: &curfew_state::State) -> Vec<String> {
+        self.policy
+            .ignored_settings(self.cluster.issuer.as_deref(), state)
+    }
+
     /// The address at which other nodes reach the peer listener. In order of precedence:
     /// `peer.advertise`, this node's entry in `cluster.peers`, `node.advertise`, and
     /// [`Self::peer_listen`].

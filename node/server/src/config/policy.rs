@@ -1,7 +1,6 @@
 //! `[policy]`: the initial policy of a new cluster. Once the cluster has formed, only the
 //! replicated policy applies.
 
-use super::Config;
 use curfew_http::{AlgName, Exchange, LimitName, PolicyOverrides, diff_policies};
 use curfew_model::domain::{Policy, Preset, SETTINGS, find_setting};
 use curfew_state::State;
@@ -17,36 +16,6 @@ pub struct PolicySettings(pub PolicyOverrides, Vec<String>);
 impl PartialEq for PolicySettings {
     fn eq(&self, other: &Self) -> bool {
         self.0 == other.0
-    }
-}
-
-impl Config {
-    /// Returns the explicit settings that differ from the cluster's, as shell arguments for
-    /// `curfew policy set`.
-    pub(crate) fn ignored_settings(&self, state: &State) -> Vec<String> {
-        let Some(current_issuer) = state.issuer() else {
-            return Vec::new();
-        };
-        let changes = diff_policies(state.policy(), &self.policy.policy()).into_iter();
-        let arguments = changes
-            .filter(|change| self.policy.1.contains(&change.name))
-            .map(|change| match change.to {
-                Value::String(text) => format!("{}={text}", change.name),
-                Value::Object(_) => format!(
-                    "{}='{}'",
-                    change.name,
-                    change.to.to_string().replace('\'', "\\u0027")
-                ),
-                value => format!("{}={value}", change.name),
-            });
-        let issuer = self
-            .cluster
-            .issuer
-            .iter()
-            .filter(|issuer| *issuer != current_issuer);
-        arguments
-            .chain(issuer.map(|issuer| format!("issuer={issuer}")))
-            .collect()
     }
 }
 
@@ -80,6 +49,30 @@ fn is_numeric_setting(name: &str) -> bool {
 }
 
 impl PolicySettings {
+    /// Returns the explicit settings that differ from the cluster's, as shell arguments for
+    /// `curfew policy set`.
+    pub(super) fn ignored_settings(&self, issuer: Option<&str>, state: &State) -> Vec<String> {
+        let Some(current_issuer) = state.issuer() else {
+            return Vec::new();
+        };
+        let changes = diff_policies(state.policy(), &self.policy()).into_iter();
+        let arguments = changes
+            .filter(|change| self.1.contains(&change.name))
+            .map(|change| match change.to {
+                Value::String(text) => format!("{}={text}", change.name),
+                Value::Object(_) => format!(
+                    "{}='{}'",
+                    change.name,
+                    change.to.to_string().replace('\'', "\\u0027")
+                ),
+                value => format!("{}={value}", change.name),
+            });
+        let issuer = issuer.filter(|issuer| *issuer != current_issuer);
+        arguments
+            .chain(issuer.map(|issuer| format!("issuer={issuer}")))
+            .collect()
+    }
+
     /// Records which settings are explicit. A preset stands for the settings that it determines.
     pub(super) fn mark_explicit(&mut self, is_explicit: impl Fn(&str) -> bool) {
         let names = SETTINGS.iter().map(|setting| setting.name);

@@ -16,6 +16,7 @@ pub(crate) const LAYERS_MAX: usize = 3;
 const ZLIB_PREFIX: &[u8] = b":gz:";
 /// Text up to this length is too short to be an encrypted or compressed login.
 const PLACEHOLDER_MAX_BYTES: usize = 16;
+const WORD_SEPARATORS: [char; 6] = [' ', '_', '-', '.', ',', '\''];
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum NestedError {
@@ -65,9 +66,17 @@ pub(crate) fn read<T>(
 
 type Parser = for<'a, 'n> fn(&'a [u8], &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)>;
 
-/// Whether a logout may have left this text in place of the user, like `guest` or `null`.
+/// Whether a logout may have left this text in place of the user, like `null` or `Not signed in`.
 fn is_placeholder(text: &[u8]) -> bool {
     text.len() <= PLACEHOLDER_MAX_BYTES && text.iter().all(|byte| matches!(byte, b' '..=b'~'))
+        || str::from_utf8(text).is_ok_and(|text| text.split(WORD_SEPARATORS).all(is_word))
+}
+
+/// Encoded data has digits, symbols, or mixed case, unlike a word.
+fn is_word(text: &str) -> bool {
+    text.chars().nth(PLACEHOLDER_MAX_BYTES).is_none()
+        && text.chars().all(char::is_alphabetic)
+        && (text.chars().all(char::is_uppercase) || !text.chars().skip(1).any(char::is_uppercase))
 }
 
 /// Decodes Base64 only if the first few bytes look like a known format.

@@ -38,7 +38,14 @@ fn opaque_field_is_unreadable_but_a_placeholder_is_anonymous() {
     ] {
         assert_eq!(status(data), ParseStatus::Unreadable);
     }
-    for data in [&b""[..], b"guest", b"0", &compress(b"cart|i:1;")] {
+    for data in [
+        &b""[..],
+        b"guest",
+        b"Nobody is signed in.",
+        "invité".as_bytes(),
+        b"0",
+        &compress(b"cart|i:1;"),
+    ] {
         assert_eq!(status(data), ParseStatus::Parsed);
     }
 }

@@ -128,6 +128,7 @@ impl LogoutDetails {
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Activity")]
 pub(crate) struct ActivityView<'a> {
+    /// The current cluster time.
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     now: Timestamp,
@@ -145,6 +146,7 @@ pub(crate) struct ActivityView<'a> {
     /// The number of sessions that ended as `revoked`, including those evicted by the per-user
     /// limit.
     logouts: u64,
+    /// The length of each interval in `points`, in seconds.
     step_seconds: u64,
     /// Up to 360 intervals, oldest first. The last interval is still in progress.
     points: Vec<ActivityPointView>,
@@ -179,6 +181,7 @@ struct LogoutView<'a> {
     revoked: RevocationDetailsView<'a>,
     /// `session`, `user` or `all`.
     scope: &'static str,
+    /// The number of sessions that were revoked.
     sessions: u64,
     user_id: Option<&'a str>,
     #[serde(serialize_with = "display_option")]

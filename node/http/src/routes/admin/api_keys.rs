@@ -36,6 +36,7 @@ const EXPIRES_IN_MAX_SECONDS: u64 = 10 * 365 * 86_400;
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct KeyPage {
     pub api_keys: Vec<ApiKeyView>,
+    /// The `cursor` for the next page, or `null` on the last page.
     pub next_cursor: Option<String>,
 }
 
@@ -322,21 +323,28 @@ pub struct ApiKeySecretResponse {
 pub struct ApiKeyView {
     pub id: AsText<ApiKeyId>,
     pub name: String,
+    /// The `client_id` of the sessions that the key creates.
     pub application: String,
     pub scopes: Vec<String>,
+    /// Whether the key can access only sessions created by its own application.
     #[serde(default)]
     #[schemars(!default)]
     pub own_sessions: bool,
+    /// Whether the application generates a new session ID at each login.
     #[serde(default)]
     #[schemars(!default)]
     pub new_key_at_login: bool,
     pub created_at: AsText<Timestamp>,
+    /// The name of the API key that created this one.
     pub created_by: String,
+    /// When the key expires, or `null` if it never does.
     pub expires_at: Option<AsText<Timestamp>>,
+    /// When the key was last rotated, or `null` if it has never been rotated.
     pub rotated_at: Option<AsText<Timestamp>>,
     /// When the secret from before the last rotation stops being valid, or `null` if it is no
     /// longer valid.
     pub overlap_until: Option<AsText<Timestamp>>,
+    /// When the key was last used, accurate to about a minute, or `null` if no use is recorded.
     pub last_used_at: Option<AsText<Timestamp>>,
 }
 

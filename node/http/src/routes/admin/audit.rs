@@ -19,19 +19,23 @@ const SCANNED_ENTRIES_MAX: usize = 10_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditPage<Entry = AuditEntryView> {
+    /// The entries, oldest first.
     pub entries: Vec<Entry>,
     /// The last entry in the entire audit log.
     pub head: ChainEnd,
     /// The last entry that was deleted under the retention policy. The index is 0 if none has been
     /// deleted.
     pub deleted: ChainEnd,
+    /// The `cursor` for the next page, or `null` on the last page.
     pub next_cursor: Option<String>,
 }
 
 /// An entry at one end of the audit log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChainEnd {
+    /// The entry's sequence number in the audit log.
     pub index: u64,
+    /// The entry's SHA-256 hash.
     pub hash: String,
 }
 
@@ -77,6 +81,7 @@ pub struct AuditLink {
     pub index: u64,
     /// The hash of the previous entry.
     pub previous: String,
+    /// The SHA-256 hash of the entry's other fields.
     pub hash: String,
 }
 

@@ -293,6 +293,7 @@ pub struct TransferRequest {
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "SnapshotBuilt")]
 pub(crate) struct BuildSnapshotResponse {
+    /// The last log index that the snapshot includes.
     snapshot_index: LogIndex,
 }
 
@@ -305,8 +306,11 @@ pub(crate) async fn get_actor_stats(call: Call) -> HandlerResult {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "MembershipChanged")]
 pub struct MembershipChangeResponse {
+    /// The log index of the change.
     pub index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
+    /// The affected member. Omitted after a removal or a leadership transfer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberView>,
 }
@@ -400,10 +404,15 @@ fn validate_address(field: &str, text: String) -> Result<String, Problem> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ClusterShape")]
 pub struct ClusterView {
+    /// `null` if the node has not joined a cluster yet.
     pub cluster_id: Option<AsText<ClusterId>>,
+    /// The last log position that this node has applied, or `null` if it is not in a cluster.
     pub position: Option<String>,
+    /// The ID of the responding node.
     pub node_id: NodeId,
+    /// The current leader, or `null` if this node does not know of one.
     pub leader: Option<LeaderView>,
+    /// The current Raft term.
     pub term: u64,
     /// The leaders that this node has seen since it started, newest first, up to 16.
     #[serde(default)]
@@ -418,6 +427,7 @@ pub struct ClusterView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_releases: Vec<NodeId>,
     pub members: Vec<MemberView>,
+    /// The status of the responding node.
     pub node: NodeStatusView,
     /// Why the node has not joined a cluster yet.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -484,6 +494,7 @@ impl ClusterView {
 #[schemars(rename = "LeaderShape")]
 pub struct LeaderView {
     pub node_id: NodeId,
+    /// The address of the leader's `api` listener, or `null` if it is unknown.
     pub api: Option<String>,
 }
 
@@ -491,7 +502,9 @@ pub struct LeaderView {
 #[schemars(rename = "LeaderSeenShape")]
 pub struct ObservedLeaderView {
     pub node_id: NodeId,
+    /// The Raft term in which the member was the leader.
     pub term: u64,
+    /// When the responding node learned of this leader.
     pub at: AsText<Timestamp>,
 }
 
@@ -515,10 +528,15 @@ impl ObservedLeaderView {
 #[schemars(rename = "MemberShape")]
 pub struct MemberView {
     pub node_id: NodeId,
+    /// `leader`, `follower` or `learner`.
     pub role: String,
+    /// Whether the member votes in elections and counts toward the quorum.
     pub voter: bool,
+    /// The address of the member's `peer` listener.
     pub peer: String,
+    /// The address of the member's `api` listener.
     pub api: String,
+    /// The ID of the member's data store.
     pub store_uuid: AsText<StoreUuid>,
     /// Whether the member is responding to the leader or, if no leader responded, to this node.
     pub reachable: Option<bool>,
@@ -526,24 +544,32 @@ pub struct MemberView {
     /// the time is unknown. If neither the leader nor this node has heard from it, this is when
     /// this node first saw the leader.
     pub unreachable_since: Option<AsText<Timestamp>>,
+    /// The last index at which the member's log matches the leader's, or `null` if unknown.
     pub matched_index: Option<LogIndex>,
+    /// The milliseconds since the member last responded to the leader, or `null` if unknown.
     pub lag_ms: Option<u64>,
+    /// How many milliseconds the member's clock is ahead of the leader's, or `null` if unknown.
     pub clock_offset_ms: Option<i64>,
     /// The round-trip time from the responding node to this member, in microseconds. `null` for the
     /// responding node itself and for members that it has not measured.
     pub round_trip_us: Option<u64>,
+    /// The release that the member runs, or `null` if unknown.
     pub version: Option<String>,
     /// The commit that the member's binary was built from, or `null` for releases before 0.2.0.
     pub commit: Option<String>,
+    /// The IDs of the member's cluster secrets, or `null` if unknown.
     pub secret_ids: Option<Vec<String>>,
     /// Whether the member is fresh. This field, `staleness_ms`, and `backups` are reported by the
     /// member itself, and are `null` if it did not respond or runs an earlier release.
     pub fresh: Option<bool>,
+    /// The maximum age of the member's data in milliseconds, or `null` if unknown.
     pub staleness_ms: Option<u64>,
+    /// The status of the member's backups, or `null` if unknown.
     pub backups: Option<BackupView>,
     /// The names of the member's failing `/readyz` conditions. This field and `certificates` are
     /// `null` if the member did not respond or runs an earlier release.
     pub failing: Option<Vec<String>>,
+    /// The certificates of the member's listeners, or `null` if unknown.
     pub certificates: Option<Vec<CertificateView>>,
 }
 
@@ -577,6 +603,7 @@ pub struct BackupView {
     pub last_at: Option<AsText<Timestamp>>,
     /// When a scheduled backup last failed since the member started. `failure` contains the reason.
     pub failed_at: Option<AsText<Timestamp>>,
+    /// The error from the last failed backup, or `null` if none has failed.
     pub failure: Option<String>,
 }
 
@@ -642,13 +669,21 @@ impl MemberView {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "NodeShape")]
 pub struct NodeStatusView {
+    /// `leader`, `follower`, `candidate`, `learner` or `shutdown`.
     pub role: String,
+    /// The index of the last entry in the node's log, or `null` if there is none.
     pub last_log_index: Option<LogIndex>,
+    /// The last log index that the node knows is committed, or `null` if there is none.
     pub committed_index: Option<LogIndex>,
+    /// The last log index that the node has applied, or `null` if there is none.
     pub applied_index: Option<LogIndex>,
+    /// The last log index in the node's newest snapshot, or `null` if it has no snapshot.
     pub snapshot_index: Option<LogIndex>,
+    /// Whether the node's data is recent enough to serve local reads.
     pub fresh: bool,
+    /// The age of the node's data in milliseconds, or `null` if it hasn't been fresh since startup.
     pub staleness_ms: Option<u64>,
+    /// A hash of the node's replicated state, for comparison with other nodes.
     pub digest: DigestView,
     pub version: String,
     pub uptime_seconds: u64,
@@ -657,6 +692,7 @@ pub struct NodeStatusView {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "DigestShape")]
 pub struct DigestView {
+    /// The log index at which the digest was computed.
     pub index: LogIndex,
     /// The digest as 64 hexadecimal digits. The field has this name regardless of the algorithm.
     pub sha256: String,

@@ -73,7 +73,9 @@ pub struct FieldsRequest {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "PlainKeysShape")]
 pub struct NonSessionKeysView {
+    /// The patterns that match non-session keys.
     pub patterns: Vec<String>,
+    /// The patterns of keys that are sessions even though they match `patterns`.
     #[serde(default)]
     pub exceptions: Vec<String>,
 }
@@ -86,6 +88,7 @@ pub struct KeysView {
     pub plain: NonSessionKeysView,
     /// The number of bytes that the non-session keys count toward the quota.
     pub plain_bytes: u64,
+    /// The maximum total size of the non-session keys, in bytes.
     pub plain_quota_bytes: u64,
     /// Whether each login gets a new session ID. If `null`, the API key's option applies.
     pub new_key_at_login: Option<bool>,
@@ -112,6 +115,7 @@ pub struct KeysView {
 #[schemars(rename = "ShapeOfKeys")]
 pub struct KeyPatternView {
     pub pattern: String,
+    /// The number of sampled keys in this group.
     pub keys: u64,
     /// The number of these keys for which the application has not set a TTL.
     pub without_lifetime: u64,
@@ -187,8 +191,11 @@ pub struct FieldName {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ProposedFields {
+    /// The suggested paths to the user ID.
     pub user: Vec<String>,
+    /// The suggested path to the browser's `User-Agent`, or `null` if none was found.
     pub browser: Option<String>,
+    /// The suggested path to the browser's IP address, or `null` if none was found.
     pub address: Option<String>,
 }
 

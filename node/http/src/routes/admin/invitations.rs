@@ -246,9 +246,12 @@ pub struct InvitationView {
     pub id: AsText<InvitationId>,
     /// `open`, `used` or `expired`.
     pub status: String,
+    /// The maximum number of nodes that can use the invitation.
     pub uses: u64,
+    /// The number of nodes that have used the invitation.
     pub used: usize,
     pub created_at: AsText<Timestamp>,
+    /// The name of the API key that created the invitation.
     pub created_by: String,
     pub expires_at: AsText<Timestamp>,
 }

@@ -29,16 +29,25 @@ const AUDIENCE_MAX_BYTES: usize = 1_024;
 #[schemars(rename = "ProviderShape")]
 pub struct ProviderView {
     pub name: String,
+    /// The `iss` claim of the provider's ID tokens.
     pub issuer: String,
+    /// Your client ID at the provider.
     pub client_id: String,
+    /// The application whose sessions the provider's logouts revoke.
     pub application: String,
+    /// Whether the `sub` claim is the application's user ID.
     pub sub_is_user: bool,
+    /// Additional paths at which Curfew looks for the ID token in stored values.
     pub id_token_fields: Vec<String>,
+    /// The `iss` claim of Shared Signals events, or `null` if signals are not accepted.
     pub signals_issuer: Option<String>,
+    /// The `aud` claim of Shared Signals events, or `null` if signals are not accepted.
     pub signals_audience: Option<String>,
+    /// The configured URL of the provider's metadata, or `null` if none is set.
     #[serde(default)]
     #[schemars(!default)]
     pub metadata_url: Option<String>,
+    /// The configured URL of the provider's keys, or `null` if none is set.
     #[serde(default)]
     #[schemars(!default)]
     pub keys_url: Option<String>,
@@ -56,6 +65,7 @@ pub struct ProviderView {
     #[serde(flatten)]
     pub attempts: DeliveryStatus,
     pub created_at: String,
+    /// The name of the API key that added the provider.
     pub created_by: String,
 }
 

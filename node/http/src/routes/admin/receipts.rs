@@ -97,6 +97,7 @@ fn receipt_not_found(position: Position) -> Problem {
 #[schemars(rename = "Receipt")]
 pub(crate) struct ReceiptView<'a> {
     position: String,
+    /// The log index of the revocation.
     index: LogIndex,
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
@@ -106,6 +107,7 @@ pub(crate) struct ReceiptView<'a> {
     /// The name of the API key that made the revocation.
     by: &'a str,
     reason: Option<&'a str>,
+    /// The number of sessions that were revoked.
     revoked: u64,
     /// `session`, `user`, `all` or `application`.
     scope: &'static str,

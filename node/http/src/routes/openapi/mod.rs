@@ -208,15 +208,20 @@ fn security(route: &Route) -> Value {
 
 fn request_body(route: &Route, schemas: &mut Schemas) -> Option<Value> {
     if let RouteAccess::Client(_) = route.access {
-        let string_schema = json!({"type": "string"});
-        let properties = json!({"token": {"type": "string", "minLength": 1}, "token_type_hint": string_schema, "client_id": string_schema, "client_secret": string_schema});
+        let properties = json!({
+            "token": {"type": "string", "minLength": 1, "description": "A session token or a JWT."},
+            "token_type_hint": {"type": "string", "description": "Ignored, because the node detects the type."},
+            "client_id": {"type": "string", "description": "The name or ID of the API key."},
+            "client_secret": {"type": "string", "description": "The API key, if it isn't in a header."},
+        });
         let schema = json!({"type": "object", "properties": properties, "required": ["token"]});
         return Some(
             json!({"required": true, "content": {"application/x-www-form-urlencoded": {"schema": schema}}}),
         );
     }
     if route.access == RouteAccess::Provider {
-        let string_schema = json!({"type": "string"});
+        let string_schema =
+            json!({"type": "string", "description": "The JWT that the provider signed."});
         let form = json!({"type": "object", "properties": {"logout_token": string_schema}, "required": ["logout_token"]});
         let content = match route.pattern.ends_with("/logout") {
             true => json!({"application/x-www-form-urlencoded": {"schema": form}}),

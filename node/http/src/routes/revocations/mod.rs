@@ -46,10 +46,12 @@ const SUBSCRIBER_MAX_BYTES: usize = 128;
 pub struct RevocationList<Revocation = ListedRevocation> {
     pub revocations: Vec<Revocation>,
     pub position: String,
+    /// The `nonce` from the request. Omitted if none was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nonce: Option<String>,
     #[serde(flatten)]
     pub freshness_fields: FreshnessFields,
+    /// The `cursor` for the next page, or `null` on the last page.
     pub next_cursor: Option<String>,
 }
 
@@ -188,6 +190,7 @@ impl StreamBody {
 pub(crate) struct AckResponse {
     #[serde(flatten)]
     freshness_fields: FreshnessFields,
+    /// The `nonce` from the request. Omitted if none was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     nonce: Option<String>,
 }

@@ -123,6 +123,7 @@ fn json_response(body: Bytes) -> HttpResponse {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticateRequest {
+    /// The session token to authenticate. Send either this field or `session_jwt`.
     pub session_token: Option<String>,
     /// An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting
     /// allows. The JWT of a session with rotation is validated, but never exchanged.

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 /// The propagation status of a change that applies immediately.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ChangeReceipt {
+    /// The log index of the change.
     pub index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
     /// The nodes and verifiers that acknowledged the change. Included only with `confirm`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -20,6 +22,7 @@ pub struct ChangeReceipt {
     /// The number of verifiers that run an earlier release and therefore accept older JWTs until
     /// they expire. `null` if a node did not respond.
     pub older_verifiers: Option<u64>,
+    /// The time since the node received the request, in milliseconds.
     pub elapsed_ms: u64,
 }
 

@@ -81,7 +81,9 @@ pub fn describe_device(attributes: &str) -> Option<String> {
 /// Who is impersonating the user, and why.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct DeviceActor {
+    /// The staff member's user ID.
     user_id: String,
+    /// Why the staff member is impersonating the user.
     reason: String,
 }
 
@@ -123,7 +125,9 @@ pub(crate) struct SessionDevice<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     session_id: SessionId,
+    /// `null` for an anonymous session.
     user_id: Option<&'a str>,
+    /// `active`, `expired` or `revoked`.
     status: &'static str,
     #[serde(flatten)]
     device: DeviceInfo,
@@ -134,10 +138,12 @@ pub(crate) struct SessionDevice<'a> {
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     last_seen_at: Timestamp,
+    /// When the session ended, if it is no longer active.
     #[serde(serialize_with = "display_option")]
     #[schemars(with = "Option<String>")]
     ended_at: Option<Timestamp>,
     revoked: Option<RevocationDetailsView<'a>>,
+    /// The staff member who is impersonating the user, if any.
     actor: Option<DeviceActor>,
     /// The position of the receipt for the session's revocation, if the receipt is retained.
     #[serde(serialize_with = "display_option")]

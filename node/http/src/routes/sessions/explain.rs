@@ -312,8 +312,10 @@ pub struct ExplainResponse<'a> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ClockShape")]
 pub struct ClockView {
+    /// The current cluster time.
     pub now: AsText<Timestamp>,
     pub wall_offset_ms: i64,
+    /// Whether the node is ignoring its wall clock, for example because the clock jumped.
     pub stepped: bool,
 }
 

@@ -16,8 +16,11 @@ pub struct ActorRequest {
     /// Identifies the staff member's session. Send this field, `session_jwt`, or `session_id`. The
     /// session must be active and belong to a different user.
     pub session_token: Option<String>,
+    /// A JWT of the staff member's session.
     pub session_jwt: Option<String>,
+    /// The ID of the staff member's session.
     pub session_id: Option<String>,
+    /// Why the staff member is impersonating the user.
     #[schemars(length(min = 1, max = 255))]
     pub reason: String,
 }
@@ -63,8 +66,11 @@ impl ActorRequest {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ActorShape")]
 pub struct ActorView<'a> {
+    /// The staff member's user ID.
     pub user_id: Cow<'a, str>,
+    /// The ID of the staff member's session.
     pub session_id: String,
+    /// Why the staff member is impersonating the user.
     pub reason: Cow<'a, str>,
 }
 

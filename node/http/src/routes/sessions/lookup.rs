@@ -57,6 +57,7 @@ pub(crate) struct ListSessions {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SessionPage<'a> {
     pub sessions: Vec<SessionView<'a>>,
+    /// The `cursor` for the next page, or `null` on the last page.
     pub next_cursor: Option<String>,
     /// If the list is empty, the applications whose stored sessions may include logins by this user
     /// that Curfew cannot identify.

@@ -40,6 +40,7 @@ pub struct SessionResponse<'a> {
     /// Omitted for an anonymous session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
+    /// When `session_jwt` expires. Included only with that field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwt_expires_at: Option<AsText<Timestamp>>,
     /// The session's data, encoded in Base64. Included only if requested.
@@ -174,14 +175,21 @@ pub struct SessionView<'a> {
     /// `active`, `expired` or `revoked`.
     pub status: Cow<'static, str>,
     pub started_at: AsText<Timestamp>,
+    /// When the session was last used. Use is recorded at intervals, so this time can lag.
     pub last_seen_at: AsText<Timestamp>,
+    /// When the session expires, even if it is in use.
     pub expires_at: AsText<Timestamp>,
+    /// When the session expires if it is not used again, or `null` if it has no idle timeout.
     pub idle_expires_at: Option<AsText<Timestamp>>,
+    /// Details that the application stores with the session, such as `ip_address`.
     #[schemars(with = "Map<String, Value>")]
     pub attributes: Cow<'a, RawValue>,
+    /// The authentication factors that the user has completed.
     pub factors: Vec<FactorView<'a>>,
+    /// The custom claims that are copied into the session's JWTs.
     #[schemars(with = "Map<String, Value>")]
     pub claims: Cow<'a, RawValue>,
+    /// The `aud` claim of the session's JWTs.
     pub audience: Cow<'a, [String]>,
     /// The staff member who is impersonating the user in this session.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -226,7 +234,9 @@ impl<'a> SessionView<'a> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "FactorShape")]
 pub struct FactorView<'a> {
+    /// The authentication method, such as `pwd`.
     pub method: Cow<'a, str>,
+    /// When the user authenticated with this method.
     pub at: AsText<Timestamp>,
 }
 
@@ -243,11 +253,13 @@ impl<'a> FactorView<'a> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RevokedShape")]
 pub struct RevocationDetailsView<'a> {
+    /// Why the session was revoked, or `null` if no reason was given.
     pub reason: Option<Cow<'a, str>>,
     /// The name of an API key or the ID of a session. A session ID identifies the newer session
     /// that replaced this one, the session from which the user logged this one out, or the staff
     /// member's session that this one ended with.
     pub by: String,
+    /// When the session was revoked.
     pub at: AsText<Timestamp>,
     /// The index of the log entry.
     pub index: LogIndex,

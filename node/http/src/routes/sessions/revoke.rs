@@ -218,6 +218,7 @@ fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
 pub(crate) struct EndRequest {
     /// The reason for the revocation, which verifiers receive in the revocation feed.
     reason: Option<String>,
+    /// How far the revocation must propagate before the node responds. The default is `quorum`.
     confirm: Option<ConfirmLevel>,
 }
 

@@ -45,7 +45,9 @@ pub struct RevokeResponse {
     /// Likely mistakes in the request, such as a `session_id` that cannot be a session ID.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The log index that `position` refers to.
     pub index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
     /// The nodes and verifiers that acknowledged the revocation. Included only with
     /// `confirm=everywhere`.
@@ -58,7 +60,9 @@ pub struct RevokeResponse {
     /// will store a receipt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
+    /// The time since the node received the request, in milliseconds.
     pub elapsed_ms: u64,
+    /// `true` for a dry run, which changes nothing. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
@@ -67,9 +71,13 @@ pub struct RevokeResponse {
 /// reported so far.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct RevocationProgress {
+    /// The number of sessions that were revoked.
     revoked: u64,
+    /// The log index of the revocation.
     index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     position: String,
+    /// The time since the node received the request, in milliseconds.
     elapsed_ms: u64,
     nodes: Vec<NodeProgress>,
 }

@@ -121,6 +121,7 @@ pub(crate) struct ChangeRequest {
     /// A session stored through the Redis-compatible endpoint keeps its key. An anonymous session
     /// cannot have factors.
     add_factor: Option<FactorRequest>,
+    /// When the change takes effect for JWTs. The default is `next_jwt`.
     #[serde(default)]
     apply: Apply,
     /// How far the change must propagate before the node responds. Allowed only with

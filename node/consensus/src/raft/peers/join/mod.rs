@@ -555,6 +555,7 @@ mod tests {
         let mut code = create_invitation(&member, 1).await;
         code.addresses.insert(0, empty.peer.clone());
         let unreachable = JoinCandidate {
+            preflight: None,
             store_uuid: random::store_uuid(),
             peer: "127.0.0.1:1".to_owned(),
             api: "127.0.0.1:7400".to_owned(),
@@ -574,6 +575,7 @@ mod tests {
             .await
             .expect("admitted");
         let reinstalled = NewNode {
+            preflight: None,
             key: NodeKey::generate(),
             store_uuid: random::store_uuid(),
             peer: first.peer,

@@ -39,6 +39,7 @@ pub struct CaView {
     pub expires_at: AsText<Timestamp>,
     /// Whether this is the CA that clients should trust, which `/ca.pem` returns.
     pub trusted: bool,
+    /// The CA's certificate, in PEM format.
     pub pem: String,
 }
 

@@ -80,7 +80,9 @@ pub struct ReplaceSecretResponse {
     pub plain_values_kept: Option<u64>,
     /// The cluster secrets that each member has.
     pub members: Vec<SecretHolder>,
+    /// The log index of the change.
     pub index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
 }
 

@@ -42,6 +42,7 @@ pub struct RotateRequest {
 pub struct WithdrawRequest {
     /// Why the key is being withdrawn.
     pub reason: Option<String>,
+    /// How far the withdrawal must propagate before the node responds. The default is `quorum`.
     pub confirm: Option<ConfirmLevel>,
 }
 
@@ -264,34 +265,46 @@ fn respond_with_keyring(
 pub struct KeyringChangeResponse {
     #[serde(flatten)]
     pub keyring: KeyringView,
+    /// The log index of the change.
     pub index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<confirm::Confirmation>,
+    /// The time since the node received the request, in milliseconds.
     pub elapsed_ms: u64,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "KeyringShape")]
 pub struct KeyringView {
+    /// A counter that increases with each change to the signing keys.
     pub generation: u64,
     /// When the leader will rotate the signing key automatically.
     pub next_rotation_at: Option<AsText<Timestamp>>,
+    /// The signing keys, oldest first.
     pub keys: Vec<SigningKey>,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct SigningKey {
+    /// The key ID, which is the key's RFC 7638 thumbprint.
     pub kid: String,
+    /// The signature algorithm: `ES256`, `EdDSA` or `RS256`.
     pub alg: String,
+    /// `next`, `signing`, `verifying`, `retired` or `withdrawn`.
     pub state: String,
     pub created_at: AsText<Timestamp>,
     /// When the key started signing. For the next key, this is the earliest time at which it can be
     /// rotated in without `force`.
     pub signs_from: Option<AsText<Timestamp>>,
+    /// When the key stopped signing, or `null` if it still signs or has never signed.
     pub signed_until: Option<AsText<Timestamp>>,
+    /// When the key can be removed from the published key set. `null` until it stops signing.
     pub unpublished_at: Option<AsText<Timestamp>>,
+    /// When the key's JWTs can no longer be exchanged. `null` until it stops signing.
     pub retires_at: Option<AsText<Timestamp>>,
+    /// The longest lifetime of any JWT signed with this key, in seconds.
     pub max_jwt_ttl_seconds: u64,
 }
 

@@ -49,7 +49,9 @@ pub struct RewrapResponse {
     pub encrypted: Vec<EncryptedCount>,
     /// The cluster secrets that each member has.
     pub members: Vec<SecretHolder>,
+    /// The log index that `position` refers to.
     pub index: LogIndex,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
 }
 
@@ -58,6 +60,7 @@ pub struct RewrapResponse {
 #[schemars(rename = "Holder")]
 pub struct SecretHolder {
     pub node_id: NodeId,
+    /// The IDs of the member's cluster secrets, or `null` if unknown.
     pub secret_ids: Option<Vec<String>>,
 }
 

@@ -16,13 +16,18 @@ use std::borrow::Cow;
 #[schemars(rename = "PolicyAnswer")]
 pub struct PolicyResponse<Settings = Map<String, Value>> {
     pub policy: Settings,
+    /// The policy's version, which starts at 1 and increases with each change.
     pub version: u64,
+    /// When this version of the policy took effect.
     pub since: AsText<Timestamp>,
     /// Wider bounds from earlier policies that are still in effect.
     pub lingering: Vec<PreviousBoundView>,
+    /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
     pub position: String,
+    /// The settings that the request changed, or would change in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed: Option<Vec<SettingChangeView>>,
+    /// `true` for a dry run, which changes nothing. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
 }
@@ -75,7 +80,9 @@ impl<'a> PolicyResponse<PolicyView<'a>> {
 #[schemars(rename = "SettingChanged")]
 pub struct SettingChangeView {
     pub name: String,
+    /// The old value.
     pub from: Value,
+    /// The new value.
     pub to: Value,
 }
 
@@ -106,8 +113,11 @@ pub fn diff_policies(from: &Policy, to: &Policy) -> Vec<SettingChangeView> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LingeringShape")]
 pub struct PreviousBoundView {
+    /// When these bounds stop applying, in cluster time.
     pub until: AsText<Timestamp>,
+    /// The leeway on `exp` that a verifier may still allow, or 0 if it was not lowered.
     pub leeway_seconds: u64,
+    /// The staleness that a node or verifier may still allow, or 0 if it was not lowered.
     pub max_staleness_ms: u64,
 }
 

@@ -192,12 +192,15 @@ pub struct SettingList {
 #[schemars(rename = "SettingShape")]
 pub struct SettingView {
     pub name: String,
+    /// A description of the setting.
     pub help: String,
     /// The unit, if the setting is a number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unit: Option<String>,
+    /// The lowest allowed value. Included only with `maximum`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minimum: Option<u64>,
+    /// The highest allowed value. Omitted unless the setting is a number with an upper limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maximum: Option<u64>,
     /// Whether the setting can be `null`.
@@ -235,7 +238,9 @@ impl SettingList {
 #[derive(Deserialize, JsonSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 struct AcrRequest {
+    /// A session reaches `aal2` if it has all the methods in any one of these lists.
     aal2: Vec<Vec<String>>,
+    /// A session reaches `aal3` if it has all the methods in any one of these lists.
     aal3: Vec<Vec<String>>,
 }
 

@@ -64,6 +64,7 @@ impl ReadRequest for ShowDevice {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct DevicePage<'a> {
     sessions: Vec<SessionDevice<'a>>,
+    /// The `cursor` for the next page, or `null` on the last page.
     next_cursor: Option<String>,
     /// This field and `ended_sessions` are totals across all pages, regardless of `status`. As in a
     /// search, counting stops at 100,000 sessions for an address and 100,000 ended sessions for a
