@@ -11,16 +11,22 @@ export interface components {
         AcrName: "aal1" | "aal2" | "aal3";
         /** @description The staff member's own session and the reason for impersonating the user. */
         ActorRequest: {
+            /** @description Why the staff member is impersonating the user. */
             reason: string;
+            /** @description The ID of the staff member's session. */
             session_id?: string | null;
+            /** @description A JWT of the staff member's session. */
             session_jwt?: string | null;
             /** @description Identifies the staff member's session. Send this field, `session_jwt`, or `session_id`. The session must be active and belong to a different user. */
             session_token?: string | null;
         };
         /** @description The staff member who is impersonating the user. */
         ActorShape: {
+            /** @description Why the staff member is impersonating the user. */
             reason: string;
+            /** @description The ID of the staff member's session. */
             session_id: string;
+            /** @description The staff member's user ID. */
             user_id: string;
         };
         /** @description When services must see the new claims. */
@@ -48,6 +54,7 @@ export interface components {
             required_acr?: components["schemas"]["AcrName"] | null;
             /** @description An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows. The JWT of a session with rotation is validated, but never exchanged. */
             session_jwt?: string | null;
+            /** @description The session token to authenticate. Send either this field or `session_jwt`. */
             session_token?: string | null;
             /** @description If `true` and the session has data, the response includes `data` and `data_version`. The node then checks with a quorum first, unless you specify `consistency`. */
             with_data?: boolean | null;
@@ -60,6 +67,7 @@ export interface components {
              *     A session stored through the Redis-compatible endpoint keeps its key. An anonymous session cannot have factors.
              */
             add_factor?: components["schemas"]["FactorRequest"] | null;
+            /** @description When the change takes effect for JWTs. The default is `next_jwt`. */
             apply?: components["schemas"]["Apply"];
             /** @description A merge patch (RFC 7396), in which `null` removes a field. */
             attributes?: {
@@ -105,7 +113,9 @@ export interface components {
             method: string;
         };
         FactorShape: {
+            /** @description When the user authenticated with this method. */
             at: string;
+            /** @description The authentication method, such as `pwd`. */
             method: string;
         };
         /** @description One node's progress during a confirmation. */
@@ -179,6 +189,7 @@ export interface components {
         };
         /** @description Who revoked a session, and why. */
         RevokedShape: {
+            /** @description When the session was revoked. */
             at: string;
             /** @description The name of an API key or the ID of a session. A session ID identifies the newer session that replaced this one, the session from which the user logged this one out, or the staff member's session that this one ended with. */
             by: string;
@@ -187,6 +198,7 @@ export interface components {
              * @description The index of the log entry.
              */
             index: number;
+            /** @description Why the session was revoked, or `null` if no reason was given. */
             reason: string | null;
         };
         /** @description A session, and its new credentials if there are any. */
@@ -200,16 +212,24 @@ export interface components {
              * @description The version of `data`.
              */
             data_version?: number | null;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The time since the node received the request, in milliseconds.
+             */
             elapsed_ms?: number;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The log index of the change.
+             */
             index?: number;
+            /** @description When `session_jwt` expires. Included only with that field. */
             jwt_expires_at?: string | null;
             /**
              * Format: uint64
              * @description The number of verifiers that run an earlier release and therefore accept older JWTs until they expire. `null` if a node did not respond.
              */
             older_verifiers?: number | null;
+            /** @description The log position. Send it as `Curfew-Position` to read data that is at least this recent. */
             position?: string;
             /** @description Takes the place of `session_token` in a session with rotation. A refresh includes it only if there is a successor; otherwise, keep the current token. */
             refresh_token?: string | null;
@@ -220,6 +240,7 @@ export interface components {
             session_token?: string | null;
         };
         SessionPage: {
+            /** @description The `cursor` for the next page, or `null` on the last page. */
             next_cursor: string | null;
             sessions: components["schemas"]["SessionShape"][];
             /** @description If the list is empty, the applications whose stored sessions may include logins by this user that Curfew cannot identify. */
@@ -229,18 +250,25 @@ export interface components {
         SessionShape: {
             /** @description The staff member who is impersonating the user in this session. */
             actor?: components["schemas"]["ActorShape"] | null;
+            /** @description Details that the application stores with the session, such as `ip_address`. */
             attributes: {
                 [key: string]: unknown;
             };
+            /** @description The `aud` claim of the session's JWTs. */
             audience: string[];
+            /** @description The custom claims that are copied into the session's JWTs. */
             claims: {
                 [key: string]: unknown;
             };
             /** @description Included only after the session has ended. */
             ended_at?: string | null;
+            /** @description When the session expires, even if it is in use. */
             expires_at: string;
+            /** @description The authentication factors that the user has completed. */
             factors: components["schemas"]["FactorShape"][];
+            /** @description When the session expires if it is not used again, or `null` if it has no idle timeout. */
             idle_expires_at: string | null;
+            /** @description When the session was last used. Use is recorded at intervals, so this time can lag. */
             last_seen_at: string;
             /** @description Included only if the session was revoked. */
             revoked?: components["schemas"]["RevokedShape"] | null;
@@ -269,13 +297,21 @@ export interface components {
             } | null;
             /** @description The nodes and verifiers that acknowledged the revocation. Included only with `confirm=everywhere`. */
             confirmed?: components["schemas"]["Confirmation"] | null;
+            /** @description `true` for a dry run, which changes nothing. Omitted otherwise. */
             dry_run?: boolean;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The time since the node received the request, in milliseconds.
+             */
             elapsed_ms: number;
-            /** Format: uint64 */
+            /**
+             * Format: uint64
+             * @description The log index that `position` refers to.
+             */
             index: number;
             /** @description The last report from each node. Included only with `confirm=everywhere`. */
             nodes?: components["schemas"]["NodeProgress"][] | null;
+            /** @description The log position. Send it as `Curfew-Position` to read data that is at least this recent. */
             position: string;
             /** @description The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster will store a receipt. */
             receipt?: string | null;

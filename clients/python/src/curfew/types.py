@@ -15,8 +15,11 @@ class ActorRequest(TypedDict):
     """The staff member's own session and the reason for impersonating the user."""
 
     reason: str
+    """Why the staff member is impersonating the user."""
     session_id: NotRequired[str | None]
+    """The ID of the staff member's session."""
     session_jwt: NotRequired[str | None]
+    """A JWT of the staff member's session."""
     session_token: NotRequired[str | None]
     """Identifies the staff member's session. Send this field, `session_jwt`, or `session_id`. The session
     must be active and belong to a different user."""
@@ -117,6 +120,7 @@ class AuthenticateRequest(TypedDict):
     """An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting allows.
     The JWT of a session with rotation is validated, but never exchanged."""
     session_token: NotRequired[str | None]
+    """The session token to authenticate. Send either this field or `session_jwt`."""
     with_data: NotRequired[bool | None]
     """If `true` and the session has data, the response includes `data` and `data_version`. The node then
     checks with a quorum first, unless you specify `consistency`."""
@@ -144,6 +148,7 @@ class ChangeRequest(TypedDict):
     `rotate_on_reauthentication` setting can disable this.  A session stored through the Redis-
     compatible endpoint keeps its key. An anonymous session cannot have factors."""
     apply: NotRequired[Apply]
+    """When the change takes effect for JWTs. The default is `next_jwt`."""
     attributes: NotRequired[dict[str, Any] | None]
     """A merge patch (RFC 7396), in which `null` removes a field."""
     claims: NotRequired[dict[str, Any] | None]
@@ -247,21 +252,27 @@ class Actor(TypedDict):
     """The staff member who is impersonating the user."""
 
     reason: str
+    """Why the staff member is impersonating the user."""
     session_id: str
+    """The ID of the staff member's session."""
     user_id: str
+    """The staff member's user ID."""
 
 
 class Factor(TypedDict):
     """A part of a response."""
 
     at: str
+    """When the user authenticated with this method."""
     method: str
+    """The authentication method, such as `pwd`."""
 
 
 class Revoked(TypedDict):
     """Who revoked a session, and why."""
 
     at: str
+    """When the session was revoked."""
     by: str
     """The name of an API key or the ID of a session. A session ID identifies the newer session that
     replaced this one, the session from which the user logged this one out, or the staff member's
@@ -269,6 +280,7 @@ class Revoked(TypedDict):
     index: int
     """The index of the log entry."""
     reason: str | None
+    """Why the session was revoked, or `null` if no reason was given."""
 
 
 class Session(TypedDict):
@@ -277,14 +289,21 @@ class Session(TypedDict):
     actor: NotRequired[Actor]
     """The staff member who is impersonating the user in this session."""
     attributes: dict[str, Any]
+    """Details that the application stores with the session, such as `ip_address`."""
     audience: list[str]
+    """The `aud` claim of the session's JWTs."""
     claims: dict[str, Any]
+    """The custom claims that are copied into the session's JWTs."""
     ended_at: NotRequired[str]
     """Included only after the session has ended."""
     expires_at: str
+    """When the session expires, even if it is in use."""
     factors: list[Factor]
+    """The authentication factors that the user has completed."""
     idle_expires_at: str | None
+    """When the session expires if it is not used again, or `null` if it has no idle timeout."""
     last_seen_at: str
+    """When the session was last used. Use is recorded at intervals, so this time can lag."""
     revoked: NotRequired[Revoked]
     """Included only if the session was revoked."""
     rotation: NotRequired[bool]
@@ -309,12 +328,16 @@ class SessionAnswer(TypedDict):
     data_version: NotRequired[int]
     """The version of `data`."""
     elapsed_ms: NotRequired[int]
+    """The time since the node received the request, in milliseconds."""
     index: NotRequired[int]
+    """The log index of the change."""
     jwt_expires_at: NotRequired[str]
+    """When `session_jwt` expires. Included only with that field."""
     older_verifiers: NotRequired[int | None]
     """The number of verifiers that run an earlier release and therefore accept older JWTs until they
     expire. `null` if a node did not respond."""
     position: NotRequired[str]
+    """The log position. Send it as `Curfew-Position` to read data that is at least this recent."""
     refresh_token: NotRequired[str]
     """Takes the place of `session_token` in a session with rotation. A refresh includes it only if there
     is a successor; otherwise, keep the current token."""
@@ -394,11 +417,15 @@ class SessionsEnded(TypedDict):
     confirmed: NotRequired[Confirmation]
     """The nodes and verifiers that acknowledged the revocation. Included only with `confirm=everywhere`."""
     dry_run: NotRequired[bool]
+    """`true` for a dry run, which changes nothing. Omitted otherwise."""
     elapsed_ms: int
+    """The time since the node received the request, in milliseconds."""
     index: int
+    """The log index that `position` refers to."""
     nodes: NotRequired[list[NodeProgress]]
     """The last report from each node. Included only with `confirm=everywhere`."""
     position: str
+    """The log position. Send it as `Curfew-Position` to read data that is at least this recent."""
     receipt: NotRequired[str]
     """The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster will
     store a receipt."""
@@ -414,6 +441,7 @@ class SessionPage(TypedDict):
     """A part of a response."""
 
     next_cursor: str | None
+    """The `cursor` for the next page, or `null` on the last page."""
     sessions: list[Session]
     stored_sessions: NotRequired[list[StoreReport]]
     """If the list is empty, the applications whose stored sessions may include logins by this user that
