@@ -12,6 +12,7 @@ use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 const VOTERS_MIN: usize = 3;
 /// Recommend a restore only if the backup was at most this far behind when quorum was lost.
 const RESTORE_LOSS_MAX_MS: u64 = 60_000;
+const NEW_LEADER_GRACE_MS: u64 = 1_000;
 const SINGLE_ENDPOINT_WARNING: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
 
 pub struct ClusterChecker<'a> {
@@ -188,7 +189,13 @@ impl ClusterChecker<'_> {
     fn check_availability(&self) -> [Option<Finding>; 2] {
         if self.voters().filter(|member| is_reachable(member)).count() * 2 <= self.voters().count()
         {
-            return [Some(self.no_quorum_finding()), None];
+            // A new leader lists members as unreachable until they have answered it.
+            let latest = self.status.recent_leaders.first();
+            let is_settling = self.status.node.freshness.fresh
+                && latest.is_some_and(|leader| {
+                    self.now.ms_since(leader.observed_at) < NEW_LEADER_GRACE_MS
+                });
+            return [(!is_settling).then(|| self.no_quorum_finding()), None];
         }
         match self.status.leader.and(self.status.failure_tolerance) {
             // The status omits a leader whose clock is unconfirmed. Each member reports that

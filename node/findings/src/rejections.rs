@@ -49,7 +49,7 @@ fn build_finding(group: &[&RejectedCommands]) -> Option<Finding> {
         ),
         RejectionKind::Size => (
             "that exceeded the size limit",
-            "Raise the limit with `curfew policy set session_data_max_bytes=N`, or store less data in each session.".to_owned(),
+            "Raise the limit with `curfew policy set session_data_max_bytes=N`, or store less data in each session. The limit on decompressed data is fixed.".to_owned(),
         ),
         RejectionKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error, or free up space if the disk is full.".to_owned()),
         RejectionKind::OldKey => (

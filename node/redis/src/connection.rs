@@ -43,7 +43,7 @@ const FLUSH_INTERVAL_MS: u64 = 20;
 const DRAIN_MAX_BYTES: usize = 1024 * 1024;
 
 /// Commands that health checks, port scanners, and `redis-cli` send without a password.
-const PROBE_COMMANDS: [&str; 4] = ["CLIENT", "COMMAND", "PING", "other"];
+const PROBE_COMMANDS: [&str; 3] = ["COMMAND", "PING", "other"];
 
 enum CloseReason {
     Protocol(ProtocolError),

@@ -14,6 +14,8 @@ use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+const LOG_TARGET: &str = "curfew_redis::listener";
+
 /// How long a stopping node waits for clients to disconnect, because a PHP request reads and writes
 /// its session on the same connection.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -132,7 +134,13 @@ impl RunningRedis {
     /// Waits for the requests that hold a session lock, which would otherwise outlive the node.
     pub async fn wait_for_session_locks(&self) {
         let released = self.service.availability.lock_holders.closed();
-        let _ = wait::timeout(LOCK_RELEASE_TIMEOUT, released).await;
+        if wait::timeout(LOCK_RELEASE_TIMEOUT, released).await.is_err() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the node is stopping while requests hold session locks, so those sessions are blocked until \
+                 the locks expire; set node.shutdown_delay_seconds to the duration of your slowest request"
+            );
+        }
     }
 }
 

@@ -10,6 +10,7 @@ const AUTHENTICATE: &str = "POST /v1/sessions/authenticate";
 fn unknown_path_suggests_the_intended_route_first() {
     for (method, path, status, expected) in [
         ("POST", "/v1/sessions/renew", 405, AUTHENTICATE),
+        ("POST", "/v1/sessions/extend", 405, AUTHENTICATE),
         ("POST", "/v1/sessions/verify", 405, AUTHENTICATE),
         ("POST", "/v1/sessions/validate", 405, AUTHENTICATE),
         (

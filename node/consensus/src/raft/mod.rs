@@ -50,7 +50,7 @@ pub use peers::former_cluster::{OldCluster, OtherCluster};
 pub use peers::join::invitation_code::{
     InvalidInvitation, InvitationCode, PREFIX as INVITATION_PREFIX,
 };
-pub use peers::join::{JoinError, JoinGrant, JoinPreview, NewNode, join};
+pub use peers::join::{JoinError, JoinGrant, JoinPreflight, JoinPreview, NewNode, join};
 pub use peers::local_node::{AdvertisedAddresses, ConsensusSettings, Peer};
 pub use peers::tls::NodeKey;
 pub use peers::wire::{

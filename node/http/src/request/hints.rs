@@ -26,7 +26,7 @@ fn index(matched: &PathRoutes) -> &'static [IndexedRoute] {
 
 struct IndexedRoute {
     route: &'static Route,
-    /// The words in the path, the group's name, and the description.
+    /// The words in the path, the group's name, the description, and the body's fields.
     stems: BTreeSet<String>,
     body_fields: Vec<String>,
 }
@@ -40,10 +40,20 @@ impl IndexedRoute {
         let fields = schema
             .as_ref()
             .and_then(|schema| schema.get("properties")?.as_object());
+        let body_fields: Vec<String> =
+            fields.map_or_else(Vec::new, |fields| fields.keys().cloned().collect());
         Self {
             route,
-            stems: stems(&[route.pattern, route.group, route.description].join(" ")),
-            body_fields: fields.map_or_else(Vec::new, |fields| fields.keys().cloned().collect()),
+            stems: stems(
+                &[
+                    route.pattern,
+                    route.group,
+                    route.description,
+                    &body_fields.join(" "),
+                ]
+                .join(" "),
+            ),
+            body_fields,
         }
     }
 }
@@ -76,14 +86,14 @@ pub(super) fn suggest_routes(
         .filter_map(|IndexedRoute { route, stems, .. }| {
             let shared_words = words.intersection(stems).count();
             let similarity = strsim::normalized_levenshtein(&path, route.pattern);
-            let bonuses = u8::from(route.method == request.method())
+            let bonuses = 8 * u8::from(route.method == request.method())
                 + u8::from(route.listeners.contains(&listener));
             let score = shared_words as f64 + 2.0 * similarity + 0.1 * f64::from(bonuses);
             (shared_words > 0 || similarity >= SIMILARITY_MIN).then_some((score, *route))
         })
         .collect();
     ranked.sort_by(|(left, _), (right, _)| right.total_cmp(left));
-    let is_exact = |route: &Route| route.pattern == path;
+    let is_exact = |route: &Route| route.pattern == path && route.method == request.method();
     if ranked.iter().any(|(_, route)| is_exact(route)) {
         ranked.retain(|(_, route)| is_exact(route));
     }

@@ -208,14 +208,15 @@ impl<'de> Deserializer<'de> for RedactingDeserializer {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, BodyError> {
         match self.0 {
             Value::String(text) => visitor.visit_enum(text.into_deserializer()),
             other => Err(BodyError::Invalid(format!(
-                "must be a string, not {}",
-                describe_value(&other)
+                "must be a string, not {}; the accepted values are {}",
+                describe_value(&other),
+                variants.join(", ")
             ))),
         }
     }
@@ -323,7 +324,7 @@ mod tests {
             ),
             (
                 r#"{"name":"a","mode":[]}"#,
-                "mode must be a string, not an array",
+                "mode must be a string, not an array; the accepted values are quorum, everywhere",
             ),
             (
                 r#"{"name":"a","items":{}}"#,

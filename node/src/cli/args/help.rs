@@ -66,6 +66,9 @@ const OFFLINE_COMMANDS: &[(&str, &[&str])] = &[
     ("curfew secret save", &["config"]),
 ];
 
+/// The flags of `curfew serve` that mean nothing to those commands.
+const NETWORK_FLAGS: [&str; 4] = ["advertise", "members", "tls", "redis"];
+
 const DURATION_HELP: &str = "A DURATION can have a unit, as in 90s, 15m, 12h, or 7d.";
 
 /// Each example is a comment line followed by a command line. It appears in the help of the command
@@ -219,7 +222,13 @@ fn hide_unused_flags(command: Command, path: &str) -> Command {
         let unused = shared
             .iter()
             .filter(|arg| !used.contains(&arg.get_id().as_str()));
-        subcommand.args(unused.map(|arg| arg.clone().hide(true)))
+        let hide_network = |arg: Arg| {
+            let is_hidden = arg.is_hide_set() || NETWORK_FLAGS.contains(&arg.get_id().as_str());
+            arg.hide(is_hidden)
+        };
+        subcommand
+            .mut_args(hide_network)
+            .args(unused.map(|arg| arg.clone().hide(true)))
     })
 }
 

@@ -161,10 +161,16 @@ pub(crate) async fn authenticate(
         .as_ref()
         .try_into()
         .expect("HMAC-SHA256 has 32 bytes");
-    let response = if RELEASES_WITHOUT_PREVIEW
+    let is_outdated = RELEASES_WITHOUT_PREVIEW
         .iter()
-        .any(|old| release.starts_with(old))
-    {
+        .any(|old| release.starts_with(old));
+    if is_outdated && local.view.read().has_level(codec::TIMELINE_LEVEL) {
+        let reason = format!("this release is too old for the cluster: install Curfew {RELEASE}");
+        return send(&mut frames, &JoinResponse::Rejected(reason))
+            .await
+            .map(|()| None);
+    }
+    let response = if is_outdated {
         JoinResponse::Proof(proof)
     } else {
         let preview = JoinPreview {
