@@ -59,11 +59,34 @@ def test_packaged_subchart_applies_common_values(tmp_path: Path) -> None:
     assert container["volumeMounts"][-1:] == values["extraVolumeMounts"]
 
 
+def test_applies_pull_secrets_node_port_and_common_labels() -> None:
+    values = yaml.safe_load("""
+        image: {repository: curfew, pullSecrets: [first]}
+        imagePullSecrets: [{name: second}, third]
+        commonLabels: {team: web, tier: common}
+        podLabels: {tier: pod}
+        service: {type: NodePort, nodePort: 30443, labels: {tier: service}}
+        serviceAccount: {create: true}
+        serviceMonitor: {enabled: true, existingSecret: metrics}
+    """)
+    resources = render(values)
+    spec, service = find(resources, "StatefulSet")["spec"], find(resources, "Service")
+    pod = spec["template"]
+    assert pod["spec"]["imagePullSecrets"] == [{"name": "first"}, {"name": "second"}, {"name": "third"}]
+    assert service["spec"]["ports"][0]["nodePort"] == 30443
+    assert {resource["metadata"]["labels"]["team"] for resource in [*resources, pod]} == {"web"}
+    assert [resource["metadata"]["labels"]["tier"] for resource in (pod, service)] == ["pod", "service"]
+    default = find(render({}), "StatefulSet")["spec"]
+    for immutable in ("selector", "volumeClaimTemplates"):
+        assert spec[immutable] == default[immutable]
+
+
 def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Path) -> None:
     shutil.copytree(CHART, tmp_path, dirs_exist_ok=True)
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     for name in ("service", "serviceAccount", "securityContext", "podSecurityContext", "podLabels", "extraEnv"):
         del values[name]
+    del values["imagePullSecrets"], values["commonLabels"]
     (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
     assert render({}, chart=tmp_path) == render({})
 
@@ -72,6 +95,8 @@ def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Pa
     ("values", "message"),
     [
         ({"podLabels": {"app.kubernetes.io/name": "other"}}, "the chart sets the label"),
+        ({"commonLabels": {"app.kubernetes.io/component": "other"}}, "the chart sets the label"),
+        ({"service": {"nodePort": 30443}}, "requires service.type"),
         ({"extraEnv": [{"name": "CURFEW__NODE__DATA_DIR", "value": "/tmp"}]}, "is already set"),
         ({"service": {"typ": "NodePort"}}, "specifications of the schema"),
     ],

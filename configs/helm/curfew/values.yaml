@@ -8,6 +8,13 @@ image:
   # Always, IfNotPresent, or Never. Default: chosen by Kubernetes.
   pullPolicy: ""
 
+# Image pull Secrets in the usual form, such as [{ name: registry }]. They are added to image.pullSecrets.
+imagePullSecrets: []
+
+# Labels for the pods and for every resource except the volume claims, whose template can't change. They are never used
+# in selectors, and more specific values such as podLabels take precedence.
+commonLabels: {}
+
 # The resources are named RELEASE-curfew, or RELEASE if that contains "curfew". This file calls that name NAME.
 # nameOverride replaces "curfew", and fullnameOverride replaces the whole name. You can't change them in an upgrade.
 nameOverride: ""
@@ -33,6 +40,8 @@ service:
   type: ClusterIP
   # A port other than 443 becomes part of the default issuer. To change the port in an upgrade, also set `issuer`.
   port: 443
+  # The node port of the HTTP API. Requires the type NodePort or LoadBalancer. Default: chosen by Kubernetes.
+  nodePort: ""
   annotations: {}
   labels: {}
 

@@ -44,19 +44,26 @@ app.kubernetes.io/name: {{ .Values.nameOverride | default "curfew" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- define "curfew.labels" -}}
+{{- define "curfew.chartLabels" -}}
 {{ include "curfew.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
-{{/* Joins a list of two items: the chart's labels as YAML, and the user's labels, which must not replace them. */}}
+{{- define "curfew.labels" -}}
+{{ include "curfew.addLabels" (list (include "curfew.chartLabels" .) .Values.commonLabels) }}
+{{- end -}}
+
+{{/* Joins a list: the chart's labels as YAML, and then maps of the user's labels, which may replace only each other. */}}
 {{- define "curfew.addLabels" -}}
-{{- $labels := first . | fromYaml -}}
-{{- range $name, $value := last . -}}
-  {{- if hasKey $labels $name -}}
-    {{- fail (printf "the chart sets the label %s itself: remove it from your values" $name) -}}
+{{- $reserved := first . | fromYaml -}}
+{{- $labels := deepCopy $reserved -}}
+{{- range rest . -}}
+  {{- range $name, $value := . -}}
+    {{- if hasKey $reserved $name -}}
+      {{- fail (printf "the chart sets the label %s itself: remove it from your values" $name) -}}
+    {{- end -}}
+    {{- $_ := set $labels $name $value -}}
   {{- end -}}
-  {{- $_ := set $labels $name $value -}}
 {{- end -}}
 {{- toYaml $labels -}}
 {{- end -}}

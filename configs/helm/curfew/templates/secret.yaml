@@ -33,6 +33,9 @@ kind: Secret
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
+  {{- with .Values.commonLabels }}
+  labels: {{- toYaml . | nindent 4 }}
+  {{- end }}
   annotations:
     # A hook is not part of the release, so uninstalling keeps this Secret and a rollback doesn't undo changes to it.
     helm.sh/hook: pre-install

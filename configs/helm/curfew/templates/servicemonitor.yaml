@@ -5,7 +5,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "curfew.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- merge (include "curfew.labels" . | fromYaml) (.Values.serviceMonitor.labels | default dict) | toYaml | nindent 4 }}
+  labels: {{- merge (include "curfew.chartLabels" . | fromYaml) (.Values.serviceMonitor.labels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "curfew.selector" . | nindent 6 }}

@@ -4,7 +4,7 @@ kind: Service
 metadata:
   name: {{ include "curfew.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "curfew.addLabels" (list (include "curfew.labels" .) (.Values.service).labels) | nindent 4 }}
+  labels: {{- include "curfew.addLabels" (list (include "curfew.chartLabels" .) .Values.commonLabels (.Values.service).labels) | nindent 4 }}
   {{- with (.Values.service).annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -12,7 +12,15 @@ spec:
   type: {{ (.Values.service).type | default "ClusterIP" }}
   selector: {{- include "curfew.selector" . | nindent 4 }}
   ports:
-    - { name: api, port: {{ include "curfew.port" . }}, targetPort: api }
+    - name: api
+      port: {{ include "curfew.port" . }}
+      targetPort: api
+      {{- with (.Values.service).nodePort }}
+      {{- if not (has $.Values.service.type (list "NodePort" "LoadBalancer")) }}
+        {{- fail "service.nodePort requires service.type to be NodePort or LoadBalancer" }}
+      {{- end }}
+      nodePort: {{ . }}
+      {{- end }}
     {{- if .Values.redis.enabled }}
     - { name: redis, port: 7406, targetPort: redis }
     {{- end }}
@@ -23,8 +31,8 @@ kind: Service
 metadata:
   name: {{ include "curfew.name" . }}-nodes
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "curfew.labels" . | nindent 4 }}
-    app.kubernetes.io/component: nodes
+  {{- $labels := print (include "curfew.chartLabels" .) "\napp.kubernetes.io/component: nodes" }}
+  labels: {{- include "curfew.addLabels" (list $labels .Values.commonLabels) | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -19,7 +19,7 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "curfew.addLabels" (list (toYaml $selector) .Values.podLabels) | nindent 8 }}
+      labels: {{- include "curfew.addLabels" (list (toYaml $selector) .Values.commonLabels .Values.podLabels) | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -40,10 +40,10 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       {{- end }}
-      {{- with .Values.image.pullSecrets }}
+      {{- with concat (.Values.image.pullSecrets | default list) (.Values.imagePullSecrets | default list) }}
       imagePullSecrets:
         {{- range . }}
-        - name: {{ quote . }}
+        - name: {{ if kindIs "map" . }}{{ quote .name }}{{ else }}{{ quote . }}{{ end }}
         {{- end }}
       {{- end }}
       {{- range $field, $value := pick .Values "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
