@@ -445,7 +445,8 @@ fn every_command_is_generated_and_takes_effect() {
     use proptest::strategy::ValueTree;
     /// Rows that any entry can change: outcomes, cluster time, the revocation floor, idempotency
     /// keys, and write sequence IDs.
-    const BOOKKEEPING_TAGS: [u8; 5] = [8, 10, 11, IDEMPOTENCY_TAG, 35];
+    const BOOKKEEPING_TAGS: [u8; 5] = [8, TIME_TAG, 11, IDEMPOTENCY_TAG, 35];
+    const TIME_TAG: u8 = 10;
     const IDEMPOTENCY_TAG: u8 = 13;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut counts: BTreeMap<_, _> = commands::NAMES.iter().map(|name| (*name, (0, 0))).collect();
@@ -468,6 +469,7 @@ fn every_command_is_generated_and_takes_effect() {
                 let value = row.value.map(|value| value.to_vec());
                 let is_effect = match request.command {
                     Command::Note(_) => tag == IDEMPOTENCY_TAG && value.is_some(),
+                    Command::ConfirmArchive => tag == TIME_TAG,
                     _ => !BOOKKEEPING_TAGS.contains(&tag),
                 };
                 let old = stored.insert(row.key, value.clone()).flatten();
