@@ -36,7 +36,8 @@ export interface VerifierStatus {
  */
 export class Verifier {
   /** @internal Without the feed, the verifier is always stale, and the web integrations ask a node instead. */
-  readonly hasFeed: boolean;
+  hasFeed: boolean;
+  #startDeferredFeed: (() => void) | null = null;
   readonly #core: Core;
   readonly #watches: Watches;
   readonly #client: FeedClient;
@@ -51,13 +52,13 @@ export class Verifier {
   /** Throws if a setting is invalid or the API key is missing. The key needs the `revocations:read` scope. */
   constructor(settings?: Settings);
   /** @internal */
-  constructor(settings: Settings, hasFeed: boolean); // eslint-disable-line @typescript-eslint/unified-signatures -- Only the first is public.
-  constructor(settings: Settings = {}, hasFeed = true) {
-    this.hasFeed = hasFeed;
+  constructor(settings: Settings, feed: boolean | "deferred"); // eslint-disable-line @typescript-eslint/unified-signatures -- Only the first is public.
+  constructor(settings: Settings = {}, feed: boolean | "deferred" = true) {
     const resolved = resolveSettings(settings);
     const { issuers, audience, leewaySeconds, timeoutMs, nodes, acceptSeconds } = resolved;
     const { signal } = this.#closing;
     const fakeCluster = activeFakeCluster();
+    this.hasFeed = feed === true || (feed === "deferred" && fakeCluster !== null);
     this.#timeoutMs = timeoutMs;
     this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000, acceptSeconds }, fakeCluster?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
@@ -83,9 +84,19 @@ export class Verifier {
       fakeCluster.addVerifier({ core: this.#core, watches: this.#watches, issuers, audience, onChange }, signal);
       return;
     }
-    if (!hasFeed) return;
-    void this.#follower.run();
-    void this.#keyRefresher.run(signal);
+    const start = (): void => {
+      this.hasFeed = true;
+      void this.#follower.run();
+      void this.#keyRefresher.run(signal);
+    };
+    if (feed === "deferred") this.#startDeferredFeed = start;
+    else if (feed) start();
+  }
+
+  /** @internal Starts the feed if it was deferred, and returns whether it is on. */
+  requestFeed(): boolean {
+    if (!this.hasFeed && !this.#closing.signal.aborted) this.#startDeferredFeed?.();
+    return this.hasFeed;
   }
 
   /** @internal Lets the web integrations fall back to a node while the verifier is stale. */

@@ -227,7 +227,8 @@ export class RequestSession {
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
       checkOptions("logoutEverywhere", options, ["keepThis"]);
-      const { userId: user_id, sessionId } = this.#requireLogin().session;
+      const { credential, session: { userId: user_id, sessionId } } = this.#requireLogin();
+      await this.#services.checker.confirm(credential);
       const reason = "logout everywhere";
       if (options.keepThis) await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
       else await this.#logOut({ user_id, reason });
@@ -335,18 +336,23 @@ export class RequestSession {
   #change(changes: SessionChanges & { add_factor?: { method: string } }): Promise<void> {
     return this.#withErrorHandling(async () => {
       checkOptions("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"]);
-      const { session } = this.#requireLogin();
+      const { credential, session } = this.#requireLogin();
       if ("add_factor" in changes) this.#cookies.assertWritable();
       const previousToken = this.sessionToken;
-      const changed = await this.#services.client.change(session.sessionId, changes as ChangeRequest);
+      await this.#services.checker.confirm(credential);
+      // Other processes accept a replaced token for as long as its cached JWT is valid.
+      const request = changes.add_factor && previousToken !== null ? { ...changes, apply: "now" } : changes;
+      const changed = await this.#services.client.change(session.sessionId, request as ChangeRequest);
       if (changed.refresh_token != null) return this.#finishStepUp(changed.refresh_token, changed.session);
       const token = changed.session_token ?? previousToken;
       if (token === null) return;
       if (token !== previousToken) {
-        if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced");
+        if (previousToken !== null) this.#services.checker.recordReplacement(previousToken, session.jwt);
         // The old token is now invalid, so set the cookie before the reload, which can fail.
         if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
+        // With only a JWT, it wasn't known until now that the session has a token to replace.
+        if (previousToken === null) await this.#services.client.change(session.sessionId, { apply: "now" });
       }
       this.#setLogin(token, await this.#services.checker.reload(token));
     });
@@ -416,7 +422,9 @@ export class RequestSession {
       if (revocation !== null) await this.#services.client.revoke(revocation);
       await revokePresented(this.#services, this.#presented, "logout");
       await revokeRetired(this.#services, retired, "logout");
-      return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
+      const others = await revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
+      for (const { credential, state } of this.#presented) if (state === "rejected") await this.#services.checker.requireEnded(credential.value);
+      return others;
     });
     this.#login = null;
     this.#rejection = null;

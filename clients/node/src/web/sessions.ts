@@ -4,7 +4,7 @@ import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
 import { CurfewError, SettingsError, Unavailable } from "../errors.js";
 import { toUserError } from "../problem.js";
-import { isServerless } from "../runtime.js";
+import { isLambda, isServerless } from "../runtime.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
 import { Verifier } from "../verifier/verifier.js";
@@ -45,8 +45,6 @@ export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings
 export class Sessions {
   /** An API client with the same settings. */
   readonly client: Client;
-  /** The verifier that follows the cluster's revocation feed. */
-  readonly verifier: Verifier;
   readonly #services: Services;
   readonly #continuesOnOutage: boolean;
 
@@ -62,13 +60,18 @@ export class Sessions {
     const cookie = new SessionCookie(settings, crossSite);
     const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
     const client = new Client(settings);
-    const verifier = new Verifier(settings, feed);
+    const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
-    this.verifier = verifier;
     this.#services = { client, verifier, checker, cookie, refreshCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
     activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
+  }
+
+  /** The verifier that follows the cluster's revocation feed. On AWS Lambda, reading this property starts the feed. */
+  get verifier(): Verifier {
+    this.#services.verifier.requestFeed();
+    return this.#services.verifier;
   }
 
   /**
@@ -125,7 +128,7 @@ export class Sessions {
 
   /** Stops following the cluster. */
   close(): void {
-    this.verifier.close();
+    this.#services.verifier.close();
   }
 
   /** @internal Whether the caller is running inside a `fetch` handler. */

@@ -29,4 +29,17 @@ test("without the feed", { skip: missingBinary }, async (suite) => {
     assert.throws(() => { expired.require(); }, { code: "token_expired" });
     assert.equal(proxy.authenticateCount(), 8);
   });
+
+  await suite.test("Lambda starts the feed for code or an API key that needs it", async (context) => {
+    const { key: apiKey } = (await cluster.admin("POST", "/admin/v1/api-keys", { name: "feed", scopes: ["revocations:read"] })) as { key: string };
+    process.env.AWS_LAMBDA_FUNCTION_NAME = "shop";
+    const [direct, limited] = [new Sessions(cluster.settings), new Sessions({ ...cluster.settings, apiKey })];
+    delete process.env.AWS_LAMBDA_FUNCTION_NAME;
+    context.after(() => { for (const sessions of [direct, limited]) sessions.close(); });
+    const { session_jwt: jwt } = await cluster.client.start({ user_id: "ada" });
+    await direct.verifier.ready();
+    assert.deepEqual([direct.verifier.verify(jwt).userId, direct.verifier.status.fresh], ["ada", true]);
+    const request = new Request("https://shop.example", { headers: { authorization: `Bearer ${jwt}` } });
+    for (const session of await Promise.all([limited.open(request), limited.open(request)])) assert.equal(session.userId, "ada");
+  });
 });

@@ -91,5 +91,6 @@ test("during a known outage, only one request at a time probes the nodes", async
   count = 0;
   await assert.rejects(new Sessions(settings).open(request()), { status: 503 }, "the default fails closed");
   status = 401;
-  assert.equal((await sessions.open(request())).isUnavailable, false);
+  const recovered = await Promise.all(Array.from({ length: 12 }, () => sessions.open(request())));
+  assert.ok(recovered.every(({ isUnavailable }) => !isUnavailable), "concurrent requests wait for the probe");
 });

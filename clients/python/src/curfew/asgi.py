@@ -70,7 +70,7 @@ class CurfewMiddleware:
             await receive()
             await send({"type": "lifespan.startup.failed", "message": str(error)})
             raise  # Starlette's test client waits for this.
-        web.verifier.start()
+        web.request_verifier.start()
         await self._app(scope, receive, send)
         await web.close_connections()
 

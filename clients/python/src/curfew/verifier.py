@@ -208,13 +208,17 @@ class LazyVerifier(Verifier):
 
 
 class FeedlessVerifier(LazyVerifier):
-    """A verifier that starts no threads. It is always stale, so the web integrations ask a node instead."""
+    """A verifier that is stale until ``has_feed`` is set, so the web integrations ask a node instead."""
+
+    has_feed = False
 
     def _ensure_subscription(self) -> Subscription:
-        return self._subscription.get()
+        return super()._ensure_subscription() if self.has_feed else self._subscription.get()
 
     def ready(self, timeout: float = 10.0) -> None:
-        """Returns immediately, because there is no feed to wait for."""
+        """Returns immediately if there is no feed to wait for."""
+        if self.has_feed:
+            super().ready(timeout)
 
 
 _verifiers: weakref.WeakSet[Verifier] = weakref.WeakSet()

@@ -39,7 +39,7 @@ def test_lambda_starts_no_feed_and_asks_a_node_each_time(cluster: Cluster, monke
     monkeypatch.setenv("AWS_LAMBDA_FUNCTION_NAME", "shop")
     threads = set(threading.enumerate())
     web = Web(nodes=cluster.urls, api_key=cluster.key)
-    web.verifier.start()
+    web.request_verifier.start()
     started = cluster.start_session("lambda")
     jwt, token = started["session_jwt"], started["session_token"]
 
@@ -59,6 +59,18 @@ def test_lambda_starts_no_feed_and_asks_a_node_each_time(cluster: Cluster, monke
     assert "curfew-feed" not in {thread.name for thread in set(threading.enumerate()) - threads}
     cluster.call("POST", "/v1/sessions/revoke", {"user_id": "lambda"})
     assert asyncio.run(verdicts(jwt, token)) == {"session_revoked"}
+
+
+def test_lambda_starts_the_feed_when_it_is_needed(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_LAMBDA_FUNCTION_NAME", "shop")
+    jwt = cluster.start_session("deferred")["session_jwt"]
+    with Web(nodes=cluster.urls, api_key=cluster.key).verifier as verifier:
+        verifier.ready()
+        assert (verifier.verify(jwt).user_id, verifier.status.fresh) == ("deferred", True)
+    key = cluster.call("POST", "/admin/v1/api-keys", {"name": "deferred", "scopes": ["revocations:read"]})
+    web = Web(nodes=cluster.urls, api_key=key["key"])
+    with web.request_verifier:
+        assert asyncio.run(open_session(web, jwt)).user_id == "deferred"
 
 
 def test_frozen_function_misses_no_revocation(cluster: Cluster, tmp_path: Path) -> None:
@@ -108,8 +120,9 @@ def test_one_request_at_a_time_probes_during_a_known_outage(monkeypatch: pytest.
         with pytest.raises(Unavailable):
             await open_session(Web(**UNUSED_NODE, feed=False))
         node.status = 401
-        with pytest.raises(LoginRequired):
-            await (await open_session(web)).require()
+        for recovered in await asyncio.gather(*(open_session(web) for _ in range(12))):
+            with pytest.raises(LoginRequired):
+                await recovered.require()
 
     asyncio.run(scenario())
 

@@ -1,6 +1,6 @@
 import type { AuthenticateRequest, SessionShape } from "../../client/api.js";
 import type { AuthenticatedSession, Client } from "../../client/client.js";
-import { LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
+import { CurfewError, LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
 import { fromRefused } from "../../problem.js";
 import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
 import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
@@ -14,6 +14,8 @@ const CHECK_TIMEOUT_MS = 3000;
 
 /** Short, because the revocation reason only determines whether to delete the cookie. */
 const EXPLAIN_TIMEOUT_MS = 500;
+
+const MAX_DROPPED_BYTES = 4 * 1024 * 1024;
 
 export interface Credential {
   readonly kind: "token" | "jwt";
@@ -49,6 +51,8 @@ export class SessionChecker {
   readonly #verifier: Verifier;
   readonly #audience: string;
   readonly #jwts = new JwtCache();
+  /** The last JWTs of tokens that `addFactor` may have replaced. They never authenticate a request. */
+  readonly #dropped = new JwtCache(MAX_DROPPED_BYTES);
   readonly #rejections = new RejectionCache();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
 
@@ -64,6 +68,53 @@ export class SessionChecker {
    * session has ended, and `Unavailable` if no node can check it.
    */
   async check(credential: Credential): Promise<ActiveSession | null> {
+    if (this.#verifier.hasFeed) return this.#check(credential);
+    return this.#check(credential).catch(async (error: unknown) => {
+      // An API key without `sessions:read` can check JWTs only with the feed.
+      if (!(error instanceof CurfewError && error.code === "insufficient_scope" && this.#verifier.requestFeed())) throw error;
+      await this.#verifier.ready();
+      return this.#check(credential);
+    });
+  }
+
+  /** Checks a token with a quorum before a write by session ID or user ID, because the cache may hold a replaced token. */
+  async confirm({ kind, value }: Credential): Promise<void> {
+    if (kind !== "token") return;
+    try {
+      await this.breaker.runWrite((options) => this.#client.authenticate({ session_token: value, consistency: "strict" }, options));
+    } catch (error) {
+      this.#recordRejection(cacheKey(value), error);
+      throw error;
+    }
+  }
+
+  /** Throws if a rejected token's session is known to be active under a newer token. */
+  async requireEnded(token: string): Promise<void> {
+    const jwt = this.#dropped.get(cacheKey(token));
+    if (jwt === undefined) return;
+    const found = await this.#client.get(readJwt(jwt).sessionId).catch((error: unknown) => {
+      if (error instanceof CurfewError && error.status === 404) return null;
+      throw error;
+    });
+    if (found?.session.status !== "active") return;
+    throw new LoginRequired("the session is still active; log out with its new token", { code: "session_not_found", status: 401 });
+  }
+
+  /** Records that `addFactor` has replaced a token. */
+  recordReplacement(token: string, jwt: string): void {
+    this.#dropped.set(cacheKey(token), jwt);
+    this.recordRevocation(token, "replaced");
+  }
+
+  #recordRejection(key: string, error: unknown): void {
+    if (!(error instanceof LoginRequired) || this.#rejections.get(key) !== null) return;
+    const jwt = this.#jwts.get(key);
+    if (jwt !== undefined && error.code === "session_not_found") this.#dropped.set(key, jwt);
+    this.#jwts.delete(key);
+    this.#rejections.add(key, { code: error.code, message: error.message });
+  }
+
+  async #check(credential: Credential): Promise<ActiveSession | null> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value);
     const key = cacheKey(credential.value);
     const rejection = this.#rejections.get(key);
@@ -178,10 +229,7 @@ export class SessionChecker {
     return this.#coalesce(key, async () => {
       const previousJwt = this.#jwts.get(key);
       const session = await this.#exchange(token).catch((error: unknown) => {
-        if (error instanceof LoginRequired && this.#rejections.get(key) === null) {
-          this.#jwts.delete(key);
-          this.#rejections.add(key, { code: error.code, message: error.message });
-        }
+        this.#recordRejection(key, error);
         throw error;
       });
       // Don't overwrite the result of a concurrent change or logout.

@@ -5,17 +5,21 @@ import { Unavailable } from "../../errors.js";
 const OUTAGE_TTL_MS = 10_000;
 /** A probe that fails this slowly is followed by an equally long pause. */
 const SLOW_PROBE_MS = 1000;
+/** Other requests wait for a probe until it is this old. */
+const PROBE_WAIT_MS = 500;
+const POLL_INTERVAL_MS = 10;
 
 interface Outage {
   readonly error: Unavailable;
   readonly untilMs: number;
   nextProbeMs: number;
+  waitUntilMs?: number;
 }
 
 /**
  * Keeps requests from piling up during an outage. After a check has failed on every node, one request at a time probes
- * the nodes without retries, and the others fail immediately. It uses deadlines instead of timers or flags, because a
- * serverless platform can freeze or cancel a request at any point.
+ * the nodes without retries, and the others wait briefly for its result. It uses deadlines instead of shared promises
+ * or flags, because a serverless platform can freeze or cancel a request at any point.
  */
 export class CircuitBreaker {
   readonly #timeoutMs: number;
@@ -29,7 +33,14 @@ export class CircuitBreaker {
 
   async run<Result>(check: (options: CallOptions) => Promise<Result>): Promise<Result> {
     const startMs = performance.now();
-    const isProbe = this.#admit(startMs);
+    const outage = this.#knownOutage(startMs);
+    const isProbe = outage !== null && startMs >= outage.nextProbeMs;
+    if (isProbe) {
+      outage.nextProbeMs = startMs + this.#timeoutMs;
+      outage.waitUntilMs = startMs + PROBE_WAIT_MS;
+    } else if (outage !== null) {
+      await this.#waitForProbe(outage);
+    }
     try {
       const result = await check({ timeoutMs: this.#timeoutMs, isProbe });
       this.#outage = null;
@@ -51,13 +62,12 @@ export class CircuitBreaker {
     return this.#outage === null || nowMs >= this.#outage.untilMs || this.#isClusterUp() ? null : this.#outage;
   }
 
-  /** Throws if the check must fail immediately. Otherwise, returns whether it is a probe. */
-  #admit(nowMs: number): boolean {
-    const outage = this.#knownOutage(nowMs);
-    if (outage === null) return false;
+  /** Throws unless a running probe ends the outage in time. */
+  async #waitForProbe(outage: Outage): Promise<void> {
+    while (this.#outage === outage && performance.now() < (outage.waitUntilMs ?? 0)) {
+      await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+    }
     // Copy the error, because frameworks add a request's CORS headers to it.
-    if (nowMs < outage.nextProbeMs) throw new Unavailable(outage.error.message, outage.error);
-    outage.nextProbeMs = nowMs + this.#timeoutMs;
-    return true;
+    if (this.#knownOutage(performance.now()) !== null) throw new Unavailable(outage.error.message, outage.error);
   }
 }

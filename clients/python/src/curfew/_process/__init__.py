@@ -59,9 +59,14 @@ class PerProcess(Generic[T]):
         return list(self._values.values())
 
 
+def is_lambda() -> bool:
+    """Whether this is AWS Lambda, which can follow the feed while a function is running."""
+    return bool(os.environ.get("AWS_LAMBDA_FUNCTION_NAME"))
+
+
 def is_serverless() -> bool:
     """Detects AWS Lambda, which freezes threads between requests, and Cloudflare Workers, which has no threads."""
-    return bool(os.environ.get("AWS_LAMBDA_FUNCTION_NAME")) or sys.platform == "emscripten"
+    return is_lambda() or sys.platform == "emscripten"
 
 
 def _uwsgi() -> Any:

@@ -12,8 +12,8 @@ import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Literal, cast
 
-from .._process import PerProcess, is_serverless
-from ..errors import LoginRequired, RequestRefused, Unavailable
+from .._process import PerProcess, is_lambda, is_serverless
+from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import FeedlessVerifier, LazyVerifier
 from .connection import CutWarning
@@ -91,6 +91,7 @@ class WebSettings:
             raise wrong_setting("check_caches must be True or False")
         feed = options.pop("feed", None)
         self.has_feed = not is_serverless() if feed is None else feed
+        self._is_feed_deferred = feed is None and is_lambda()
         if not isinstance(self.has_feed, bool):
             raise wrong_setting("feed must be True or False")
         self.on_outage = options.pop("on_outage", "reject")
@@ -110,12 +111,24 @@ class Web(WebSettings):
         self.audience = settings.audience
         if settings.accept_seconds and not self.has_feed:
             raise wrong_setting('stale="accept" requires the revocation feed, which is off; remove the setting')
-        verifier = self.verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
+        verifier = self.request_verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
         self._identifier = PerProcess(lambda: Identifier(verifier, settings))
         flights = Flights(is_enabled=self.has_feed)  # Without the feed, a shared response could predate a revocation.
         self.nodes = BlockingNodes(flights, client_options)
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
+
+    @property
+    def verifier(self) -> LazyVerifier:
+        """The verifier, for application code. On AWS Lambda, reading this property starts the feed."""
+        if self._enable_deferred_feed():
+            self.request_verifier.wait_for_start()
+        return self.request_verifier
+
+    def _enable_deferred_feed(self) -> bool:
+        if self._is_feed_deferred and isinstance(self.request_verifier, FeedlessVerifier):
+            self.request_verifier.has_feed = True
+        return self._is_feed_deferred
 
     @property
     def identifier(self) -> Identifier:
@@ -135,15 +148,28 @@ class Web(WebSettings):
             RequestRefused: Another site sent the request (``cross_site_request``).
         """
         try:
-            return await self._authenticate(request, nodes)
+            return await self._authenticate_with_fallback(request, nodes)
         except Unavailable as error:
             if self.on_outage == "reject" or self._is_forgeable(request):
                 raise
             return LoginState(request, outage=error)
 
+    async def _authenticate_with_fallback(self, request: WebRequest, nodes: Nodes) -> LoginState:
+        """An API key without ``sessions:read`` can check JWTs only with the feed."""
+        try:
+            return await self._authenticate(request, nodes)
+        except CurfewError as error:
+            if error.code != "insufficient_scope" or not self._enable_deferred_feed():
+                raise
+        if nodes is self.nodes:
+            self.request_verifier.ready(TIMEOUT_SECONDS)
+        else:
+            await self.request_verifier.aready(TIMEOUT_SECONDS)
+        return await self._authenticate(request, nodes)
+
     async def _authenticate(self, request: WebRequest, nodes: Nodes) -> LoginState:
         if nodes is self.nodes:
-            self.verifier.wait_for_start()
+            self.request_verifier.wait_for_start()
         self._truncation_warning.check(request)
         state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
         state.retired_tokens = self.cookie.retired(request)
@@ -205,6 +231,7 @@ class Web(WebSettings):
                 return
             state.refused = rejection
             state.bearer = bearer if is_outdated else None
+            state.rejected_bearer = bearer
         else:
             if identity.session.session_id == cookie_session_id:
                 return

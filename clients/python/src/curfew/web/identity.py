@@ -60,13 +60,15 @@ class Identifier:
         self._verifier = verifier
         self._settings = settings
         self.memory = JwtMemory()
+        self._dropped = JwtMemory()
+        """The last JWTs of tokens that ``add_factor`` may have replaced. They never authenticate a request."""
         self.cookie_ends = CookieEnds()
         self._issuer = ("", float("-inf"))
         self._has_warned_about_clock = False
         self.breaker = CircuitBreaker(settings.timeout, lambda: verifier.status.fresh)
 
-    async def _ask(self, call: Callable[..., Awaitable[T]], *arguments: str, **fields: str) -> T:
-        with self.breaker.guard():
+    async def _ask(self, nodes: Nodes, call: Callable[..., Awaitable[T]], *arguments: str, **fields: str) -> T:
+        async with self.breaker.guard(nodes.sleep):
             return await call(*arguments, **fields)
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
@@ -89,7 +91,7 @@ class Identifier:
     async def _fetch_issuer(self, nodes: Nodes) -> str:
         if time.monotonic() - self._issuer[1] > ISSUER_SECONDS:
             path = "/.well-known/openid-configuration"
-            metadata = await nodes.once(path.encode(), lambda: self._ask(nodes.client.request, "GET", path))
+            metadata = await nodes.once(path.encode(), lambda: self._ask(nodes, nodes.client.request, "GET", path))
             self._issuer = (metadata["issuer"], time.monotonic())
         return self._issuer[0]
 
@@ -125,7 +127,7 @@ class Identifier:
             if error.status != 503:
                 raise _credential_error(error.code) from None
         presented = self._check_while_stale(jwt)
-        response = await nodes.once(key_of(jwt), lambda: self._ask(nodes.client.authenticate, session_jwt=jwt))
+        response = await nodes.once(key_of(jwt), lambda: self._ask(nodes, nodes.client.authenticate, session_jwt=jwt))
         session = response["session"]
         if (session["status"], session["session_id"], session["user_id"]) != (
             "active",
@@ -147,6 +149,36 @@ class Identifier:
             return await nodes.once(key_of(token), lambda: self._renew(nodes, token, is_revoked=False))
         return await self.by_token(nodes, identity.token)
 
+    async def confirm(self, nodes: Nodes, identity: Identity) -> None:
+        """Checks a token with a quorum before a write by ID, because the cache may hold a replaced token."""
+        if identity.token is None:
+            return
+        try:
+            async with self.breaker.guard_write(nodes.sleep):
+                await nodes.client.authenticate(session_token=identity.token, consistency="strict")
+        except LoginRequired:
+            self.drop(identity.token, identity.jwt)
+            raise
+
+    def drop(self, token: str, jwt: str) -> None:
+        """Evicts a token that may have been replaced, and remembers its session for :meth:`require_ended`."""
+        self._dropped.keep(key_of(token), jwt)
+        self.memory.forget(key_of(token))
+
+    async def require_ended(self, nodes: Nodes, token: str) -> None:
+        """Raises if a rejected token's session is known to be active under a newer token."""
+        if (dropped := self._dropped.find(key_of(token))) is None:
+            return
+        try:
+            found = await nodes.client.request("GET", f"/v1/sessions/{session_id_in(dropped.jwt)}")
+        except CurfewError as error:
+            if error.status == 404:
+                return
+            raise
+        if found["session"]["status"] == "active":
+            message = "the session is still active; log out with its new token"
+            raise LoginRequired(message, code="session_not_found", status=401)
+
     def fresh(self, token: str | None, answer: SessionAnswer) -> Identity:
         """Builds and caches the identity from a response that a node just returned."""
         jwt = answer.get("session_jwt")
@@ -162,7 +194,7 @@ class Identifier:
 
         The result is never cached or shared, because a thief and the owner must get different successors.
         """
-        with self.breaker.guard_write():
+        async with self.breaker.guard_write(nodes.sleep):
             response = await nodes.client.refresh(token)
         identity = self._accept(response, None)
         if identity is None:
@@ -170,7 +202,7 @@ class Identifier:
         return identity, response
 
     async def _renew(self, nodes: Nodes, token: str, *, is_revoked: bool) -> Identity:
-        authenticate = functools.partial(self._ask, nodes.client.authenticate, session_token=token)
+        authenticate = functools.partial(self._ask, nodes, nodes.client.authenticate, session_token=token)
         previous = self.memory.find(key_of(token))
         try:
             if is_revoked:
@@ -180,6 +212,8 @@ class Identifier:
                 # The verifier has received a revocation or change that this node hasn't applied yet.
                 identity = self._accept(await authenticate(consistency="strict"), token)
         except LoginRequired as error:
+            if previous is not None and previous.jwt and error.code == "session_not_found":
+                self.drop(token, previous.jwt)
             rejection = Refusal(error.code, await _should_delete_cookie(nodes, self.breaker, token, error.code))
             self.memory.refuse(key_of(token), rejection)
             raise TokenRefused(rejection) from None
@@ -273,7 +307,7 @@ async def _should_delete_cookie(nodes: Nodes, breaker: CircuitBreaker, token: st
     if code != "session_revoked":
         return code == "session_expired"
     try:
-        with breaker.guard():
+        async with breaker.guard(nodes.sleep):
             explanation = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token})
         return bool(explanation["revoked"]["reason"] != REPLACED)
     except (CurfewError, KeyError, TypeError):

@@ -7,6 +7,7 @@ The logic is written once, as coroutines. Under asyncio, they await an :class:`~
 from __future__ import annotations
 
 import asyncio
+import time
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -54,6 +55,10 @@ class Nodes(Protocol):
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs ``work``, or joins a concurrent call with the same key."""
+        ...
+
+    async def sleep(self, seconds: float) -> None:
+        """Pauses the request."""
         ...
 
 
@@ -128,6 +133,10 @@ class BlockingNodes:
         self.client = _BlockingClient(client)
         self.close = client.close
 
+    async def sleep(self, seconds: float) -> None:
+        """Blocks the thread."""
+        time.sleep(seconds)  # noqa: ASYNC251
+
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """See :meth:`Nodes.once`."""
         future, is_first = self._flights.join(key)
@@ -151,6 +160,10 @@ class AsyncNodes:
         self._flights = flights
         self._tasks = set[asyncio.Task[None]]()
         self.client = AsyncClient(**options)
+
+    async def sleep(self, seconds: float) -> None:
+        """Suspends the task."""
+        await asyncio.sleep(seconds)
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """See :meth:`Nodes.once`."""

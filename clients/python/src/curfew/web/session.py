@@ -86,7 +86,7 @@ class AsyncSession(Visitor):
         self.state.require_checked_credentials()
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
-        with self.web.identifier.breaker.guard_write():
+        async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
             response = await self._start(user_id, fields, previous_token)
         if previous_token is not None:
             for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
@@ -221,6 +221,8 @@ class AsyncSession(Visitor):
             else:
                 await self._revoke_by_jwt(credential)
         await self._revoke_retired_tokens("logout")
+        for credential in filter(None, (*state.tokens, state.rejected_bearer)):
+            await self.web.identifier.require_ended(self._nodes, credential)
         self.forget()
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
@@ -235,6 +237,7 @@ class AsyncSession(Visitor):
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
         """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
         identity = self.state.logged_in()
+        await self.web.identifier.confirm(self._nodes, identity)
         user_id = identity.session.user_id
         session_id = identity.session.session_id
         if keep_this:
@@ -261,7 +264,7 @@ class AsyncSession(Visitor):
         identity = self.state.logged_in()
         if self.state.end is not None:
             raise self.state.end
-        if guard.is_met_by(identity.session.claims, self.web.verifier.now):
+        if guard.is_met_by(identity.session.claims, self.web.request_verifier.now):
             return
         acr, max_age_seconds = guard
         if identity.token is None:
@@ -297,15 +300,22 @@ class AsyncSession(Visitor):
         identity = self.state.logged_in()
         if changes.get("add_factor"):
             self._require_unsent_headers()
+            if identity.token is not None:
+                # Other processes accept a replaced token for as long as its cached JWT is valid.
+                changes["apply"] = "now"
+        await self.web.identifier.confirm(self._nodes, identity)
         response = await self._nodes.client.change(identity.session.session_id, **changes)
         if "refresh_token" in response:
             await self._finish_step_up(response)
             return
         if "session_token" in response and identity.token is not None:
-            self.web.identifier.memory.forget(key_of(identity.token))
+            self.web.identifier.drop(identity.token, identity.jwt)
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(response)
+        elif "session_token" in response:
+            # With only a JWT, it wasn't known until now that the session has a token to replace.
+            await self._nodes.client.change(identity.session.session_id, apply="now")
         await self._reload_jwt(response.get("session_token") or identity.token)
 
     async def _finish_step_up(self, changed: SessionAnswer) -> None:
@@ -359,7 +369,7 @@ class AsyncSession(Visitor):
         identity = self.state.identity
         if identity is None or state.end is not None:
             return False
-        now = self.web.verifier.now
+        now = self.web.request_verifier.now
         renew = renew or now() >= _renewal_time(identity.session.claims)
         try:
             renewed = await self.web.identifier.again(self._nodes, identity, renew=renew)
@@ -384,7 +394,7 @@ class AsyncSession(Visitor):
                 with contextlib.suppress(RuntimeError):  # The event loop is closed.
                     loop.call_soon_threadsafe(wakeup.set)
 
-        unwatch = self.web.verifier.watch(identity.session, on_revocation)
+        unwatch = self.web.request_verifier.watch(identity.session, on_revocation)
         timer = loop.call_later(LOOK_SECONDS, wakeup.set)
         try:
             await wakeup.wait()

@@ -82,6 +82,8 @@ class LoginState:
     """Whether the response body may contain a rotating session's JWT or refresh token."""
     outage: CurfewError | None = None
     """Why the credentials couldn't be checked, if the request continued regardless."""
+    rejected_bearer: str | None = field(default=None, repr=False)
+    """The Curfew credential in ``Authorization``, if it was rejected."""
 
     def require_checked_credentials(self) -> None:
         """Raises during an outage, in which the request may have a session that is not recorded here."""
