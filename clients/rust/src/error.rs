@@ -4,6 +4,14 @@ use curfew_verifier::{BuildError, Refused};
 use std::fmt;
 use std::io::Write as _;
 
+/// `BuildError::Connect` has only a message. These phrases identify causes that a retry can't fix.
+const MISCONFIGURATIONS: [&str; 4] = [
+    "API key",
+    "its certificate",
+    "CA certificates",
+    "plain HTTP",
+];
+
 /// The category of an [`Error`], which determines how to handle it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -28,7 +36,7 @@ pub enum ErrorKind {
 
 /// An error from Curfew. A handler can return it to send a problem document (RFC 9457). It never
 /// contains a credential.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Error {
     pub(crate) kind: ErrorKind,
     code: String,
@@ -74,6 +82,19 @@ impl Error {
 
     pub(crate) fn settings(message: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Invalid, "invalid_settings", message)
+    }
+
+    pub(crate) fn invalid_field(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Invalid, "invalid_field", message)
+    }
+
+    /// Drops a node's message, which describes only the last attempt and may deny any change.
+    pub(crate) fn into_outcome_unknown(self) -> Self {
+        let mut message = "the write may or may not have been applied".to_owned();
+        if self.code == "no_answer" {
+            message = format!("{message}: {}", self.message);
+        }
+        Self::new(ErrorKind::OutcomeUnknown, &self.code, message)
     }
 
     pub(crate) fn unavailable(message: impl fmt::Display) -> Self {
@@ -147,6 +168,13 @@ impl fmt::Display for Error {
     }
 }
 
+/// Rust prints this format when `main` returns an error.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {self}", self.kind)
+    }
+}
+
 impl std::error::Error for Error {}
 
 impl From<Refused> for Error {
@@ -161,8 +189,12 @@ impl From<Refused> for Error {
 
 impl From<BuildError> for Error {
     fn from(error: BuildError) -> Self {
-        match error {
-            BuildError::Connect(_) => Self::new(ErrorKind::Unavailable, "connect_failed", error),
+        match &error {
+            BuildError::Connect(cause)
+                if !MISCONFIGURATIONS.iter().any(|text| cause.contains(text)) =>
+            {
+                Self::new(ErrorKind::Unavailable, "connect_failed", error)
+            }
             _ => Self::settings(error),
         }
     }

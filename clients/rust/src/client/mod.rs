@@ -107,13 +107,14 @@ impl Client {
 
     /// Changes a session's claims or attributes, or adds a factor.
     pub async fn change(&self, id: SessionId, change: Change) -> Result<SessionResponse, Error> {
-        self.request("PATCH", &format!("/v1/sessions/{id}"), change.0)
+        self.request("PATCH", &format!("/v1/sessions/{id}"), change.0.finish()?)
             .await
     }
 
     /// Revokes sessions. An unknown or ended session is not an error.
     pub async fn revoke(&self, revoke: Revoke) -> Result<Revoked, Error> {
-        self.request("POST", "/v1/sessions/revoke", revoke.0).await
+        self.request("POST", "/v1/sessions/revoke", revoke.0.finish()?)
+            .await
     }
 
     /// Calls a JSON route that has no dedicated method. To send no body, pass [`Value::Null`].

@@ -1,5 +1,6 @@
 //! Request builders. They don't implement `Debug`, because they can contain credentials.
 
+use crate::Error;
 use curfew_verifier::SessionId;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -59,7 +60,7 @@ impl Login {
 /// A change to a session.
 #[derive(Clone, Default)]
 #[must_use]
-pub struct Change(pub(crate) Value);
+pub struct Change(pub(super) Body);
 
 impl Change {
     /// Describes an empty change.
@@ -67,28 +68,31 @@ impl Change {
         Self::default()
     }
 
-    /// Records a factor that you have just verified. This also replaces the session token.
+    /// Records a factor that you have just verified. This also replaces the session token, and it
+    /// implies [`apply_now`](Self::apply_now) so that other processes stop accepting the old token.
+    /// A change with more than one factor fails.
     pub fn factor(mut self, method: &str) -> Self {
-        self.0["add_factor"] = json!({"method": method});
-        self
+        self.0
+            .set_once("add_factor", json!({"method": method}), "Change::factor");
+        self.apply_now()
     }
 
     /// Sets a claim, or removes it if `value` is null.
     pub fn claim(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.0["claims"][name] = value.into();
+        self.0.fields["claims"][name] = value.into();
         self
     }
 
     /// Sets an attribute, or removes it if `value` is null.
     pub fn attribute(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.0["attributes"][name] = value.into();
+        self.0.fields["attributes"][name] = value.into();
         self
     }
 
     /// Makes verifiers reject the JWTs with the old claims. Otherwise, other processes may use
     /// those JWTs until they expire.
     pub fn apply_now(mut self) -> Self {
-        self.0["apply"] = "now".into();
+        self.0.fields["apply"] = "now".into();
         self
     }
 }
@@ -96,44 +100,79 @@ impl Change {
 /// The sessions to revoke.
 #[derive(Clone)]
 #[must_use]
-pub struct Revoke(pub(crate) Value);
+pub struct Revoke(pub(super) Body);
 
 impl Revoke {
     /// Selects one session.
     pub fn session(id: SessionId) -> Self {
-        Self(json!({"session_id": id.to_string()}))
+        Self::new(json!({"session_id": id.to_string()}))
     }
 
     /// Selects the session that a session token belongs to.
     pub fn token(session_token: &str) -> Self {
-        Self(json!({"session_token": session_token}))
+        Self::new(json!({"session_token": session_token}))
     }
 
     /// Selects the session that a JWT belongs to.
     pub fn jwt(jwt: &str) -> Self {
-        Self(json!({"session_jwt": jwt}))
+        Self::new(json!({"session_jwt": jwt}))
     }
 
     /// Selects all of a user's sessions.
     pub fn user(user_id: &str) -> Self {
-        Self(json!({"user_id": user_id}))
+        Self::new(json!({"user_id": user_id}))
     }
 
-    /// Keeps one of the user's sessions active.
+    /// Keeps one of the user's sessions active. A revocation with more than one exception fails.
     pub fn except(mut self, id: SessionId) -> Self {
-        self.0["except_session_id"] = id.to_string().into();
+        self.0
+            .set_once("except_session_id", id.to_string().into(), "Revoke::except");
         self
     }
 
     /// Records the reason for the revocation.
     pub fn reason(mut self, reason: &str) -> Self {
-        self.0["reason"] = reason.into();
+        self.0.fields["reason"] = reason.into();
         self
     }
 
     /// Waits until all nodes and verifiers reject the sessions.
     pub fn confirm_everywhere(mut self) -> Self {
-        self.0["confirm"] = "everywhere".into();
+        self.0.fields["confirm"] = "everywhere".into();
         self
+    }
+
+    fn new(fields: Value) -> Self {
+        Self(Body {
+            fields,
+            repeated_method: None,
+        })
+    }
+}
+
+/// A request body that reports a builder's misuse before it is sent.
+#[derive(Clone, Default)]
+pub(super) struct Body {
+    fields: Value,
+    repeated_method: Option<&'static str>,
+}
+
+impl Body {
+    pub(super) fn finish(self) -> Result<Value, Error> {
+        match self.repeated_method {
+            Some(method) => Err(Error::invalid_field(format!(
+                "{method} can be called only once per request"
+            ))),
+            None if self.fields.is_null() => Err(Error::invalid_field(
+                "the change is empty; set a claim, an attribute, or a factor",
+            )),
+            None => Ok(self.fields),
+        }
+    }
+
+    fn set_once(&mut self, name: &str, value: Value, method: &'static str) {
+        if !std::mem::replace(&mut self.fields[name], value).is_null() {
+            self.repeated_method = Some(method);
+        }
     }
 }

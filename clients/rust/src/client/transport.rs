@@ -47,8 +47,10 @@ struct Call<'a> {
     request: NodeRequest<'a>,
     access: Access,
     may_be_applied: bool,
-    /// Whether a node kept the call waiting, as opposed to refusing or closing the connection.
+    /// Whether every attempt kept the call waiting, with no refused or closed connection.
     was_slow: bool,
+    /// The number of attempts that failed because of a certificate or a TLS setting.
+    tls_failures: usize,
 }
 
 impl Transport for Failover {
@@ -68,11 +70,12 @@ impl Transport for Failover {
                 request,
                 access,
                 may_be_applied: false,
-                was_slow: false,
+                was_slow: true,
+                tls_failures: 0,
             };
-            self.retry(&mut call).await.map_err(|mut error| {
+            self.retry(&mut call).await.map_err(|error| {
                 if access == Access::Write && call.may_be_applied {
-                    error.kind = ErrorKind::OutcomeUnknown;
+                    return error.into_outcome_unknown();
                 }
                 error
             })
@@ -92,11 +95,18 @@ impl Failover {
     }
 
     async fn retry(&self, call: &mut Call<'_>) -> Result<Value, Error> {
-        let (breaker, timeout) = match call.access {
-            Access::Read => (&self.reads, READ_TIMEOUT),
-            Access::Write => (&self.writes, WRITE_TIMEOUT),
+        // An outage that a read has detected also applies to writes.
+        let read_probe = self.reads.admit(now())?;
+        let is_read_outage = read_probe.is_some();
+        let needs_confirmation = call.request.body["confirm"] == "everywhere";
+        let (breaker, probe, timeout) = match call.access {
+            Access::Read => (&self.reads, read_probe, READ_TIMEOUT),
+            Access::Write if !is_read_outage => {
+                (&self.writes, self.writes.admit(now())?, WRITE_TIMEOUT)
+            }
+            Access::Write if needs_confirmation => (&self.writes, read_probe, WRITE_TIMEOUT),
+            Access::Write => (&self.writes, read_probe, READ_TIMEOUT),
         };
-        let probe = breaker.admit(now())?;
         let deadline = now() + timeout;
         let nodes = self.http.nodes();
         // Reserve time for two more nodes, in case one hangs.
@@ -105,20 +115,26 @@ impl Failover {
         let mut index = first;
         let mut backoff = BACKOFF_MIN;
         loop {
-            let error = match self.attempt(&nodes[index], call, attempt_timeout).await {
+            let mut error = match self.attempt(&nodes[index], call, attempt_timeout).await {
                 Err(error) if error.kind == ErrorKind::Unavailable => error,
                 result => {
                     breaker.record_response();
+                    if is_read_outage {
+                        self.reads.record_response();
+                    }
                     return result;
                 }
             };
             index = (index + 1) % nodes.len();
             self.preferred.store(index, Ordering::Relaxed);
             let has_tried_all = index == first;
+            if has_tried_all && std::mem::take(&mut call.tls_failures) == nodes.len() {
+                error.kind = ErrorKind::Invalid;
+                return Err(error);
+            }
             if now() + backoff >= deadline || (has_tried_all && probe.is_some()) {
                 // These calls wait for other machines, so they can fail while the rest succeed.
-                let body = &call.request.body;
-                if body["confirm"] != "everywhere" && body["consistency"] != "strict" {
+                if !needs_confirmation && call.request.body["consistency"] != "strict" {
                     breaker.record_failure(now(), call.was_slow, &error);
                 }
                 return Err(error);
@@ -141,11 +157,14 @@ impl Failover {
             .send(node, &call.request, timeout)
             .await
             .map_err(|failure| {
-                call.was_slow |= failure == Loss::TimedOut;
-                call.may_be_applied |= match &failure {
-                    Loss::Tls(fault) => matches!(fault, TlsFault::Other(_)),
-                    failure => *failure != Loss::Unreachable,
-                };
+                call.was_slow &= failure == Loss::TimedOut;
+                match &failure {
+                    Loss::Tls(fault) if !matches!(fault, TlsFault::Other(_)) => {
+                        call.tls_failures += 1
+                    }
+                    Loss::Unreachable => {}
+                    _ => call.may_be_applied = true,
+                }
                 Error::unavailable(format!("{node}: {failure}"))
             })?;
         let body = match (response.status, serde_json::from_slice(&response.body)) {
@@ -153,7 +172,6 @@ impl Failover {
             (200..300, Ok(body)) => body,
             (status, body) => {
                 let error = parse_problem(status, &body.unwrap_or_default());
-                call.was_slow = true;
                 // A proxy's error doesn't reveal whether it forwarded the request.
                 call.may_be_applied |=
                     matches!(status, 410 | 500 | 504) || error.code() == "unexpected_response";

@@ -188,6 +188,20 @@ impl User {
             sleep(jitter(STREAM_CHECK_INTERVAL)).await;
         }
     }
+
+    /// Checks the session token with a quorum before a write. The cached JWT isn't enough, because
+    /// another process may have replaced the token.
+    pub(crate) async fn confirm(self) -> Result<Self, Error> {
+        if let Some(token) = self.session_token()
+            && let Err(error) = self.checker.read_latest(token).await
+        {
+            if error.requires_login() {
+                self.checker.forget(token);
+            }
+            return Err(error);
+        }
+        Ok(self)
+    }
 }
 
 impl fmt::Debug for User {

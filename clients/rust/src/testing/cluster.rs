@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 const JWT_TTL_SECONDS: u64 = 300;
 const SESSION_TTL_SECONDS: u64 = 30 * 86_400;
 const RETENTION_MS: u64 = 2 * JWT_TTL_SECONDS * 1000;
+const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
+    exp iat iss jti may_act nbf rev sid status sub sub_id";
 /// The combinations of factors that reach each level under the default policy.
 const LEVELS: [(&str, &str); 2] = [
     ("aal3", "hwk+pin hwk+user pwd+hwk"),
@@ -51,6 +53,7 @@ impl Cluster {
             return Err(Error::unavailable("the fake is simulating an outage"));
         }
         let body = &request.body;
+        check_claims(body)?;
         let bearer = json!({"session_token": request.bearer});
         let path: Vec<_> = request.path.split('/').skip(2).collect();
         Ok(match (request.method, &path[..]) {
@@ -264,6 +267,16 @@ impl Record {
                 .map(|id| id.parse() != Ok(self.id)),
         ];
         conditions.contains(&Some(true)) && !conditions.contains(&Some(false))
+    }
+}
+
+pub(super) fn check_claims(body: &Value) -> Result<(), Error> {
+    let is_set = |name: &&str| !body["claims"][name].is_null();
+    match RESERVED_CLAIMS.split(' ').find(is_set) {
+        Some(name) => Err(Error::invalid_field(format!(
+            "the claim {name} is reserved; use another name"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -61,8 +61,12 @@ impl Fake {
     }
 
     /// Creates a session, and returns the name and value of a header that authenticates with it.
+    ///
+    /// # Panics
+    /// Fails the test if the login has a reserved claim, such as `sub`.
     #[must_use]
     pub fn login(&self, login: Login) -> (&'static str, String) {
+        cluster::check_claims(&login.0).expect("a node would reject this login");
         let response = lock(&self.cluster).start(&login.0);
         let token = response["session_token"].as_str().unwrap_or_default();
         ("authorization", format!("Bearer {token}"))

@@ -26,7 +26,7 @@ impl Session {
     /// Logs the user out on one device. It is safe to pass an ID from a form, because other users'
     /// sessions are not affected.
     pub async fn logout_device(&self, session_id: &str) -> Result<(), Error> {
-        let user = self.require_owner().await?;
+        let user = self.require_owner().await?.confirm().await?;
         let id: SessionId = session_id
             .parse()
             .map_err(|error| Error::new(ErrorKind::NotFound, "session_not_found", error))?;

@@ -45,8 +45,15 @@ impl Session {
             login.0["replaces_token"] = json!(old.credential);
         }
         let response = context.checker.client.start(login).await?;
-        if let Some(id) = replaced.and_then(|old| old.session_id) {
-            context.checker.record_revocation(id);
+        if let Some(old) = replaced
+            && let Some(id) = old.session_id
+        {
+            // The node has revoked nothing if another process had already replaced that token.
+            context.checker.forget(&old.credential);
+            let checked = context.checker.check(&old.credential).await;
+            if checked.is_err_and(|error| error.has_session_ended()) {
+                context.checker.record_revocation(id);
+            }
         }
         context.revoke(&previous, NEW_LOGIN_REASON).await?;
         let token = response.session_token.as_ref().map_or("", Secret::expose);
@@ -57,7 +64,29 @@ impl Session {
 
     /// Revokes every session that the request presents, and deletes the cookie. It also succeeds
     /// if nobody is logged in.
+    ///
+    /// It fails with [`ErrorKind::LoginRequired`] if the request has only unknown session tokens,
+    /// because a token that [`add_factor`](Self::add_factor) replaced can't revoke its session.
     pub async fn logout(&self) -> Result<(), Error> {
+        let presented = self.presented_at_logout().await?;
+        let revoked = self.0.revoke(&presented, "logout").await?;
+        let is_unknown =
+            |old: &Presented| old.session_id.is_none() && is_session_token(&old.credential);
+        if revoked == 0 && !presented.is_empty() && presented.iter().all(is_unknown) {
+            // Keep the cookie, because the browser may have received the new token by now.
+            let message =
+                "no session was revoked, because the session token is unknown or was replaced";
+            return Err(Error::new(
+                ErrorKind::LoginRequired,
+                "session_not_found",
+                message,
+            ));
+        }
+        self.0.clear_user();
+        Ok(())
+    }
+
+    async fn presented_at_logout(&self) -> Result<Vec<Presented>, Error> {
         let Context {
             cookies, request, ..
         } = &*self.0;
@@ -77,27 +106,26 @@ impl Session {
             }
             presented.extend(self.0.classify(bearer).await?);
         }
-        self.0.revoke(&presented, "logout").await?;
-        let mut state = lock(&self.0.state);
-        state.user = Some(Err(Error::missing_token()));
-        state.set_cookie = cookies.delete(request);
-        Ok(())
+        Ok(presented)
     }
 
     /// Revokes the user's sessions on every device, including this one.
     pub async fn logout_everywhere(&self) -> Result<(), Error> {
-        let revoke = Revoke::user(self.require_user().await?.id());
+        let revoke = Revoke::user(self.require_user().await?.confirm().await?.id());
         self.0
             .checker
             .client
             .revoke(revoke.reason("logout everywhere"))
             .await?;
-        self.logout().await
+        let presented = self.presented_at_logout().await?;
+        self.0.revoke(&presented, "logout").await?;
+        self.0.clear_user();
+        Ok(())
     }
 
     /// Revokes the user's sessions on every other device, for example after a password change.
     pub async fn logout_others(&self) -> Result<(), Error> {
-        let user = self.require_user().await?;
+        let user = self.require_user().await?.confirm().await?;
         let revoke = Revoke::user(user.id()).except(user.session_id());
         self.0
             .checker
@@ -117,7 +145,7 @@ impl Session {
     pub async fn change(&self, change: Change) -> Result<User, Error> {
         let checker = &self.0.checker;
         self.0.ensure_cookie_is_writable()?;
-        let user = self.require_token().await?;
+        let user = self.require_token().await?.confirm().await?;
         let changed = checker.client.change(user.session_id(), change).await;
         checker.forget(&user.credential);
         let changed = changed?;
@@ -136,7 +164,7 @@ impl Session {
     /// Extends the session and its cookie so that they last at least `ttl` from now.
     pub async fn extend(&self, ttl: Duration) -> Result<(), Error> {
         self.0.ensure_cookie_is_writable()?;
-        let user = self.require_token().await?;
+        let user = self.require_token().await?.confirm().await?;
         let response = self.0.checker.client.extend(&user.credential, ttl).await?;
         if user.uses_cookie {
             self.0.set_cookie(&user.credential, &response)?;
@@ -212,7 +240,9 @@ impl Context {
         }))
     }
 
-    async fn revoke(&self, presented: &[Presented], reason: &str) -> Result<(), Error> {
+    /// Returns the number of sessions that were revoked.
+    async fn revoke(&self, presented: &[Presented], reason: &str) -> Result<u64, Error> {
+        let mut revoked = 0;
         for Presented {
             credential,
             session_id,
@@ -223,12 +253,19 @@ impl Context {
                 None if is_session_token(credential) => Revoke::token(credential),
                 None => Revoke::jwt(credential),
             };
-            self.checker.client.revoke(revoke.reason(reason)).await?;
+            let result = self.checker.client.revoke(revoke.reason(reason)).await?;
+            revoked += result.revoked;
             if let Some(id) = session_id {
                 self.checker.record_revocation(*id);
             }
         }
-        Ok(())
+        Ok(revoked)
+    }
+
+    fn clear_user(&self) {
+        let mut state = lock(&self.state);
+        state.user = Some(Err(Error::missing_token()));
+        state.set_cookie = self.cookies.delete(&self.request);
     }
 
     fn ensure_cookie_is_writable(&self) -> Result<(), Error> {

@@ -1,8 +1,8 @@
 //! Retries and errors, with nodes that return scripted responses.
 
 use axum::http::{HeaderMap, StatusCode};
-use curfew_sessions::verifier::{self, Verifier};
-use curfew_sessions::{Builder, Client, ErrorKind, Revoke};
+use curfew_sessions::verifier::{self, BuildError, Loss, SessionId, TlsFault, Verifier};
+use curfew_sessions::{Builder, Change, Client, Error, ErrorKind, Login, Revoke};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -16,7 +16,8 @@ async fn start_nodes(responses: &[(u16, &'static str)]) -> (verifier::Builder, R
         let requests = requests.clone();
         let respond = move |headers: HeaderMap, _body: String| async move {
             requests.lock().expect("not poisoned").push(headers);
-            let body = json!({"code": code, "revoked": 1}).to_string();
+            let body =
+                json!({"code": code, "detail": "no changes were made", "revoked": 1}).to_string();
             let status = StatusCode::from_u16(status).expect("the status is valid");
             (status, [("curfew-position", "abc.7")], body)
         };
@@ -75,7 +76,12 @@ async fn write_is_unknown_only_if_an_attempt_may_have_been_applied() {
             .unwrap()
             .revoke(Revoke::user("ada"))
             .await;
-        assert_eq!(result.unwrap_err().kind(), expected, "{first:?}");
+        let error = result.unwrap_err();
+        assert_eq!(error.kind(), expected, "{first:?}");
+        assert_eq!(
+            error.to_string().contains("no changes"),
+            expected == ErrorKind::Invalid
+        );
     }
 }
 
@@ -89,6 +95,10 @@ async fn known_outage_is_not_retried() {
         assert_eq!(result.unwrap_err().kind(), ErrorKind::Unavailable);
     }
     assert!(requests.lock().unwrap().len() < 20);
+    requests.lock().unwrap().clear();
+    let error = client.start(Login::new("ada")).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    assert!(requests.lock().unwrap().len() <= 1);
 }
 
 #[tokio::test]
@@ -102,13 +112,51 @@ async fn relative_path_is_rejected() {
 #[tokio::test]
 async fn connect_reports_a_rejected_api_key() {
     let (settings, _) = start_nodes(&[(401, "api_key_invalid")]).await;
-    let error = Builder::from(settings)
-        .connect()
-        .await
-        .unwrap_err()
-        .to_string();
+    let error = Builder::from(settings).connect().await.unwrap_err();
+    let error = format!("{error:?}");
+    assert!(error.starts_with("Invalid: "), "{error}");
     assert!(
         error.contains("rejected the API key") && !error.contains("cfk_secret"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn tls_misconfiguration_is_not_an_outage() {
+    let kind = |loss: Loss| Error::from(BuildError::Connect(loss.to_string())).kind();
+    for fault in [
+        TlsFault::UnknownCa,
+        TlsFault::NoSystemCa,
+        TlsFault::PlainHttp,
+    ] {
+        assert_eq!(kind(Loss::Tls(fault)), ErrorKind::Invalid);
+    }
+    assert_eq!(kind(Loss::Unreachable), ErrorKind::Unavailable);
+
+    let (settings, _) = start_nodes(&[(200, "")]).await;
+    let url = settings.node_client().unwrap().nodes()[0].replace("http:", "https:");
+    let settings = Verifier::builder().nodes([url]).api_key("cfk_secret");
+    let result = async { Client::new(&settings)?.authenticate("token").await };
+    assert_eq!(result.await.unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[tokio::test]
+async fn misused_builders_send_nothing() {
+    let (settings, requests) = start_nodes(&[(200, "")]).await;
+    let client = Client::new(&settings).unwrap();
+    let id = SessionId([1; 16]);
+    let revoke = Revoke::user("ada").except(id).except(SessionId([2; 16]));
+    let change = Change::new().factor("otp").factor("hwk");
+    for (error, text) in [
+        (client.revoke(revoke).await.unwrap_err(), "Revoke::except"),
+        (
+            client.change(id, change).await.unwrap_err(),
+            "Change::factor",
+        ),
+        (client.change(id, Change::new()).await.unwrap_err(), "empty"),
+    ] {
+        assert_eq!(error.kind(), ErrorKind::Invalid);
+        assert!(error.to_string().contains(text), "{error}");
+    }
+    assert!(requests.lock().unwrap().is_empty());
 }

@@ -4,9 +4,13 @@ use actix_web::dev::ServiceResponse;
 use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, web};
 use curfew_sessions::testing::Fake;
-use curfew_sessions::{Change, CookieSettings, Curfew, Login, OptionalUser, Revoke, Session, User};
+use curfew_sessions::verifier::SessionId;
+use curfew_sessions::{
+    Change, CookieSettings, Curfew, Error, Login, OptionalUser, Revoke, Session, User,
+};
 use futures::FutureExt as _;
 use futures::future::join_all;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -23,11 +27,33 @@ async fn post(curfew: &Curfew, path: &str, header: &(&str, String)) -> ServiceRe
         .route("/optional", web::to(async |_: OptionalUser| ""))
         .route("/login", web::to(login))
         .route("/extend", web::to(extend))
-        .route("/logout", web::to(logout));
+        .route("/logout", web::to(logout))
+        .route("/{action}", web::to(write));
     let request = TestRequest::post().uri(path).insert_header(header.clone());
     call_service(&init_service(app).await, request.to_request())
         .await
         .map_into_boxed_body()
+}
+
+async fn write(session: Session, action: web::Path<String>) -> Result<&'static str, Error> {
+    match action.as_str() {
+        "factor" => drop(session.add_factor("otp").await?),
+        "change" => drop(session.change(Change::new().claim("role", "admin")).await?),
+        "others" => session.logout_others().await?,
+        "everywhere" => session.logout_everywhere().await?,
+        id => session.logout_device(id).await?,
+    }
+    Ok("")
+}
+
+/// Logs in, which caches the JWT, and returns the cookie and the session's ID.
+async fn log_in(curfew: &Curfew) -> ((&'static str, String), SessionId) {
+    let login = post(curfew, "/login", &("cookie", String::new())).await;
+    let sessions = curfew.client().list("ada").await.expect("the fake is up");
+    (
+        ("cookie", set_cookie(&login).to_owned()),
+        sessions[0].session_id,
+    )
 }
 
 fn set_cookie(response: &ServiceResponse) -> &str {
@@ -162,4 +188,60 @@ async fn verifier_reports_each_way_that_a_jwt_becomes_invalid() {
         }
         assert_eq!(invalidated.await.code(), code);
     }
+}
+
+#[actix_web::test]
+async fn replaced_cookie_cannot_write_while_it_is_cached() {
+    for path in [
+        "/factor",
+        "/change",
+        "/extend",
+        "/others",
+        "/everywhere",
+        "/ID",
+        "/login",
+    ] {
+        let curfew = Fake::new().curfew();
+        let (old, id) = log_in(&curfew).await;
+        let (url, body) = (
+            format!("/v1/sessions/{id}"),
+            json!({"add_factor": {"method": "otp"}}),
+        );
+        let changed: Value = curfew.client().request("PATCH", &url, body).await.unwrap();
+        assert_eq!(post(&curfew, "/me", &old).await.status(), 200);
+
+        let response = post(&curfew, &path.replace("ID", &id.to_string()), &old).await;
+        assert_eq!(response.status() == 401, path != "/login", "{path}");
+        assert_eq!(post(&curfew, "/me", &old).await.status(), 401, "{path}");
+        let token = changed["session_token"].as_str().unwrap();
+        let new = ("authorization", format!("Bearer {token}"));
+        assert_eq!(post(&curfew, "/me", &new).await.status(), 200, "{path}");
+    }
+}
+
+#[actix_web::test]
+async fn factor_added_elsewhere_invalidates_the_cached_cookie() {
+    let curfew = Fake::new().curfew();
+    let (old, id) = log_in(&curfew).await;
+    let change = Change::new().factor("otp");
+    curfew.client().change(id, change).await.unwrap();
+    for path in ["/me", "/logout"] {
+        let response = post(&curfew, path, &old).await;
+        assert_eq!(response.status(), 401, "{path}");
+        assert!(!response.headers().contains_key("set-cookie"));
+    }
+}
+
+#[actix_web::test]
+async fn fake_rejects_reserved_claims() {
+    let curfew = Fake::new().curfew();
+    let (client, (_, id)) = (curfew.client(), log_in(&curfew).await);
+    let login = Login::new("ada").claim("sub", "bob");
+    for result in [
+        client.start(login.clone()).await,
+        client.change(id, Change::new().claim("exp", 1)).await,
+    ] {
+        assert_eq!(result.unwrap_err().code(), "invalid_field");
+    }
+    assert!(std::panic::catch_unwind(|| Fake::new().login(login)).is_err());
 }
