@@ -58,6 +58,8 @@ fn copy_fixture(name: &str, copy_name: &str) -> PathBuf {
             .join(name),
         &data_dir,
     );
+    // Git does not store empty directories.
+    fs::create_dir_all(data_dir.join("snapshots")).expect("create directory");
     data_dir
 }
 

@@ -190,7 +190,8 @@ fn invalid_body_is_rejected() {
 fn unknown_paths_and_methods_are_rejected() {
     let (_, sidecar) = sidecar();
     for path in ["/", "/verify/x", "/v1/sessions", "/forward-authority"] {
-        send(sidecar, "GET", path, &[], b"").expect(404, "not_found");
+        // `send` checks statuses against the API of a node, which serves `/`.
+        test_support::http::send_once(sidecar, "GET", path, &[], b"").expect(404, "not_found");
     }
     assert_eq!(
         send(sidecar, "GET", "/verify", &[], b"")
