@@ -1,5 +1,7 @@
 """Builds the application in docs/use/rust.md outside the checkout, and tests it with three TLS nodes."""
 
+# These checks run the "sh" and "rust" blocks under "Create an application".
+
 from __future__ import annotations
 
 import os
