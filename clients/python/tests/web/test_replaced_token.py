@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 from cluster import Cluster, wait_until
 
@@ -20,7 +22,7 @@ def test_replaced_token_is_rejected(cluster: Cluster, credential: str) -> None:
     here, there = (Web(nodes=cluster.urls, api_key=cluster.key) for _ in range(2))
     started = cluster.start_session("replaced")
     cookie = f"__Host-session={started['session_token']}"
-    with here.verifier, there.verifier:
+    with here.verifier, there.verifier, closing(here.nodes), closing(there.nodes):
         there.verifier.ready()
         stale = open_session(there, cookie=cookie)
         owner = open_session(here, authorization=f"Bearer {started[credential]}")
