@@ -1,4 +1,4 @@
-//! The console distinguishes a detected token theft from a logout, and identifies the user.
+//! The console shows a reused refresh token as a compromise, and identifies the user.
 
 use super::helpers::{open_view, sign_in};
 use cluster_tests::browser::Browser;
