@@ -69,6 +69,12 @@ fn unknown_field_lists_the_alternatives() {
         ),
         (
             "POST",
+            "/admin/v1/api-keys",
+            json!({"name": "billing"}),
+            "scopes is required. One or more of `sessions:read`, `sessions:write`",
+        ),
+        (
+            "POST",
             "/admin/v1/keys/rotate?force=true",
             json!({}),
             "send force in the JSON body",

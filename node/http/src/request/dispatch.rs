@@ -71,6 +71,7 @@ pub(crate) async fn handle_request(
         };
         let mut response = result.unwrap_or_else(|problem| {
             let problem = hints::locate_unknown_name(problem, path, &info.method);
+            let problem = hints::describe_missing_field(problem, path, &info.method);
             let problem = if is_idempotent {
                 problem.with_earlier_attempt_warning()
             } else {

@@ -8,6 +8,7 @@ use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_service::credential::describe_credential;
 use curfew_service::error::{Kind, Problem, RejectionCause};
 use schemars::generate::SchemaSettings;
+use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
@@ -28,7 +29,8 @@ struct IndexedRoute {
     route: &'static Route,
     /// The words in the path, the group's name, the description, and the body's fields.
     stems: BTreeSet<String>,
-    body_fields: Vec<String>,
+    /// The schema of each field.
+    body_fields: Map<String, Value>,
 }
 
 impl IndexedRoute {
@@ -40,8 +42,8 @@ impl IndexedRoute {
         let fields = schema
             .as_ref()
             .and_then(|schema| schema.get("properties")?.as_object());
-        let body_fields: Vec<String> =
-            fields.map_or_else(Vec::new, |fields| fields.keys().cloned().collect());
+        let body_fields = fields.cloned().unwrap_or_default();
+        let names: Vec<_> = body_fields.keys().cloned().collect();
         Self {
             route,
             stems: stems(
@@ -49,7 +51,7 @@ impl IndexedRoute {
                     route.pattern,
                     route.group,
                     route.description,
-                    &body_fields.join(" "),
+                    &names.join(" "),
                 ]
                 .join(" "),
             ),
@@ -148,7 +150,7 @@ pub(super) fn locate_unknown_name(
     };
     let accepting = index(matched)
         .iter()
-        .filter(|other| other.route.group == route.group && other.body_fields.contains(name))
+        .filter(|other| other.route.group == route.group && other.body_fields.contains_key(name))
         .map(|other| other.route);
     let hint = if route.parameters.contains(&name.as_str()) {
         "in the query string".to_owned()
@@ -161,6 +163,28 @@ pub(super) fn locate_unknown_name(
     };
     let detail = format!("{}. You can send {name} {hint}", problem.detail());
     problem.with_detail(detail)
+}
+
+/// Adds the description of a missing field, which says what values it takes.
+pub(super) fn describe_missing_field(
+    problem: Problem,
+    matched: &PathRoutes,
+    method: &Method,
+) -> Problem {
+    let describe = || {
+        let name = problem.detail().strip_suffix(" is required")?;
+        let route = matched.route(method)?;
+        let indexed = index(matched)
+            .iter()
+            .find(|other| std::ptr::eq(other.route, route))?;
+        let description = indexed.body_fields.get(name)?["description"].as_str()?;
+        let description = description.trim_end_matches('.').replace('\n', " ");
+        Some(format!("{}. {description}", problem.detail()))
+    };
+    match describe() {
+        Some(detail) => problem.with_detail(detail),
+        None => problem,
+    }
 }
 
 /// Names the kind of credential that was sent in place of an API key.
