@@ -38,7 +38,7 @@ impl BackupChecker<'_> {
                 .step(reason.map_or(SEE_STATUS.to_owned(), |reason| {
                     format!("Node {id} reports: {reason}.")
                 }));
-            Some(finding.step(CREATE_BACKUP_HINT))
+            Some(add_rollback_warning(finding, member).step(CREATE_BACKUP_HINT))
         });
         let is_late = |at: &Timestamp| self.interval_seconds().is_some() && self.is_outdated(*at);
         let late = self.latest_backup_at().filter(is_late).map(|at| {
@@ -118,7 +118,7 @@ impl BackupChecker<'_> {
             })
         };
         let problem = problem.map(|finding| {
-            finding.step(format!(
+            add_rollback_warning(finding, member).step(format!(
                 "{reason} Once the backup destination works, the node catches up automatically."
             ))
         });
@@ -175,4 +175,17 @@ impl BackupChecker<'_> {
             .saturating_mul(AGE_MS_PER_INTERVAL_SECOND);
         self.now.ms_since(at) > AGE_MAX_MS.max(scheduled_ms)
     }
+}
+
+/// Extends a finding about a destination that `member` has not read since it started.
+fn add_rollback_warning(mut finding: Finding, member: &MemberStatus) -> Finding {
+    let health = member.health.as_ref();
+    let readiness = health.and_then(|health| health.production_readiness.as_ref());
+    if readiness.is_some_and(|readiness| readiness.is_rollback_unchecked) {
+        finding.effect.push_str(
+            " The node hasn't read the backup destination since it started, so a rollback of the \
+             disks cannot be ruled out. A rolled-back cluster accepts revoked sessions.",
+        );
+    }
+    finding
 }

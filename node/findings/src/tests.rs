@@ -4,7 +4,7 @@ use super::cluster::ClusterChecker;
 use super::production::ProductionChecker;
 use curfew_consensus::raft::{
     ArchiveStatus, BackupStatus, ClusterStatus, Freshness, MemberHealth, MemberStatus, NodeStatus,
-    ProductionReadiness, Role,
+    ObservedLeader, ProductionReadiness, Role,
 };
 use curfew_model::domain::{ClusterId, NodeTiming, Timestamp, Validity};
 
@@ -176,6 +176,32 @@ fn one_dead_node_is_a_warning() {
     );
     assert!(findings[0].remedy[0].contains("`10.0.0.3:7402`"));
     assert!(findings[0].effect.ends_with("use the Sentinels."));
+}
+
+#[test]
+fn quorum_loss_is_hidden_only_on_a_fresh_node_with_a_new_leader() {
+    for (leader_age_ms, is_fresh, is_reported) in [
+        (0, true, false),
+        (999, true, false),
+        (1_000, true, true),
+        (0, false, true),
+    ] {
+        let findings = check_health(|status| {
+            (2..=3).for_each(|id| kill(status, id));
+            status.node.freshness.fresh = is_fresh;
+            let leader = |term, age_ms: u64| ObservedLeader {
+                node_id: 1,
+                term,
+                observed_at: Timestamp(NOW - age_ms),
+            };
+            status.recent_leaders = vec![leader(3, leader_age_ms), leader(2, HOUR)];
+        });
+        assert_eq!(
+            names(&findings).contains(&"no_majority"),
+            is_reported,
+            "{leader_age_ms} ms, fresh: {is_fresh}"
+        );
+    }
 }
 
 #[test]

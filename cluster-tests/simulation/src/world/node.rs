@@ -302,6 +302,7 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         snapshot_state_share_percent: 0,
         log_keep_entries: plan.log_keep_entries,
         disabled_tasks: DisabledTasks::NONE,
+        has_backup_destination: false,
         recorded_protocols: NODES.map(|id| (id.into(), NEWEST_LEVEL)).collect(),
     }
 }

@@ -74,6 +74,7 @@ impl BackupTasks {
                 runtime.spawn(watcher.clone().check_at_startup()),
             )
             .await;
+            cluster.finish_archive_check();
             let interval_seconds = settings.interval_seconds;
             runtime.spawn(
                 tasks

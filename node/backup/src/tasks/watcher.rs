@@ -10,8 +10,8 @@ use curfew_model::domain::{ClusterId, Timestamp};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_state::Lineage;
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
+use std::{fs, io};
 
 const LOG_TARGET: &str = "curfew_node::boot::backups";
 
@@ -43,6 +43,7 @@ impl Watcher {
     pub(super) async fn run(&self, local_cluster: ClusterId) {
         tokio::join!(
             self.watch_marker(),
+            self.retry_rollback_check(local_cluster),
             self.watch_other_clusters(local_cluster)
         );
     }
@@ -50,13 +51,40 @@ impl Watcher {
     /// Ignores errors, because the recurring tasks repeat these checks and report them.
     pub(super) async fn check_at_startup(self) {
         if let Some(id) = self.cluster.cluster_id() {
-            let tips = read_tips(&self.cluster, self.destination.archive(id));
-            let _ = tokio::join!(self.clone().check_marker(), tips);
+            self.cluster
+                .with_readiness(|readiness| readiness.is_rollback_unchecked = true);
+            let _ = tokio::join!(self.clone().check_marker(), self.check_rollback(id));
             // The node may have become ready to serve while the archive was being read. A read
             // barrier makes it check for a rollback now.
             if self.cluster.freshness().fresh {
                 let _ = self.cluster.barrier().await;
             }
+        }
+    }
+
+    /// Returns whether the archive could be read.
+    async fn check_rollback(&self, local_cluster: ClusterId) -> bool {
+        // A missing directory would look like an empty archive.
+        let path = self.destination.path.clone();
+        let exists = is_s3(&path) || run_blocking(move || fs::metadata(path)).await.is_ok();
+        let archive = self.destination.archive(local_cluster);
+        let is_checked = exists && read_tips(&self.cluster, archive).await.is_ok();
+        self.cluster
+            .with_readiness(|readiness| readiness.is_rollback_unchecked &= !is_checked);
+        is_checked
+    }
+
+    async fn retry_rollback_check(&self, local_cluster: ClusterId) {
+        if self.cluster.contradiction().is_none()
+            && self
+                .cluster
+                .with_readiness(|readiness| readiness.is_rollback_unchecked)
+        {
+            tracing::warn!(target: LOG_TARGET, "a rollback of the disks cannot be ruled out until this node can read the backup destination; it keeps serving, so a rolled-back cluster would accept revoked sessions");
+            while !self.check_rollback(local_cluster).await {
+                wait::sleep(MARKER_INTERVAL).await;
+            }
+            tracing::info!(target: LOG_TARGET, "this node can now read the backup destination, and will stop serving if it shows a rollback");
         }
     }
 

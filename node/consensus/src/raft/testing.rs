@@ -44,6 +44,7 @@ pub(crate) struct NodeOptions {
     can_init: Arc<AtomicBool>,
     clock: Clock,
     discovery_ms: u64,
+    has_backup_destination: bool,
     advertised: Option<String>,
     runtime: Option<Handle>,
     key: NodeKey,
@@ -61,9 +62,17 @@ impl NodeOptions {
             can_init: Arc::new(true.into()),
             clock: Clock::system(),
             discovery_ms: 0,
+            has_backup_destination: false,
             advertised: None,
             runtime: None,
             key: NodeKey::generate(),
+        }
+    }
+
+    pub(crate) fn with_backup_destination(self) -> Self {
+        Self {
+            has_backup_destination: true,
+            ..self
         }
     }
 
@@ -334,6 +343,7 @@ impl TestNode {
                 snapshot_state_share_percent: 0,
                 log_keep_entries: 0,
                 disabled_tasks: curfew_model::command::DisabledTasks::NONE,
+                has_backup_destination: options.has_backup_destination,
                 recorded_protocols: BTreeMap::new(),
             },
             hub: Hub::new(recovered.view.clone(), clock.clone(), feed),

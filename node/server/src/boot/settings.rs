@@ -172,6 +172,7 @@ pub(super) fn raft_settings(
         },
         peers: peers.collect(),
         discovery_timeout_ms: discovery_wait_ms(config),
+        has_backup_destination: config.backup.directory.is_some(),
         join: config
             .cluster
             .join

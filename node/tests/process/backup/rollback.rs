@@ -3,6 +3,7 @@
 use super::destination::{Destination, accepted, assert_fenced, copy_dir, read_tree, revoke};
 use crate::node::LocalNode;
 use std::fs;
+use test_support::wait_until;
 
 const ROLLED_BACK: &str = "disk was rolled back";
 
@@ -49,6 +50,35 @@ fn rolled_back_node_stops_and_preserves_the_archive() {
     destination.restore("new", &["--yes"], true);
     let new = LocalNode::start(&destination.dir, "new", &[]);
     assert_eq!(accepted(&new, [&ada, &bob]), [false, true]);
+}
+
+#[test]
+fn node_that_cannot_read_its_destination_serves_and_warns_about_a_rollback() {
+    const WARNING: &str = "a rollback of the disks cannot be ruled out";
+    let destination = Destination::new();
+    let unmounted = destination.dir.path("unmounted");
+    assert!(
+        destination
+            .start_node("old", "1")
+            .node
+            .terminate()
+            .success()
+    );
+    fs::rename(&destination.backups, &unmounted).unwrap();
+    let settings = [(
+        "CURFEW__BACKUP__DIRECTORY",
+        destination.backups.to_str().unwrap(),
+    )];
+    let old = LocalNode::start(&destination.dir, "old", &settings);
+    old.root().create_session("ada");
+    old.node.wait_for_stderr(WARNING);
+    let is_reported = || old.run(&["doctor", "--json"], 0).contains(WARNING);
+    wait_until("doctor warns about a rollback", is_reported);
+
+    fs::rename(&unmounted, &destination.backups).unwrap();
+    old.node
+        .wait_for_stderr("can now read the backup destination");
+    wait_until("the warning clears", || !is_reported());
 }
 
 #[test]

@@ -56,6 +56,11 @@ impl Cluster {
         self.0.local.consistency.require_history(point);
     }
 
+    /// Records that the startup check of the backup destination has finished, failed, or timed out.
+    pub fn finish_archive_check(&self) {
+        self.0.local.consistency.finish_archive_check();
+    }
+
     /// Returns whether a majority has agreed with this node's state since the node started.
     #[must_use]
     pub fn was_state_confirmed(&self) -> bool {

@@ -74,6 +74,7 @@ impl ClusterCore {
             writes: writes.clone(),
             last_comparison: Mutex::default(),
             comparison_lock: tokio::sync::Mutex::default(),
+            has_archive_checks: false.into(),
         });
         let confirmations = ConfirmCoordinator::new(
             local.clone(),

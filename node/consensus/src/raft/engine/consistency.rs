@@ -7,6 +7,7 @@ use curfew_model::domain::{Fence, HistoryPoint, LogIndex, NodeId};
 use curfew_state::View;
 use curfew_store::HistoryFile;
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
@@ -26,6 +27,7 @@ struct Inner {
     fence: OnceLock<Fence>,
     /// An archived state that the next read round must find in the cluster's history.
     required: Mutex<Option<HistoryPoint>>,
+    is_archive_checked: AtomicBool,
     rolled_back_peers: Mutex<BTreeSet<NodeId>>,
     stopped: Notify,
     digests: Mutex<VecDeque<(LogIndex, [u8; 32])>>,
@@ -45,6 +47,7 @@ impl ConsistencyGuard {
             stop_reason,
             fence: fence.map_or_else(OnceLock::new, OnceLock::from),
             required: Mutex::default(),
+            is_archive_checked: AtomicBool::new(false),
             rolled_back_peers: Mutex::default(),
             stopped: Notify::new(),
             digests: Mutex::default(),
@@ -109,6 +112,18 @@ impl ConsistencyGuard {
         *required = Some(point).max(*required);
     }
 
+    pub(crate) fn required_history(&self) -> Option<HistoryPoint> {
+        *self.required()
+    }
+
+    pub(crate) fn finish_archive_check(&self) {
+        self.0.is_archive_checked.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_archive_checked(&self) -> bool {
+        self.0.is_archive_checked.load(Ordering::Acquire)
+    }
+
     /// Records that `peer` stopped because it lacks `point`. It may be the only such node, so a read
     /// round decides about this node, unless a majority has stopped and no round can succeed.
     pub(crate) fn record_rolled_back_peer(
@@ -134,7 +149,7 @@ impl ConsistencyGuard {
         round: impl Future<Output = Option<LogIndex>>,
         view: &View,
     ) -> Option<LogIndex> {
-        let required = *self.required();
+        let required = self.required_history();
         let index = round.await?;
         if let Some(point) = required {
             if !view.read().history_contains(point) {

@@ -75,6 +75,9 @@ pub struct ConsensusSettings {
     /// last restart.
     pub recorded_protocols: BTreeMap<NodeId, u32>,
     pub disabled_tasks: DisabledTasks,
+    /// If set, members that are starting wait until this node calls
+    /// [`Cluster::finish_archive_check`](crate::raft::Cluster::finish_archive_check).
+    pub has_backup_destination: bool,
 }
 
 impl ConsensusSettings {

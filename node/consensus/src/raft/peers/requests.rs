@@ -1,5 +1,5 @@
-//! Serves peer requests. Pings and elections are handled here, and all other requests go to the
-//! cluster's handler.
+//! Serves peer requests. Pings, archive checks, and elections are handled here, and all other
+//! requests go to the cluster's handler.
 
 use super::handshake::lookup_member;
 use super::join::AdmissionResponse;
@@ -112,6 +112,14 @@ async fn respond(
                 .then(|| local.leader_rank()),
             durable_index: local.durable_index(),
         }),
+        PeerRequest::ArchiveCheck
+            if local.settings.has_backup_destination && !local.consistency.is_archive_checked() =>
+        {
+            PeerResponse::ArchiveCheckPending
+        }
+        PeerRequest::ArchiveCheck => {
+            PeerResponse::ArchiveChecked(local.consistency.required_history())
+        }
         // Election requests don't require a committed membership. Removed nodes are still rejected
         // here, because a connection may predate the removal.
         PeerRequest::Vote(_) | PeerRequest::PreVote(_) | PeerRequest::Transfer(_)

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
 use curfew_model::command::Outcome;
 use curfew_model::domain::{
-    ClusterId, DiskState, Fence, InvitationId, KnownDisk, LogIndex, NodeId, NodeKeyHash, StoreUuid,
-    Timestamp, Validity,
+    ClusterId, DiskState, Fence, HistoryPoint, InvitationId, KnownDisk, LogIndex, NodeId,
+    NodeKeyHash, StoreUuid, Timestamp, Validity,
 };
 use curfew_model::domain::{FailedHandshakes, RejectedCommands};
 use curfew_model::tagged;
@@ -386,6 +386,9 @@ pub struct ProductionReadiness {
     /// Configured values that differ from the cluster's, as arguments for `curfew policy set`.
     #[serde(with = "codec::Since::<24>")]
     pub ignored_settings: Vec<String>,
+    /// Whether the node has been unable to read its backup destination ever since it started.
+    #[serde(with = "codec::Since::<24>")]
+    pub is_rollback_unchecked: bool,
 }
 
 /// The status of a node's archive. Nodes below level 23 report their revocation log instead.
@@ -640,6 +643,8 @@ tagged! {
         /// Like `ReadIndex`, with the vote that the sender held after its read began.
         32 => PairRead((ReadIndexRequest, Vote)),
         33 => Digest(DigestRequest),
+        /// Asks what the receiver found in its backup destination.
+        34 => ArchiveCheck,
     }
 }
 
@@ -667,6 +672,7 @@ impl PeerRequest {
             Self::Health => Some(HEALTH_SINCE),
             Self::Ping | Self::PairRead(_) => Some(PING_SINCE),
             Self::Digest(_) => Some(codec::DIGEST_VOTE_LEVEL),
+            Self::ArchiveCheck => Some(codec::TIMELINE_LEVEL),
             _ => None,
         }
     }
@@ -704,6 +710,10 @@ tagged! {
         31 => Pong(Pong),
         /// `None` if the node abstains, for example because it has not applied the entry.
         33 => Digest(Option<[u8; 32]>),
+        /// An archived state that the node has not found in the cluster's history yet, if any.
+        34 => ArchiveChecked(Option<HistoryPoint>),
+        /// The node is starting, and is still reading its backup destination.
+        35 => ArchiveCheckPending,
     }
 }
 
@@ -781,7 +791,7 @@ tagged! {
     /// The receiver's response to the offer and to each chunk.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum SnapshotResponse {
-        /// Send the next chunk.
+        /// Accepts the offer or acknowledges a chunk. Several chunks may be in flight.
         1 => Continue,
         /// The snapshot is installed. Contains the receiver's vote.
         2 => Installed(Vote),

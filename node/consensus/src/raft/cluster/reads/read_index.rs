@@ -14,9 +14,11 @@ use crate::raft::peers::wire::{
 use curfew_model::domain::{LogIndex, Stamp};
 use curfew_platform::clock::wait::timeout;
 use curfew_platform::clock::{BootTime, LeaderTime};
+use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LinearizerOption, RaftState, ReadPolicy, ServerState};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::engine::types::{TypeConfig, to_log_pos, to_store_vote};
 use crate::raft::peers::local_node::LocalNode;
-use crate::raft::peers::rpc::PeerCalls;
+use crate::raft::peers::rpc::{PeerCallError, PeerCalls};
 use crate::raft::peers::state_comparison;
 use curfew_model::domain::NodeId;
 use curfew_store::Vote;
@@ -55,6 +57,8 @@ pub(crate) struct ReadIndexRounds {
     pub(crate) last_comparison: Mutex<Option<Comparison>>,
     /// Held by the round that is comparing this node's state with the leader's.
     pub(crate) comparison_lock: tokio::sync::Mutex<()>,
+    /// Whether the reachable members have reported their archive checks since this node started.
+    pub(crate) has_archive_checks: AtomicBool,
 }
 
 /// A successful comparison of this node's state with the leader's.
@@ -169,6 +173,41 @@ impl ReadIndexRounds {
 
     /// Runs one round: gets the read index, and waits until this node has applied it.
     pub(crate) async fn run(&self) -> Option<LogIndex> {
+        if !self.has_archive_checks.load(Ordering::Acquire) {
+            // Wait for a quorum first, because the other members may not have started yet.
+            self.run_and_check_history().await?;
+            let members = self.local.members().into_iter().map(|(id, _)| id);
+            let checks: Vec<_> = members
+                .filter(|id| *id != self.local.node_id())
+                .map(|id| self.fetch_archive_check(id))
+                .collect();
+            if join_all(checks).await.contains(&false) {
+                return None;
+            }
+            self.has_archive_checks.store(true, Ordering::Release);
+        }
+        self.run_and_check_history().await
+    }
+
+    /// Requires the history that a member found in its archive, which this node may be unable to
+    /// read. Returns `false` if that member is still reading. An unreachable member is skipped.
+    async fn fetch_archive_check(&self, id: NodeId) -> bool {
+        let request = || {
+            self.calls
+                .request(id, PeerRequest::ArchiveCheck, REQUEST_TIMEOUT_MS)
+        };
+        let response = match request().await {
+            // A member closes its connections when it is fenced. The next handshake says why.
+            Err(PeerCallError::NoResponse(_)) => request().await,
+            response => response,
+        };
+        if let Ok(PeerResponse::ArchiveChecked(Some(point))) = response {
+            self.local.consistency.require_history(point);
+        }
+        !matches!(response, Ok(PeerResponse::ArchiveCheckPending))
+    }
+
+    async fn run_and_check_history(&self) -> Option<LogIndex> {
         let time_limit =
             Duration::from_millis(ROUND_TIMEOUT_MS + 2 * self.local.extra_timeout_ms());
         let round = async { timeout(time_limit, self.run_without_timeout()).await.ok()? };

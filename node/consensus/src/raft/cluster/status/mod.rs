@@ -16,7 +16,7 @@ use crate::raft::peers::wire::{
     ProductionReadiness,
 };
 use curfew_model::codec::{
-    DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL,
+    DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL, TIMELINE_LEVEL,
 };
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
@@ -279,6 +279,7 @@ impl StatusReporter {
         readiness
             .ignored_settings
             .retain(|_| protocol >= IGNORED_SETTINGS_LEVEL);
+        readiness.is_rollback_unchecked &= protocol >= TIMELINE_LEVEL;
         health.production_readiness = (protocol >= SEQUENCE_IDS_LEVEL).then_some(readiness);
         Some(health)
     }

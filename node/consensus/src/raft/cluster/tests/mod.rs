@@ -1,3 +1,4 @@
 //! Multi-node tests.
 
+mod archive_check;
 mod connections;
