@@ -36,6 +36,13 @@ impl BenchCluster {
         ))
     }
 
+    /// Launches one node, and prepares a second one that can join it.
+    pub(crate) fn launch_with_spare(options: &BenchOptions, settings: &[&str]) -> Self {
+        let plan = plan(options, 1).spares(1);
+        let plan = settings.iter().copied().fold(plan, ClusterPlan::settings);
+        Self(TestCluster::launch_with(plan))
+    }
+
     pub(crate) fn launch_behind_relays(options: &BenchOptions, count: u64) -> Self {
         Self(TestCluster::launch_with(
             plan(options, count).behind_relays(),

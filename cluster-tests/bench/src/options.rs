@@ -27,6 +27,7 @@ pub(crate) enum Benchmark {
     Failover,
     Regions,
     VerifierFailover,
+    Scale,
 }
 
 /// Compares Curfew with similar programs. `scripts/bench --help` explains the options.
@@ -62,12 +63,19 @@ pub struct BenchOptions {
 impl BenchOptions {
     #[must_use]
     pub fn timeout(&self) -> Duration {
-        Duration::from_secs(900 + self.rounds() * 400 + self.sessions() / 1_000)
+        let scale_seconds = if self.only.contains(&Benchmark::Scale) {
+            self.scale_sessions() / 500
+        } else {
+            0
+        };
+        Duration::from_secs(900 + self.rounds() * 400 + self.sessions() / 1_000 + scale_seconds)
     }
 
     pub(crate) fn benchmarks(&self) -> Vec<Benchmark> {
-        let is_selected =
-            |benchmark: &Benchmark| self.only.is_empty() || self.only.contains(benchmark);
+        let is_selected = |benchmark: &Benchmark| {
+            (self.only.is_empty() && *benchmark != Benchmark::Scale)
+                || self.only.contains(benchmark)
+        };
         let all = Benchmark::value_variants().iter().copied();
         all.filter(is_selected).collect()
     }
@@ -78,6 +86,11 @@ impl BenchOptions {
 
     pub(crate) fn sessions(&self) -> u64 {
         self.sessions.unwrap_or(self.size(1_000_000, 20_000))
+    }
+
+    /// Returns the smaller of the two sizes that the `scale` row measures.
+    pub(crate) fn scale_sessions(&self) -> u64 {
+        self.sessions.unwrap_or(self.size(1_000_000, 1_000))
     }
 
     /// Selects a workload size depending on `--quick`.
@@ -108,7 +121,10 @@ mod tests {
     #[test]
     fn selected_benchmarks_are_sorted_and_deduplicated() {
         let benchmarks = |arguments| BenchOptions::from_args(arguments).unwrap().benchmarks();
-        assert_eq!(benchmarks(&[]), Benchmark::value_variants());
+        assert_eq!(
+            [benchmarks(&[]), vec![Benchmark::Scale]].concat(),
+            Benchmark::value_variants()
+        );
         assert_eq!(
             benchmarks(&["--only", "verifier-failover,login,login"]),
             [Benchmark::Login, Benchmark::VerifierFailover]

@@ -10,6 +10,7 @@ mod failover;
 mod provider;
 mod refresh;
 mod regions;
+mod scale;
 mod store;
 mod verifier_failover;
 mod verifiers;
@@ -107,6 +108,7 @@ fn run_benchmark(
         Benchmark::Failover => Ok(failover::measure(bench)),
         Benchmark::Regions => regions::measure(bench),
         Benchmark::VerifierFailover => verifier_failover::measure(bench),
+        Benchmark::Scale => scale::measure(bench),
     }
 }
 

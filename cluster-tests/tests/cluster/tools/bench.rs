@@ -6,7 +6,11 @@
 //! 3. The results are written as JSON and as a chart, which agree. `scripts/bench` can read the
 //!    JSON.
 //! 4. With more verifiers than a node allows, the command reports the setting that limits them.
+//!
+//! The `scale` row of `scripts/bench` also runs here, at its smallest size.
 
+use clap::Parser as _;
+use cluster_bench::BenchOptions;
 use cluster_bench::revocations::PropagationLatency;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use serde_json::Value;
@@ -109,4 +113,38 @@ fn revocation_bench_measures_every_verifier_and_saves_results() {
         !output.status.success() && stderr.contains("feed.streams_per_key_max"),
         "{stderr}"
     );
+}
+
+#[test]
+fn scale_bench_restores_and_revokes_generated_sessions_at_both_sizes() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir_option = format!("--dir={}", dir.path().display());
+    let node_option = format!("--node={}", cluster_tests::binary::with_faults().display());
+    // The rounds only limit the wait for the background marking.
+    let options = BenchOptions::parse_from([
+        "bench",
+        "--only=scale",
+        "--quick",
+        "--rounds=12",
+        dir_option.as_str(),
+        node_option.as_str(),
+    ]);
+
+    let report = cluster_bench::measure(&options);
+
+    assert!(!report.has_failed(), "{report}");
+    let table = report.to_string();
+    for expected in [
+        "sessions revoked | 10,000 | one-tenth the size: 1,000 | 10.00",
+        "sessions marked while watching | 10,000 |",
+        "memory per session",
+        "restore,",
+        "restart,",
+        "joining a replacement member",
+        "stale nodes during the snapshot and backup",
+        "stale verifiers during the revocation and marking",
+    ] {
+        let line = format!("| 10,000 sessions: {expected}");
+        assert!(table.contains(&line), "{line} is missing from:\n{table}");
+    }
 }
