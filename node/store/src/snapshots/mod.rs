@@ -28,6 +28,8 @@ const EXTENSION: &str = "snap";
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 30;
 /// The free space that installing a snapshot must leave for the log and sled's overhead.
 const INSTALL_MARGIN_BYTES: u64 = 16 << 20;
+/// How often an incoming snapshot is synced, so that no sync is long enough to stall the log.
+const RECEIVE_SYNC_INTERVAL_BYTES: u64 = 4 << 20;
 
 /// A shared handle to the store's snapshots.
 #[derive(Clone)]
@@ -165,6 +167,8 @@ impl Snapshots {
             .snapshots_dir()
             .join(format!("{:020}.{EXTENSION}", file.meta().index()));
         let mut files = self.files();
+        // Closing a large deleted file is slow, so keep the files open until the lock is released.
+        let _previous_files = files.clone();
         disk::rename(&temp.path, &path).map_err(|error| temp.write_error(error))?;
         let file = file.with_path(path);
         files.retain(|existing| existing.path() != file.path());
@@ -175,6 +179,7 @@ impl Snapshots {
         {
             remove_or_warn(files.remove(0).path());
         }
+        drop(files);
         Stats::add(&self.0.health.stats().snapshots, 1);
         Ok(file)
     }
@@ -208,6 +213,10 @@ impl SnapshotReceiver {
             .file
             .write_all_at(chunk, offset)
             .map_err(|error| self.temp.write_error(error))?;
+        if end / RECEIVE_SYNC_INTERVAL_BYTES > offset / RECEIVE_SYNC_INTERVAL_BYTES {
+            let result = self.temp.file.sync_data();
+            result.map_err(|error| self.temp.write_error(error))?;
+        }
         self.received_bytes = self.received_bytes.max(end);
         Ok(())
     }

@@ -188,7 +188,7 @@ impl Tables {
     /// An I/O error or an unreadable row is fatal. A snapshot older than the queued changes is
     /// rejected without effect.
     pub async fn replace(&self, snapshot: SnapshotFile) -> Result<(), StoreError> {
-        {
+        let obsolete = {
             let mut backlog = self.0.state.backlog();
             let last = snapshot.meta().last;
             if backlog.last.map(|queued| queued.index) > last.map(|last| last.index) {
@@ -196,13 +196,15 @@ impl Tables {
                     "the snapshot is older than the tables",
                 ));
             }
-            *backlog = Backlog::new(last, Some(snapshot.len()));
             Stats::set(&self.0.state.health.stats().rows_bytes, snapshot.len());
             self.0.state.is_replacing.store(true, Ordering::Relaxed);
-        }
-        self.submit_and_wait(|response_tx| TableJob::Replace(snapshot, response_tx))
-            .await
-            .map(drop)
+            mem::replace(&mut *backlog, Backlog::new(last, Some(snapshot.len())))
+        };
+        self.submit_and_wait(|response_tx| {
+            TableJob::Replace(snapshot, Box::new(obsolete), response_tx)
+        })
+        .await
+        .map(drop)
     }
 
     /// See [`super::OpenStore::shrink_tables`].

@@ -30,7 +30,8 @@ pub(super) type ResponseSender = oneshot::Sender<Result<Option<LogPos>, StoreErr
 /// A request to the writer.
 pub(super) enum TableJob {
     Sync(ResponseSender),
-    Replace(SnapshotFile, ResponseSender),
+    /// Includes the obsolete backlog, which can be too large to drop on a runtime thread.
+    Replace(SnapshotFile, Box<Backlog>, ResponseSender),
     Close,
 }
 
@@ -92,13 +93,14 @@ impl TableWriter {
     pub(super) fn run(mut self, jobs: &Receiver<TableJob>) {
         let state = Arc::clone(&self.state);
         loop {
-            let job = match wait::recv_timeout(jobs, POLL_INTERVAL) {
+            let mut job = match wait::recv_timeout(jobs, POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => None,
                 job => Some(job.unwrap_or(TableJob::Close)),
             };
             let mut row_store = state.row_store();
-            let result = state.health.check().and_then(|()| match &job {
-                Some(TableJob::Replace(snapshot, _)) => {
+            let result = state.health.check().and_then(|()| match &mut job {
+                Some(TableJob::Replace(snapshot, obsolete, _)) => {
+                    **obsolete = Backlog::default();
                     state.is_replacing.store(false, Ordering::Relaxed);
                     row_store.replace(snapshot)
                 }
@@ -110,7 +112,7 @@ impl TableWriter {
                 .map(|()| row_store.last_applied());
             match job {
                 // Sending fails if the caller has stopped waiting.
-                Some(TableJob::Sync(response_tx) | TableJob::Replace(_, response_tx)) => {
+                Some(TableJob::Sync(response_tx) | TableJob::Replace(.., response_tx)) => {
                     drop(response_tx.send(durable))
                 }
                 Some(TableJob::Close) => return,

@@ -3,5 +3,6 @@
 pub(super) mod append_receiver;
 pub(super) mod append_sender;
 mod link;
+mod send_window;
 pub(super) mod snapshot_receiver;
 pub(super) mod snapshot_sender;

@@ -38,7 +38,11 @@ pub(crate) async fn serve(
         // The leader reports failed connections, because it knows whether it caused them.
         Err(error) => return Err(error),
     };
-    link.send(&response).await
+    link.send(&response).await?;
+    // Closing with unread chunks would reset the connection, and the sender could miss the reason.
+    let stall_ms = Some(STALL_TIMEOUT_MS);
+    while link.receive::<SnapshotChunk>(stall_ms).await.is_ok() {}
+    Ok(())
 }
 
 async fn download(

@@ -1,6 +1,7 @@
 //! Sends a snapshot to a member, after checking that both the file and this node's state are sound.
 
 use super::link::{Link, backoff_ms};
+use super::send_window::SendWindow;
 use crate::machine;
 use crate::raft::peers::handshake::dial;
 use crate::raft::peers::local_node::LocalNode;
@@ -20,7 +21,6 @@ const LOG_TARGET: &str = "curfew_consensus::raft::peers::network";
 
 /// How long a transfer may make no progress. This is generous because a retry starts over.
 pub(super) const STALL_TIMEOUT_MS: u64 = 10_000;
-const CHUNK_BYTES: usize = 256 * 1024;
 /// The initial delay before retrying a failed transfer.
 const RETRY_MS: u64 = 250;
 /// The slowest expected installation rate on older releases, which don't report progress.
@@ -89,26 +89,31 @@ impl SnapshotSender {
         let meta = file.meta().clone();
         link.queue(&SnapshotOffer { vote, meta, bytes })?;
         let mut offset = 0;
+        let mut window = SendWindow::new();
         loop {
             match link.receive(Some(stall_ms)).await? {
                 SnapshotResponse::Installed(vote) => return Ok(vote),
                 SnapshotResponse::Failed(reason) => return Err(WireError::Rejected(reason)),
-                SnapshotResponse::Continue => {}
+                SnapshotResponse::Continue => window.acknowledge(local.clock.boot()),
             }
             if offset == 0 {
                 link.keep_alive(self.verify(file)).await?;
                 tracing::info!(target: LOG_TARGET, to = self.target, bytes, "sending a snapshot");
             }
-            let read_chunk = self.read(file, move |file| file.read_chunk(offset, CHUNK_BYTES));
-            let chunk = link.keep_alive(read_chunk).await?;
-            self.check_undisputed()?;
-            let end = offset + chunk.len() as u64;
-            link.queue(&SnapshotChunk {
-                offset,
-                bytes: chunk.into(),
-                is_last: end >= bytes,
-            })?;
-            offset = end;
+            while offset < bytes
+                && let Some(size) = window.reserve(local.clock.boot())
+            {
+                let read_chunk = self.read(file, move |file| file.read_chunk(offset, size));
+                let chunk = link.keep_alive(read_chunk).await?;
+                self.check_undisputed()?;
+                let end = offset + chunk.len() as u64;
+                link.queue(&SnapshotChunk {
+                    offset,
+                    bytes: chunk.into(),
+                    is_last: end >= bytes,
+                })?;
+                offset = end;
+            }
         }
     }
 
@@ -149,5 +154,77 @@ impl SnapshotSender {
              and free space of the leader's disk ({error})",
             self.local.node_id()
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::send_window::INITIAL_WINDOW_BYTES;
+    use super::*;
+    use crate::raft::peers::handshake::{InboundConnection, accept};
+    use crate::raft::peers::wire::PROTOCOL;
+    use crate::raft::testing::{HANG_TIMEOUT, NodeOptions, TestNode, wait_for};
+    use curfew_model::domain::Blob;
+    use curfew_platform::clock::wait::timeout;
+    use tokio::net::TcpListener;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn chunks_are_sent_before_earlier_ones_are_acknowledged() {
+        let nodes = TestNode::start_cluster(vec![NodeOptions::new(1), NodeOptions::new(2)]).await;
+        let data = Some(Blob(vec![7; 60 << 10].into()));
+        nodes[0].start_session_with_data(data).await.unwrap();
+        let index = nodes[1].cluster.last_applied();
+        wait_for("the session is applied", || {
+            nodes[0].cluster.last_applied() >= index
+        })
+        .await;
+        let file = nodes[0]
+            .cluster
+            .ensure_snapshot(HANG_TIMEOUT)
+            .await
+            .unwrap();
+        let local = nodes[0].cluster.local();
+        let calls = Arc::new(PeerCalls::new(local.clone()));
+        let mut sender = SnapshotSender::new(local.clone(), calls, 2);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let vote = Vote {
+            term: 1,
+            node: 1,
+            committed: true,
+        };
+
+        // Both sides retry, because a handshake can time out on a slow machine.
+        let send = async {
+            while sender.send(&address, vote, &file).await.is_err() {
+                sleep(Duration::from_millis(RETRY_MS)).await;
+            }
+        };
+        let receive = async {
+            let mut link = loop {
+                let (stream, _) = listener.accept().await.unwrap();
+                if let Ok(InboundConnection::Peer(peer)) =
+                    accept(nodes[1].cluster.local(), stream).await
+                {
+                    let mut link = Link::new(peer.frames, PROTOCOL);
+                    if link.receive::<SnapshotOffer>(None).await.is_ok() {
+                        break link;
+                    }
+                }
+            };
+            link.queue(&SnapshotResponse::Continue).unwrap();
+            let (mut chunks, mut offset) = (0, 0);
+            while offset < INITIAL_WINDOW_BYTES {
+                let chunk: SnapshotChunk = link.receive(None).await.unwrap();
+                assert_eq!(chunk.offset, offset);
+                offset += chunk.bytes.len() as u64;
+                chunks += 1;
+            }
+            assert_eq!(chunks, 4);
+            link.send(&SnapshotResponse::Installed(vote)).await.unwrap();
+            link
+        };
+        let transfer = Box::pin(futures::future::join(send, receive));
+        timeout(HANG_TIMEOUT, transfer).await.unwrap();
     }
 }
