@@ -23,7 +23,7 @@ pub const WATCHES_MAX: usize = 200_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Reason {
-    /// The session was revoked.
+    /// The session was revoked, individually or with the rest of its application's sessions.
     Session,
     /// The user's sessions were revoked in bulk, including this one.
     User,
@@ -130,6 +130,7 @@ struct WatchList {
 struct WatchEntry {
     session_id: SessionId,
     user_id: Arc<str>,
+    application: Box<str>,
     rev: u64,
     kid: String,
     /// Seconds since the epoch.
@@ -203,6 +204,7 @@ impl Watches {
             WatchEntry {
                 session_id,
                 user_id,
+                application: claims.all.client_id().into(),
                 rev,
                 kid,
                 expires_at,
@@ -238,6 +240,12 @@ impl Watches {
                 |list| collect_ids(list.by_user.get(user_id.as_str())),
                 |entry| entry.rev < *rev_below && Some(entry.session_id) != *except,
             ),
+            Scope::Application {
+                application,
+                rev_below,
+            } => inner.end_matching(Reason::Session, WatchList::all_ids, |entry| {
+                entry.rev < *rev_below && *entry.application == **application
+            }),
             Scope::All { rev_below } => {
                 inner.end_matching(Reason::All, WatchList::all_ids, |entry| {
                     entry.rev < *rev_below
@@ -405,6 +413,23 @@ mod tests {
             "an ended watch keeps its reason"
         );
         assert_eq!(scenario.watches.len(), 0);
+    }
+
+    #[test]
+    fn application_cutoff_ends_only_its_own_older_watches() {
+        let scenario = WatchScenario::new();
+        let mut watch = scenario.watch(1, "ada", 5);
+        for (name, rev_below, expected) in [
+            ("shop", 6, None),
+            ("web", 5, None),
+            ("web", 6, Some(Reason::Session)),
+        ] {
+            scenario.revoke(Scope::Application {
+                application: name.to_owned(),
+                rev_below,
+            });
+            assert_eq!(end_reason(&mut watch), expected, "{name} {rev_below}");
+        }
     }
 
     #[test]

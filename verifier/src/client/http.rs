@@ -20,7 +20,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the revocation scopes that this verifier supports. Nodes omit newer scopes, because a
 /// verifier closes a stream that it cannot parse.
-const SCOPES_HEADER: (&str, &str) = ("curfew-scopes", "session, user, all, key, change");
+const SCOPES_HEADER: (&str, &str) = (
+    "curfew-scopes",
+    "session, user, all, key, change, application",
+);
 
 /// An `Authorization` header value, marked sensitive to keep it out of logs.
 #[derive(Clone)]

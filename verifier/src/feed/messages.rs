@@ -158,6 +158,7 @@ struct RawRevocation {
     scope: String,
     session_id: Option<String>,
     user_id: Option<String>,
+    application: Option<String>,
     #[serde(default, deserialize_with = "optional_integer")]
     rev_below: Option<u64>,
     except_session_id: Option<String>,
@@ -229,6 +230,10 @@ impl RawRevocation {
                     None => None,
                     text => Some(parse_session_id(text.as_deref()).ok_or("except_session_id")?),
                 },
+            }),
+            "application" => Ok(Scope::Application {
+                application: self.application.ok_or("application")?,
+                rev_below: self.rev_below.ok_or("rev_below")?,
             }),
             "all" => Ok(Scope::All {
                 rev_below: self.rev_below.ok_or("rev_below")?,

@@ -59,6 +59,8 @@ pub struct AllClaims {
     /// The JSON payload, optionally followed by the encoded JWT.
     buffer: Arc<str>,
     payload_len: usize,
+    /// Stored separately, so that a revocation lookup doesn't have to build the map.
+    client_id: Option<Text>,
     map: OnceLock<Map<String, Value>>,
 }
 
@@ -73,8 +75,21 @@ impl AllClaims {
         Some(Self {
             buffer: buffer.into(),
             payload_len,
+            client_id: None,
             map: OnceLock::new(),
         })
+    }
+
+    pub(crate) fn with_client_id(&self, client_id: &str) -> Self {
+        Self {
+            client_id: Some(self.slice_or_copy(client_id)),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the name of the session's application.
+    pub(crate) fn client_id(&self) -> &str {
+        self.client_id.as_deref().unwrap_or_default()
     }
 
     pub(super) fn payload(&self) -> &str {

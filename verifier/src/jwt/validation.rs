@@ -67,7 +67,7 @@ impl Expect<'_> {
         if raw.cnf != Claim::Absent {
             return Err(JwtError::Bound);
         }
-        string_claim(&raw.client_id, "client_id")?;
+        let client_id = string_claim(&raw.client_id, "client_id")?;
         let claims = Claims {
             session_id: string_claim(&raw.sid, "sid")?
                 .parse()
@@ -84,7 +84,7 @@ impl Expect<'_> {
             },
             expires_at: integer_claim(&raw.exp, "exp")?,
             audience,
-            all: all.clone(),
+            all: all.with_client_id(client_id),
         };
         self.check_times(&claims)?;
         Ok(claims)

@@ -5,7 +5,7 @@
 //! and a verifier with incomplete state accepts no JWTs. A bulk revocation is stored as a cutoff on
 //! `rev` rather than as a list of sessions.
 //!
-//! In addition to a fixed 10 KiB, each revoked session takes 20 bytes plus one control byte in a
+//! In addition to a fixed 22 KiB, each revoked session takes 20 bytes plus one control byte in a
 //! hash table that is between 7/16 and 7/8 full, for a total of 24 to 48 bytes. All of a user's
 //! cutoffs together take 29 to 58 bytes, plus 43 to 85 bytes if the newest one exempts a session. A
 //! test measures the actual allocations.
@@ -30,9 +30,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use users::{UserHash, UserTable};
 use withdrawn_keys::WithdrawnKeys;
 
-/// The maximum number of stored revocations. It exceeds a node's limit of 2,000,000 because a
-/// verifier retains each revocation slightly longer.
-pub const REVOCATIONS_MAX: usize = 3_000_000;
+/// The maximum number of stored revocations. A cluster retains about 2,000,000, but a verifier can
+/// hold three times as many, because its retention starts at receipt and includes a grace period.
+pub const REVOCATIONS_MAX: usize = 8_000_000;
 /// Nodes add this margin to each revocation's retention, so its JWTs have been expired for at least
 /// this long when it is deleted.
 const RETENTION_MARGIN_US: u64 = 10_000_000;
@@ -76,6 +76,13 @@ pub enum Scope {
         /// The `kid` of the key.
         kid: String,
     },
+    /// An application's sessions created at a log index below `rev_below`.
+    Application {
+        /// The `client_id` claim of the application's JWTs.
+        application: String,
+        /// The first log index that is not covered.
+        rev_below: u64,
+    },
 }
 
 /// An immediate session change from the feed. The session stays active, but its older JWTs are
@@ -95,7 +102,7 @@ pub struct Change {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Ending {
-    /// Its session was revoked.
+    /// Its session was revoked, individually or with the rest of its application's sessions.
     Session,
     /// Its user's sessions were revoked.
     User,
@@ -109,6 +116,8 @@ pub enum Ending {
 pub struct Memory {
     sessions: SessionTable<Expiry>,
     users: UserTable,
+    /// An application's cutoff works like a user's, but never exempts a session.
+    applications: UserTable,
     global_cutoff: GlobalCutoff,
     withdrawn_keys: WithdrawnKeys,
     changes: SessionTable<LastChange>,
@@ -160,6 +169,7 @@ impl Memory {
         Self {
             sessions: SessionTable::default(),
             users: UserTable::default(),
+            applications: UserTable::default(),
             global_cutoff: GlobalCutoff::default(),
             withdrawn_keys: WithdrawnKeys::default(),
             changes: SessionTable::default(),
@@ -189,6 +199,16 @@ impl Memory {
                 &UserHash::for_user(user_id),
                 *rev_below,
                 *except,
+                until,
+                &self.capacity,
+            )?,
+            Scope::Application {
+                application,
+                rev_below,
+            } => self.applications.insert(
+                &UserHash::for_user(application),
+                *rev_below,
+                None,
                 until,
                 &self.capacity,
             )?,
@@ -286,7 +306,11 @@ impl Memory {
         if self.global_cutoff.covers(claims.rev) {
             return Some(Ending::All);
         }
-        if self.sessions.get(&claims.session_id).is_some() {
+        if self.sessions.get(&claims.session_id).is_some()
+            || self
+                .applications
+                .covers(claims.all.client_id(), &claims.session_id, claims.rev)
+        {
             return Some(Ending::Session);
         }
         self.users
@@ -335,6 +359,7 @@ impl Memory {
             .unwrap_or(Expiry::MAX - 1);
         let mut removed = self.sessions.sweep(shard, expired_until)
             + self.users.sweep(shard, expired_until)
+            + self.applications.sweep(shard, expired_until)
             + self.changes.sweep(shard, expired_until);
         if shard == 0 {
             removed += self.global_cutoff.sweep(expired_until)
@@ -350,6 +375,7 @@ impl Memory {
         fence(Ordering::SeqCst);
         let removed = self.sessions.clear()
             + self.users.clear()
+            + self.applications.clear()
             + self.changes.clear()
             + self.global_cutoff.sweep(Expiry::MAX)
             + self.withdrawn_keys.sweep(Expiry::MAX, &[]);
@@ -362,8 +388,8 @@ impl Memory {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the number of entries. Cutoffs are merged into one entry per user and one global
-    /// entry.
+    /// Returns the number of entries. Cutoffs are merged into one entry per user, one per
+    /// application, and one global entry.
     #[must_use]
     pub fn len(&self) -> usize {
         self.capacity.used.load(Ordering::Relaxed)

@@ -35,7 +35,7 @@ fn claims(session: u8, user: u8, rev: u64, kid: u8) -> Claims {
         expires_at: 2,
         jwt_id,
         audience,
-        all: AllClaims::default(),
+        all: AllClaims::default().with_client_id(&format!("app-{}", session % 2)),
     }
 }
 
@@ -67,6 +67,10 @@ impl Model {
                         && claims.rev < *rev_below
                         && *except != Some(claims.session_id)
                 }
+                Scope::Application {
+                    application,
+                    rev_below,
+                } => claims.all.client_id() == application.as_str() && claims.rev < *rev_below,
                 Scope::All { rev_below } => claims.rev < *rev_below,
                 Scope::Key { kid } => claims.kid == *kid,
             })
@@ -85,6 +89,7 @@ fn any_scope() -> impl Strategy<Value = Scope> {
     prop_oneof![
         2 => (0u8..5).prop_map(|id| Scope::Session(SessionId([id; 16]))),
         5 => user,
+        2 => (0u8..3, 0u64..12).prop_map(|(id, rev_below)| Scope::Application { application: format!("app-{id}"), rev_below }),
         1 => (0u64..6).prop_map(|rev_below| Scope::All { rev_below }),
         1 => (0u8..3).prop_map(|id| Scope::Key { kid: format!("kid-{id}") }),
     ]

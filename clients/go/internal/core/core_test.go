@@ -53,13 +53,16 @@ func TestSuspendHiddenByWallClockStep(t *testing.T) {
 }
 
 func TestWatchEnds(t *testing.T) {
-	// In these revocations, "sid" and "kid" stand for the IDs in the watched JWT.
+	// In these revocations, "sid", "kid", and "app" stand for the IDs in the watched JWT.
 	for revocation, want := range map[Revocation]error{
 		{Scope: ScopeSession, ID: "sid"}:                       ErrRevoked,
 		{Scope: ScopeSession, ID: "other"}:                     nil,
 		{Scope: ScopeUser, ID: "ada", Below: 2}:                ErrRevoked,
 		{Scope: ScopeUser, ID: "ada", Below: 1}:                nil,
 		{Scope: ScopeUser, ID: "ada", Below: 2, Except: "sid"}: nil,
+		{Scope: ScopeApplication, ID: "app", Below: 2}:         ErrRevoked,
+		{Scope: ScopeApplication, ID: "app", Below: 1}:         nil,
+		{Scope: ScopeApplication, ID: "other", Below: 2}:       nil,
 		{Scope: ScopeAll, Below: 2}:                            ErrRevoked,
 		{Scope: ScopeKey, ID: "kid"}:                           ErrInvalid,
 		{Scope: ScopeKey, ID: "other"}:                         nil,
@@ -68,6 +71,7 @@ func TestWatchEnds(t *testing.T) {
 		t.Run(fmt.Sprint(revocation), func(t *testing.T) {
 			f := newFixture(t)
 			ids := map[string]string{"sid": f.verified.Claims.SessionID, "kid": f.signer.KeyID, "ada": "ada", "other": "x"}
+			ids["app"] = f.verified.Claims.ClientID
 			revocation.ID, revocation.Except = ids[revocation.ID], ids[revocation.Except]
 			before := f.watch(t)
 			testutil.WantError(t, f.Store(revocation), nil)

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// A node stores at most 2,000,000 revocations, but a verifier retains each one slightly longer.
-	maxRevocations = 3_000_000
+	// A cluster retains about 2,000,000, but a verifier retains them longer and can hold three times as many.
+	maxRevocations = 8_000_000
 	// Sweeping in batches limits how long verification is blocked.
 	sweepBatchSize = 1_000
 )
@@ -28,12 +28,13 @@ const (
 	ScopeAll
 	ScopeKey
 	ScopeChange
+	ScopeApplication
 )
 
 // Revocation is a revocation from the feed.
 type Revocation struct {
 	Scope Scope
-	// ID identifies the session, user, or key.
+	// ID identifies the session, user, application, or key.
 	ID string
 	// Below is the cutoff for the rev claim or, with ScopeChange, for the curfew_change claim.
 	Below int64
@@ -136,6 +137,7 @@ func (s *revocationSet) check(claims *token.Claims) error {
 	if claims.SessionID == user.except {
 		cutoff = user.exceptBelow
 	}
+	cutoff = max(cutoff, s.entries[target{ScopeApplication, claims.ClientID}].below)
 	if s.has(ScopeSession, claims.SessionID) || claims.Rev < max(cutoff, s.entries[everything].below) {
 		return ErrRevoked
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // Scopes is the value of the Curfew-Scopes header: the scopes that this package can parse.
-const Scopes = "session, user, all, key, change"
+const Scopes = "session, user, all, key, change, application"
 
 // MaxDepth is the nesting limit for a message.
 const MaxDepth = 16
@@ -97,7 +97,7 @@ func (m message) revocation() core.Revocation {
 	r := core.Revocation{RetainMs: m.timeMs("until") - m.timeMs("at")}
 	m.Require(r.RetainMs >= 0, "until")
 	// These fields must have the right type even if the scope doesn't use them.
-	for _, name := range []string{"session_id", "user_id", "except_session_id", "kid", "reason"} {
+	for _, name := range []string{"session_id", "user_id", "application", "except_session_id", "kid", "reason"} {
 		m.OptionalString(name)
 	}
 	for _, name := range []string{"index", "rev_below"} {
@@ -113,6 +113,8 @@ func (m message) revocation() core.Revocation {
 		if m.Object["except_session_id"] != nil {
 			r.Except = token.SessionID(m.Fields, "except_session_id")
 		}
+	case "application":
+		r.Scope, r.ID, r.Below = core.ScopeApplication, m.String("application"), m.Integer("rev_below")
 	case "all":
 		r.Scope, r.Below = core.ScopeAll, m.Integer("rev_below")
 	case "key":

@@ -38,6 +38,7 @@ type Claims struct {
 	// Key is the key that signed the JWT.
 	Key                       *Key
 	Issuer, UserID, SessionID string
+	ClientID                  string
 	NotBeforeMs, ExpiresMs    int64
 	// Rev and Change are the log indexes at which the session was created and last changed.
 	Rev, Change int64
@@ -103,6 +104,7 @@ func (u *Unverified) Verify(key *Key, audience string) (*Claims, error) {
 		Key:         key,
 		Issuer:      f.String("iss"),
 		UserID:      f.String("sub"),
+		ClientID:    f.String("client_id"),
 		SessionID:   SessionID(f, "sid"),
 		NotBeforeMs: issued * 1000,
 		ExpiresMs:   expires * 1000,

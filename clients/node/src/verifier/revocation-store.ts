@@ -8,14 +8,18 @@ import type { ClockReading } from "./clock.js";
 import { maxDrift } from "./freshness.js";
 import type { Claims } from "./tokens/jwt.js";
 
-/** Exceeds a node's limit of 2,000,000, because a verifier retains revocations slightly longer. */
-const REVOCATIONS_MAX = 3_000_000;
+/**
+ * A cluster retains about 2,000,000 revocations, but a verifier retains them longer and can hold three times as many.
+ * Keep this below 2^23, above which a V8 `Map` with deleted entries can fail to grow.
+ */
+const REVOCATIONS_MAX = 8_000_000;
 /** Keeps each sweep under a millisecond. */
 const SWEEP_BATCH_SIZE = 2_000;
 
 export type Revocation = { readonly retentionMs: number } & (
   | { readonly scope: "session"; readonly sessionId: string }
   | { readonly scope: "user"; readonly userId: string; readonly revBelow: number; readonly except: string | null }
+  | { readonly scope: "application"; readonly application: string; readonly revBelow: number }
   | { readonly scope: "all"; readonly revBelow: number }
   | { readonly scope: "key"; readonly kid: string }
   | { readonly scope: "change"; readonly sessionId: string; readonly index: number }
@@ -43,6 +47,7 @@ export class RevocationStore {
   readonly #sessions = new Map<string, ExpiringEntry>();
   readonly #changes = new Map<string, ExpiringEntry & { below: number }>();
   readonly #users = new Map<string, Cutoff>();
+  readonly #applications = new Map<string, ExpiringEntry & { below: number }>();
   readonly #all = new Map<string, ExpiringEntry & { below: number }>();
   readonly #kids = new Map<string, ExpiringEntry>();
   #sweeper: Generator<EntryLocation, void, undefined> | null = null;
@@ -53,9 +58,9 @@ export class RevocationStore {
     this.#capacity = capacity;
   }
 
-  /** The number of entries. Revocations for the same session, user, or key share one entry. */
+  /** The number of entries. Revocations for the same session, user, application, or key share one entry. */
   get size(): number {
-    return this.#sessions.size + this.#changes.size + this.#users.size + this.#all.size + this.#kids.size;
+    return this.#sessions.size + this.#changes.size + this.#users.size + this.#applications.size + this.#all.size + this.#kids.size;
   }
 
   /** Returns `false` if the store is full. */
@@ -73,6 +78,10 @@ export class RevocationStore {
       case "user": {
         const { revBelow, except } = revocation;
         return this.#put(this.#users, revocation.userId, { untilUs, ...mergeCutoffs(this.#users.get(revocation.userId), revBelow, except) });
+      }
+      case "application": {
+        const below = Math.max(revocation.revBelow, this.#applications.get(revocation.application)?.below ?? 0);
+        return this.#put(this.#applications, revocation.application, { untilUs, below });
       }
       case "all":
         return this.#put(this.#all, "all", { untilUs, below: Math.max(revocation.revBelow, this.#all.get("all")?.below ?? 0) });
@@ -96,6 +105,7 @@ export class RevocationStore {
   /** Returns `null` if no stored revocation applies to these claims. */
   revocationReason(claims: Claims): RevocationReason | null {
     if (this.#sessions.has(claims.sid) || claims.rev < (this.#all.get("all")?.below ?? 0)) return "session_revoked";
+    if (claims.rev < (this.#applications.get(claims.client_id)?.below ?? 0)) return "session_revoked";
     const cutoff = this.#users.get(claims.sub);
     if (cutoff !== undefined && claims.rev < cutoff.revBelow && (claims.sid !== cutoff.except || claims.rev < cutoff.floor)) return "session_revoked";
     const change = this.#changes.get(claims.sid);
@@ -122,13 +132,13 @@ export class RevocationStore {
   }
 
   *#entries(): Generator<EntryLocation, void, undefined> {
-    for (const entries of [this.#kids, this.#all, this.#users, this.#changes, this.#sessions]) {
+    for (const entries of [this.#kids, this.#all, this.#applications, this.#users, this.#changes, this.#sessions]) {
       for (const [key, entry] of entries) yield [entries, key, entry];
     }
   }
 
   clear(): void {
-    for (const entries of [this.#sessions, this.#changes, this.#users, this.#all, this.#kids]) entries.clear();
+    for (const entries of [this.#sessions, this.#changes, this.#users, this.#applications, this.#all, this.#kids]) entries.clear();
     this.version++;
   }
 }

@@ -110,6 +110,8 @@ function appliesTo(revocation: Revocation, { claims }: VerifiedSession): boolean
       return claims.sid === revocation.sessionId;
     case "user":
       return claims.sub === revocation.userId && claims.rev < revocation.revBelow && claims.sid !== revocation.except;
+    case "application":
+      return claims.client_id === revocation.application && claims.rev < revocation.revBelow;
     case "all":
       return claims.rev < revocation.revBelow;
     case "key":

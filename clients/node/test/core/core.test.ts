@@ -17,6 +17,9 @@ test("every revocation scope except change ends a matching watch", async () => {
     user: [{ scope: "user", user_id: "ada", rev_below: 11 }, "session_revoked"],
     all: [{ scope: "all", rev_below: 11 }, "session_revoked"],
     key: [{ scope: "key", kid: "k1" }, "token_invalid"],
+    application: [{ scope: "application", application: "shop", rev_below: 11 }, "session_revoked"],
+    "another application": [{ scope: "application", application: "blog", rev_below: 11 }, null],
+    "the application's later session": [{ scope: "application", application: "shop", rev_below: 10 }, null],
     "another user": [{ scope: "user", user_id: "bob", rev_below: 11 }, null],
     "a later session": [{ scope: "all", rev_below: 10 }, null],
     "the excepted session": [{ scope: "user", user_id: "ada", rev_below: 11, except_session_id: ADA }, null],
@@ -25,7 +28,7 @@ test("every revocation scope except change ends a matching watch", async () => {
   for (const [name, [revocation, code]] of Object.entries(cases)) {
     const verifier = new TestVerifier();
     const calls: string[] = [];
-    const session = verifier.core.verify(verifier.sign(ADA));
+    const session = verifier.core.verify(verifier.sign(ADA, { client_id: "shop" }));
     verifier.watches.add({ ...session }, (reason) => calls.push(reason));
     verifier.revoke(revocation);
     await Promise.resolve();

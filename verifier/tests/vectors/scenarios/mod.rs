@@ -1,5 +1,6 @@
 //! The scenarios, grouped by topic.
 
+mod applications;
 mod clocks;
 mod framing;
 mod freshness;
@@ -21,6 +22,7 @@ pub(crate) fn build_all(signer: &Signer) -> Vec<Scenario> {
         freshness::SCENARIOS,
         clocks::SCENARIOS,
         revocations::SCENARIOS,
+        applications::SCENARIOS,
         session_changes::SCENARIOS,
         framing::SCENARIOS,
         messages::SCENARIOS,

@@ -97,7 +97,7 @@ export class Message {
     const retentionMs = this.time("until") - this.time("at");
     if (retentionMs < 0) return this.#throwInvalid("until", "a time after `at`");
     // Validate these fields even if the scope doesn't use them.
-    for (const name of ["session_id", "user_id", "except_session_id", "kid", "reason"]) this.optionalString(name);
+    for (const name of ["session_id", "user_id", "application", "except_session_id", "kid", "reason"]) this.optionalString(name);
     for (const name of ["index", "rev_below"]) this.#optionalInteger(name);
     const scope = this.string("scope");
     switch (scope) {
@@ -105,6 +105,8 @@ export class Message {
         return { scope, retentionMs, sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id") };
       case "user":
         return { scope, retentionMs, userId: this.string("user_id"), revBelow: this.integer("rev_below"), except: this.#sessionId("except_session_id") };
+      case "application":
+        return { scope, retentionMs, application: this.string("application"), revBelow: this.integer("rev_below") };
       case "all":
         return { scope, retentionMs, revBelow: this.integer("rev_below") };
       case "key":

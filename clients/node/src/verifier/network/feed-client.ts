@@ -69,7 +69,7 @@ export class FeedClient {
       authorization: `Bearer ${this.#apiKey}`,
       "cache-control": "no-cache",
       // Nodes send only the revocation scopes listed here.
-      "curfew-scopes": "session, user, all, key, change",
+      "curfew-scopes": "session, user, all, key, change, application",
     };
   }
 }

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from ..settings import Settings
 
-SCOPES = "session, user, all, key, change"
+SCOPES = "session, user, all, key, change, application"
 """The revocation scopes that this release supports."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000

@@ -56,9 +56,9 @@ class FreshnessFields:
 
 class Revocation(NamedTuple):
     scope: str
-    """``session``, ``user``, ``all``, ``key`` or ``change``."""
+    """``session``, ``user``, ``application``, ``all``, ``key`` or ``change``."""
     name: str
-    """The session, user, or key ID. Empty for ``all``."""
+    """The session, user, application, or key ID. Empty for ``all``."""
     below: int
     """Revokes JWTs with a lower ``rev`` or, for ``change``, a lower ``curfew_change``."""
     exempt_session: str | None
@@ -137,6 +137,8 @@ def _parse_revocation(fields: dict[str, Any]) -> Revocation:
     if scope == "user":
         exempt_session = None if fields.get("except_session_id") is None else _session_id(fields, "except_session_id")
         return Revocation(scope, _text(fields, "user_id"), _integer(fields, "rev_below"), exempt_session, retention_ms)
+    if scope == "application":
+        return Revocation(scope, _text(fields, "application"), _integer(fields, "rev_below"), None, retention_ms)
     if scope == "all":
         return Revocation(scope, "", _integer(fields, "rev_below"), None, retention_ms)
     if scope == "key":
@@ -170,6 +172,7 @@ _FIELD_VALIDATORS = {
     "rev_below": _integer,
     "session_id": _text,
     "user_id": _text,
+    "application": _text,
     "except_session_id": _text,
     "kid": _text,
     "reason": _text,

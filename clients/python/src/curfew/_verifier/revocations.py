@@ -12,12 +12,12 @@ if TYPE_CHECKING:
     from .jwt import Claims
     from .messages import Revocation
 
-REVOCATIONS_MAX = 3_000_000
-"""More than the 2,000,000 that a node keeps, because a verifier keeps each a little longer."""
+REVOCATIONS_MAX = 8_000_000
+"""A cluster retains about 2,000,000, but a verifier retains them longer and can hold three times as many."""
 RETENTION_MARGIN_US = 10_000_000
 """When a revocation is deleted, its JWTs have been expired for at least this long."""
 SWEEP_BATCH_SIZE = 5_000
-_MINUTE_US = 60_000_000
+_BUCKET_US = 5_000_000
 
 
 class FullError(Exception):
@@ -53,7 +53,7 @@ class ExpiringSet:
 
     def __init__(self) -> None:
         self.expires_us: dict[str, int] = {}
-        self._by_minute: dict[int, list[str]] = {}
+        self._buckets: dict[int, list[str]] = {}
 
     def add(self, name: str, until_us: int) -> None:
         """Adds a name or extends its expiry. An expiry is never shortened."""
@@ -61,15 +61,15 @@ class ExpiringSet:
         if until_us <= current_us:
             return
         self.expires_us[name] = until_us
-        minute = until_us // _MINUTE_US
-        if current_us // _MINUTE_US != minute:
-            self._by_minute.setdefault(minute, []).append(name)
+        bucket = until_us // _BUCKET_US
+        if current_us // _BUCKET_US != bucket:
+            self._buckets.setdefault(bucket, []).append(name)
 
     def sweep(self, expired_before_us: int) -> list[str]:
-        """Removes and returns a batch of names from the one-minute buckets that have fully expired."""
+        """Removes and returns a batch of names from the buckets that have fully expired."""
         removed: list[str] = []
-        for minute in sorted(bucket for bucket in self._by_minute if bucket < expired_before_us // _MINUTE_US):
-            names = self._by_minute[minute]
+        for bucket in sorted(key for key in self._buckets if key < expired_before_us // _BUCKET_US):
+            names = self._buckets[bucket]
             while names and len(removed) < SWEEP_BATCH_SIZE:
                 name = names.pop()
                 if self.expires_us.get(name, expired_before_us) < expired_before_us:
@@ -77,7 +77,7 @@ class ExpiringSet:
                     removed.append(name)
             if names:
                 break
-            del self._by_minute[minute]
+            del self._buckets[bucket]
         return removed
 
 
@@ -96,6 +96,8 @@ class Revocations:
         self._sessions = ExpiringSet()
         self._changed = ExpiringSet()
         self._users = ExpiringSet()
+        self._applications = ExpiringSet()
+        self._application_cutoffs: dict[str, int] = {}
         self._changes: dict[str, int] = {}
         self._cutoffs: dict[str, Cutoff] = {}
         self._global_cutoff = 0
@@ -104,18 +106,22 @@ class Revocations:
 
     def __len__(self) -> int:
         names = len(self._sessions.expires_us) + len(self._changed.expires_us) + len(self._users.expires_us)
-        return names + len(self._withdrawn_kids) + (self._global_cutoff > 0)
+        return names + len(self._applications.expires_us) + len(self._withdrawn_kids) + (self._global_cutoff > 0)
 
     def count(self, expired_before_us: int) -> int:
         """Counts the unexpired revocations."""
-        tables = self._sessions.expires_us, self._changed.expires_us, self._users.expires_us, self._withdrawn_kids
+        sets = self._sessions, self._changed, self._users, self._applications
+        tables = [self._withdrawn_kids, *(names.expires_us for names in sets)]
         return sum(end > expired_before_us for table in tables for end in table.values()) + (
             self._global_cutoff_until_us > expired_before_us
         )
 
+    def has_capacity_for(self, count: int) -> bool:
+        return len(self) + count <= self._capacity
+
     def add(self, revocation: Revocation, now_us: int) -> None:
         """Stores a revocation, or raises :class:`FullError`. Other threads see it immediately."""
-        if len(self) >= self._capacity:
+        if not self.has_capacity_for(1):
             raise FullError
         scope, name, below, exempt_session, retention_ms = revocation
         until_us = now_us + retention_ms * 1001  # Allow for a fast local clock.
@@ -127,6 +133,9 @@ class Revocations:
         elif scope == "user":
             self._users.add(name, until_us)
             self._cutoffs[name] = self._cutoffs.get(name, Cutoff(0, None, 0)).merge(below, exempt_session)
+        elif scope == "application":
+            self._applications.add(name, until_us)
+            self._application_cutoffs[name] = max(below, self._application_cutoffs.get(name, 0))
         elif scope == "key":
             self._withdrawn_kids[name] = max(until_us, self._withdrawn_kids.get(name, 0))
         else:
@@ -145,6 +154,7 @@ class Revocations:
         if (
             claims.session_id in self._sessions.expires_us
             or claims.rev < self._global_cutoff
+            or claims.rev < self._application_cutoffs.get(claims.all.get("client_id", ""), 0)
             or (cutoff is not None and cutoff.covers(claims.session_id, claims.rev))
         ):
             return "session_revoked"
@@ -164,6 +174,8 @@ class Revocations:
             self._changes.pop(name, None)
         for name in self._users.sweep(expired_before_us):
             self._cutoffs.pop(name, None)
+        for name in self._applications.sweep(expired_before_us):
+            self._application_cutoffs.pop(name, None)
         for kid in [
             kid for kid, end_us in self._withdrawn_kids.items() if end_us < expired_before_us and kid not in published
         ]:

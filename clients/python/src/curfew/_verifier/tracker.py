@@ -256,6 +256,8 @@ class Tracker:
 
     def _store_revocations(self, revocations: list[Revocation], now: Reading) -> bool:
         """Stores revocations and ends the affected watches. Returns ``False`` if the store is full."""
+        while not self.core.revocations.has_capacity_for(len(revocations)) and self.core.sweep(now):
+            pass
         try:
             for revocation in revocations:
                 self.core.revocations.add(revocation, now.boot_us)

@@ -21,7 +21,7 @@ import java.util.stream.Stream;
  */
 public final class Core {
     /** More than the 2,000,000 that a node retains, because a verifier retains each one slightly longer. */
-    public static final int REVOCATIONS_MAX = 3_000_000;
+    public static final int REVOCATIONS_MAX = 8_000_000;
     private static final int SWEEP_BATCH = 2_000;
     private static final long MESSAGE_DELAY_MAX_MS = 60_000;
     private static final long SAFE_SETBACK_MS = 10_000;

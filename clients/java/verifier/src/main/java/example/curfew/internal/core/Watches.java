@@ -76,7 +76,7 @@ public final class Watches {
 
     private synchronized List<Entry> coveredBy(Revocation revocation) {
         Set<Entry> candidates = switch (revocation.scope()) {
-            case KEY, ALL -> byExpiry;
+            case KEY, APPLICATION, ALL -> byExpiry;
             case SESSION, CHANGE, USER -> byTarget.getOrDefault(revocation.target(), Set.of());
         };
         return candidates.stream().filter(entry -> revocation.covers(entry.session)).toList();

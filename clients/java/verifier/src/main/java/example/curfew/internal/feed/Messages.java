@@ -39,13 +39,16 @@ public final class Messages {
             case "user" -> new Revocation(
                     Revocation.Scope.USER, item.string("user_id"), item.integer("rev_below"), exceptId(item),
                     retentionMs);
+            case "application" -> new Revocation(
+                    Revocation.Scope.APPLICATION, item.string("application"), item.integer("rev_below"), null,
+                    retentionMs);
             default -> throw new MalformedException("a revocation has an unknown scope");
         };
     }
 
     /** The protocol requires these types even if the scope does not use the field. */
     private static void checkTypes(JsonObject item) throws MalformedException {
-        for (String name : List.of("session_id", "user_id", "except_session_id", "kid", "reason")) {
+        for (String name : List.of("session_id", "user_id", "application", "except_session_id", "kid", "reason")) {
             item.stringOrNull(name);
         }
         for (String name : List.of("index", "rev_below")) {

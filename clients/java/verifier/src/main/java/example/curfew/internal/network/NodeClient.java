@@ -142,7 +142,7 @@ final class NodeClient {
     private HttpRequest.Builder feedRequest(URI node, String suffix) {
         return request(node, "/v1/revocations" + suffix)
                 .header("Authorization", "Bearer " + apiKey)
-                .header("Curfew-Scopes", "session, user, all, key, change");
+                .header("Curfew-Scopes", "session, user, all, key, change, application");
     }
 
     private static HttpRequest.Builder request(URI node, String path) {
