@@ -2,7 +2,9 @@
 
 use crate::error::warn;
 use crate::{Error, lock};
+use curfew_verifier::timeout;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
@@ -10,11 +12,14 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 const OUTAGE_TTL: Duration = Duration::from_secs(10);
 /// The pause after a failure that kept its caller waiting. It matches `Retry-After`.
 const COOLDOWN: Duration = Duration::from_secs(1);
+/// How long a call waits for another call's probe.
+const PROBE_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Breaker {
     last_failure: Mutex<Option<Failure>>,
     probe: AsyncMutex<()>,
+    probe_count: AtomicU64,
 }
 
 struct Failure {
@@ -25,14 +30,32 @@ struct Failure {
 
 impl Breaker {
     /// During an outage, admits one call at a time as a probe, and returns a guard for it.
-    pub(super) fn admit(&self, now: Duration) -> Result<Option<MutexGuard<'_, ()>>, Error> {
-        match &*lock(&self.last_failure) {
-            Some(failure) if now < failure.at + OUTAGE_TTL => match self.probe.try_lock() {
-                Ok(probe) if !failure.was_slow || now >= failure.at + COOLDOWN => Ok(Some(probe)),
-                _ => Err(Error::unavailable(&failure.reason)),
-            },
-            _ => Ok(None),
+    ///
+    /// If probes fail quickly, other calls wait for one that started after they arrived. Otherwise,
+    /// an open stream's background check could make a request fail after the nodes have recovered.
+    pub(super) async fn admit(&self, now: Duration) -> Result<Option<MutexGuard<'_, ()>>, Error> {
+        let count_at_arrival = self.probe_count.load(Ordering::Relaxed);
+        let was_slow = match &*lock(&self.last_failure) {
+            Some(failure) if now < failure.at + OUTAGE_TTL => failure.was_slow,
+            _ => return Ok(None),
+        };
+        let probe = if was_slow {
+            self.probe.try_lock().ok()
+        } else {
+            timeout(PROBE_WAIT, self.probe.lock()).await
+        };
+        let last_failure = lock(&self.last_failure);
+        let Some(failure) = &*last_failure else {
+            return Ok(None);
+        };
+        if probe.is_none()
+            || self.probe_count.load(Ordering::Relaxed) != count_at_arrival
+            || (failure.was_slow && now < failure.at + COOLDOWN)
+        {
+            return Err(Error::unavailable(&failure.reason));
         }
+        self.probe_count.fetch_add(1, Ordering::Relaxed);
+        Ok(probe)
     }
 
     pub(super) fn record_response(&self) {
@@ -56,18 +79,35 @@ impl Breaker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt as _;
 
-    #[test]
-    fn outage_admits_one_probe_at_a_time() {
+    #[tokio::test]
+    async fn outage_admits_one_probe_at_a_time() {
         let breaker = Breaker::default();
         breaker.record_failure(Duration::ZERO, true, &Error::unavailable("timeout"));
-        assert!(breaker.admit(COOLDOWN / 2).is_err());
-        let probe = breaker.admit(COOLDOWN).unwrap();
-        assert!(breaker.admit(COOLDOWN).is_err());
-        assert!(breaker.admit(OUTAGE_TTL).unwrap().is_none());
+        assert!(breaker.admit(COOLDOWN / 2).await.is_err());
+        let probe = breaker.admit(COOLDOWN).await.unwrap();
+        assert!(breaker.admit(COOLDOWN).await.is_err());
+        assert!(breaker.admit(OUTAGE_TTL).await.unwrap().is_none());
         drop(probe);
-        assert!(breaker.admit(COOLDOWN).unwrap().is_some());
+        assert!(breaker.admit(COOLDOWN).await.unwrap().is_some());
         breaker.record_response();
-        assert!(breaker.admit(COOLDOWN).unwrap().is_none());
+        assert!(breaker.admit(COOLDOWN).await.unwrap().is_none());
+    }
+
+    #[tokio::test]
+    async fn call_is_not_rejected_because_of_an_earlier_probe() {
+        for has_recovered in [true, false] {
+            let breaker = Breaker::default();
+            breaker.record_failure(Duration::ZERO, false, &Error::unavailable("closed"));
+            let probe = breaker.admit(COOLDOWN).await.unwrap();
+            let mut waiting = Box::pin(breaker.admit(COOLDOWN));
+            assert!(waiting.as_mut().now_or_never().is_none());
+            if has_recovered {
+                breaker.record_response();
+            }
+            drop(probe);
+            assert_eq!(waiting.await.unwrap().is_none(), has_recovered);
+        }
     }
 }

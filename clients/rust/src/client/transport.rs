@@ -96,13 +96,13 @@ impl Failover {
 
     async fn retry(&self, call: &mut Call<'_>) -> Result<Value, Error> {
         // An outage that a read has detected also applies to writes.
-        let read_probe = self.reads.admit(now())?;
+        let read_probe = self.reads.admit(now()).await?;
         let is_read_outage = read_probe.is_some();
         let needs_confirmation = call.request.body["confirm"] == "everywhere";
         let (breaker, probe, timeout) = match call.access {
             Access::Read => (&self.reads, read_probe, READ_TIMEOUT),
             Access::Write if !is_read_outage => {
-                (&self.writes, self.writes.admit(now())?, WRITE_TIMEOUT)
+                (&self.writes, self.writes.admit(now()).await?, WRITE_TIMEOUT)
             }
             Access::Write if needs_confirmation => (&self.writes, read_probe, WRITE_TIMEOUT),
             Access::Write => (&self.writes, read_probe, READ_TIMEOUT),
