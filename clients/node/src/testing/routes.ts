@@ -97,7 +97,7 @@ function tokenOf({ token, rotation }: SessionRecord): object {
 
 function revoke(store: Store, request: RevokeRequest): object {
   checkFields(request, ["session_id", "session_token", "session_jwt", "user_id", "except_session_id", "reason", "confirm"]);
-  const target = store.find(request);
+  const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
   const isSelected = (record: SessionRecord): boolean =>
     request.user_id == null ? record === target : record.session.user_id === request.user_id && record.session.session_id !== request.except_session_id;
   return revokeAll(store, store.active().filter(isSelected), request.reason ?? null);

@@ -22,6 +22,8 @@ export interface SessionRecord {
   /** Never revealed if the session rotates. */
   token: string;
   rotation: Rotation | null;
+  /** Credentials that a step-up has replaced. They can only revoke the session. */
+  readonly replaced: Pick<SessionRecord, "token" | "rotation">[];
   /** The log index at which the session started. */
   readonly rev: number;
   /** The log index of the last change that was applied immediately. */
@@ -54,6 +56,10 @@ export class Store {
   find({ session_id, session_token, session_jwt }: Omit<ActorRequest, "reason">): SessionRecord | undefined {
     const id = session_id ?? (session_jwt != null && this.#feed.hasSigned(session_jwt) ? peekClaims(session_jwt)?.sid : null);
     return this.all().find(({ session, token, rotation }) => session.session_id === id || token === session_token || rotation?.owns(session_token));
+  }
+
+  findByReplacedToken(presented: unknown): SessionRecord | undefined {
+    return this.all().find(({ replaced }) => replaced.some(({ token, rotation }) => token === presented || rotation?.owns(presented)));
   }
 
   /** Returns the credential's active session, or throws the error that a node would return. */
@@ -103,7 +109,7 @@ export class Store {
     };
     const replaced = request.replaces_token == null ? undefined : this.find({ session_token: request.replaces_token });
     if (replaced !== undefined) this.revoke(replaced, NEW_LOGIN_REASON);
-    const record = { session, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, rev: ++this.index, changeIndex: 0 };
+    const record = { session, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
     this.#sessions.set(session.session_id, record);
     return record;
   }
@@ -116,6 +122,7 @@ export class Store {
     session.version++;
     if (request.add_factor) {
       session.factors.push(toFactor(request.add_factor));
+      record.replaced.push({ token: record.token, rotation: record.rotation });
       record.token = newToken();
       record.rotation &&= new Rotation(session.started_at);
     }

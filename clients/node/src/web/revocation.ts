@@ -23,6 +23,13 @@ export async function revokePresented(services: Services, presented: readonly Pr
   }
 }
 
+/** Revokes the rejected tokens' sessions at logout, because a session stays active after `addFactor` replaces its token. */
+export async function revokeRejected({ client }: Services, presented: readonly PresentedCredential[]): Promise<void> {
+  for (const { credential, state } of presented) {
+    if (state === "rejected" && credential.kind === "token") await client.revoke({ session_token: credential.value, reason: "logout" });
+  }
+}
+
 /** Revokes the refresh cookies' sessions at logout. Returns the tokens that it kept because their user isn't the JWT's. */
 export async function revokeRefreshCookies(services: Services, presented: readonly PresentedCredential[], rejection: CurfewError | null, tokens: readonly string[]): Promise<string[]> {
   const jwt = presented.find(({ credential }) => credential.kind === "jwt");

@@ -9,7 +9,7 @@ import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
-import { fromRefreshToken, revokeRefreshCookies, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
+import { fromRefreshToken, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
 import type { Identity, PresentedCredential } from "./identity/identify.js";
 import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
@@ -347,7 +347,7 @@ export class RequestSession {
       const token = changed.session_token ?? previousToken;
       if (token === null) return;
       if (token !== previousToken) {
-        if (previousToken !== null) this.#services.checker.recordReplacement(previousToken, session.jwt);
+        if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced");
         // The old token is now invalid, so set the cookie before the reload, which can fail.
         if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
@@ -422,9 +422,8 @@ export class RequestSession {
       if (revocation !== null) await this.#services.client.revoke(revocation);
       await revokePresented(this.#services, this.#presented, "logout");
       await revokeRetired(this.#services, retired, "logout");
-      const others = await revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
-      for (const { credential, state } of this.#presented) if (state === "rejected") await this.#services.checker.requireEnded(credential.value);
-      return others;
+      await revokeRejected(this.#services, this.#presented);
+      return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
     });
     this.#login = null;
     this.#rejection = null;

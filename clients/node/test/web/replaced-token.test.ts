@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 
-test("a cookie that addFactor has replaced has no authority in another process", { skip: missingBinary }, async (context) => {
+test("a cookie that addFactor has replaced can only log out in another process", { skip: missingBinary }, async (context) => {
   await using cluster = await Cluster.start();
   const [here, there] = [new Sessions(cluster.settings), new Sessions(cluster.settings)];
   context.after(() => { for (const sessions of [here, there]) sessions.close(); });
@@ -19,9 +19,9 @@ test("a cookie that addFactor has replaced has no authority in another process",
     await assert.rejects(stale.addFactor("otp"), rejection);
     await assert.rejects(stale.change({ claims: { role: "admin" } }), rejection);
     for (const keepThis of [true, false]) await assert.rejects(stale.logoutEverywhere({ keepThis }), rejection);
-    await assert.rejects((await open(there)).logout(), rejection);
-    if (credential === "session_token") await assert.rejects((await open(here)).logout(), rejection);
-    await owner.logout();
+    await assert.rejects((await open(there)).logoutEverywhere(), rejection);
+    await (await open(there)).logout();
+    assert.equal((await cluster.client.revoke({ session_id: started.session.session_id })).revoked, 0);
     await (await open(there)).logout();
   }
 });

@@ -146,3 +146,15 @@ test("an HTTP/2 download fails when its session is revoked", async () => {
     server.close();
   }
 });
+
+test("a cookie that addFactor has replaced can only log out", async (context) => {
+  const [sessions, client] = [new Sessions(), new Client()];
+  context.after(() => { sessions.close(); });
+  const { session, session_token } = await client.start({ user_id: "ada" });
+  const open = () => sessions.open(new Request("https://shop.example", { headers: { cookie: `__Host-session=${session_token}` } }));
+  await (await open()).addFactor("otp");
+  await assert.rejects(client.authenticate({ session_token }), { code: "session_not_found" });
+  await assert.rejects((await open()).logoutEverywhere(), { status: 401 });
+  await (await open()).logout();
+  assert.equal((await client.get(session.session_id)).session.status, "revoked");
+});

@@ -1,4 +1,4 @@
-"""A token that ``add_factor`` has replaced has no authority in another process."""
+"""A token that ``add_factor`` has replaced can only log out."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from contextlib import closing
 import pytest
 from cluster import Cluster, wait_until
 
-from curfew import LoginRequired
+from curfew import Client, LoginRequired
+from curfew.testing import StandIn
 from curfew.web import AsyncSession, Web, WebRequest
 from curfew.web.nodes import run
 
@@ -29,8 +30,8 @@ def test_replaced_token_is_rejected(cluster: Cluster, credential: str) -> None:
         run(owner.add_factor("otp"))
         wait_until("the other process drops the cookie", lambda: open_session(there, cookie=cookie).user_id is None)
         for write in (
-            open_session(there, cookie=cookie).logout(),
-            open_session(there, authorization=f"Bearer {started['session_token']}").logout(),
+            open_session(there, cookie=cookie).logout_everywhere(),
+            open_session(there, authorization=f"Bearer {started['session_token']}").logout_everywhere(),
             stale.add_factor("otp"),
             stale.change(claims={"role": "admin"}),
             stale.logout_everywhere(keep_this=True),
@@ -39,5 +40,19 @@ def test_replaced_token_is_rejected(cluster: Cluster, credential: str) -> None:
             with pytest.raises(LoginRequired) as rejection:
                 run(write)
             assert rejection.value.code == "session_not_found"
-        run(owner.logout())
         run(open_session(there, cookie=cookie).logout())
+        assert run(there.nodes.client.revoke(session_id=started["session"]["session_id"]))["revoked"] == 0
+        run(open_session(there, cookie=cookie).logout())
+
+
+@pytest.mark.parametrize(("header", "prefix"), [("cookie", "__Host-session="), ("authorization", "Bearer ")])
+def test_replaced_token_logs_out_of_the_fake(header: str, prefix: str) -> None:
+    with StandIn():
+        web, client = Web(), Client()
+        headers = {header: prefix + client.start("ada")["session_token"]}
+        with web.verifier, closing(web.nodes):
+            run(open_session(web, **headers).add_factor("otp"))
+            with pytest.raises(LoginRequired):
+                run(open_session(web, **headers).logout_everywhere())
+            run(open_session(web, **headers).logout())
+        assert [session["status"] for session in client.list("ada", status="all")] == ["revoked"]

@@ -29,6 +29,8 @@ pub(super) struct Cluster {
 struct Record {
     id: SessionId,
     token: String,
+    /// Tokens that a step-up has replaced. They can only revoke the session.
+    replaced_tokens: Vec<String>,
     /// The fields that the API returns unchanged.
     fields: Value,
     /// Each method, and when it was verified.
@@ -61,7 +63,7 @@ impl Cluster {
             ("POST", ["sessions", "authenticate"]) => {
                 self.authenticate(self.find_active(body)?, body)
             }
-            ("POST", ["sessions", "revoke"]) => self.revoke(body),
+            ("POST", ["sessions", "revoke"]) => self.revoke(&self.with_current_token(body)),
             ("POST", ["sessions", "explain"]) => self.describe(self.find(body)?),
             ("GET", ["sessions", id]) => {
                 json!({"session": self.describe(self.find(&json!({"session_id": id}))?)})
@@ -94,6 +96,7 @@ impl Cluster {
         self.sessions.push(Record {
             id,
             token: format!("cft_{}", nonce()),
+            replaced_tokens: Vec::new(),
             fields: json!({
                 "session_id": id.to_string(), "user_id": body["user_id"], "claims": {}, "attributes": {},
                 "audience": body.get("audience").unwrap_or(&json!([self.audience])),
@@ -153,12 +156,25 @@ impl Cluster {
             record
                 .factors
                 .push((factor["method"].clone(), self.issuer.now_seconds()));
+            record.replaced_tokens.push(record.token.clone());
             record.token = format!("cft_{}", nonce());
             record.token.clone()
         });
         let mut response = self.authenticate(index, body);
         response["session_token"] = json!(new_token);
         response
+    }
+
+    /// Substitutes the session's current token for one that a step-up has replaced.
+    fn with_current_token(&self, body: &Value) -> Value {
+        let mut selector = body.clone();
+        let is_presented = |token: &String| body["session_token"] == *token;
+        for record in &self.sessions {
+            if record.replaced_tokens.iter().any(is_presented) {
+                selector["session_token"] = json!(record.token);
+            }
+        }
+        selector
     }
 
     fn revoke(&mut self, body: &Value) -> Value {

@@ -66,7 +66,7 @@ impl Session {
     /// if nobody is logged in.
     ///
     /// It fails with [`ErrorKind::LoginRequired`] if the request has only unknown session tokens,
-    /// because a token that [`add_factor`](Self::add_factor) replaced can't revoke its session.
+    /// because nodes before 0.4.0 forget a token that [`add_factor`](Self::add_factor) replaced.
     pub async fn logout(&self) -> Result<(), Error> {
         let presented = self.presented_at_logout().await?;
         let revoked = self.0.revoke(&presented, "logout").await?;

@@ -225,11 +225,22 @@ async fn factor_added_elsewhere_invalidates_the_cached_cookie() {
     let (old, id) = log_in(&curfew).await;
     let change = Change::new().factor("otp");
     curfew.client().change(id, change).await.unwrap();
-    for path in ["/me", "/logout"] {
+    for path in ["/me", "/everywhere", "/others"] {
         let response = post(&curfew, path, &old).await;
         assert_eq!(response.status(), 401, "{path}");
         assert!(!response.headers().contains_key("set-cookie"));
     }
+    assert_eq!(post(&curfew, "/logout", &old).await.status(), 200);
+    let repeated = curfew.client().revoke(Revoke::session(id)).await.unwrap();
+    assert_eq!(repeated.revoked, 0, "the logout revoked the session");
+}
+
+#[actix_web::test]
+async fn logout_with_an_unknown_token_fails() {
+    let (unknown, _) = log_in(&Fake::new().curfew()).await;
+    let response = post(&Fake::new().curfew(), "/logout", &unknown).await;
+    assert_eq!(response.status(), 401);
+    assert!(!response.headers().contains_key("set-cookie"));
 }
 
 #[actix_web::test]

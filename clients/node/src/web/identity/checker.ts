@@ -15,8 +15,6 @@ const CHECK_TIMEOUT_MS = 3000;
 /** Short, because the revocation reason only determines whether to delete the cookie. */
 const EXPLAIN_TIMEOUT_MS = 500;
 
-const MAX_DROPPED_BYTES = 4 * 1024 * 1024;
-
 export interface Credential {
   readonly kind: "token" | "jwt";
   readonly value: string;
@@ -51,8 +49,6 @@ export class SessionChecker {
   readonly #verifier: Verifier;
   readonly #audience: string;
   readonly #jwts = new JwtCache();
-  /** The last JWTs of tokens that `addFactor` may have replaced. They never authenticate a request. */
-  readonly #dropped = new JwtCache(MAX_DROPPED_BYTES);
   readonly #rejections = new RejectionCache();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
 
@@ -88,28 +84,8 @@ export class SessionChecker {
     }
   }
 
-  /** Throws if a rejected token's session is known to be active under a newer token. */
-  async requireEnded(token: string): Promise<void> {
-    const jwt = this.#dropped.get(cacheKey(token));
-    if (jwt === undefined) return;
-    const found = await this.#client.get(readJwt(jwt).sessionId).catch((error: unknown) => {
-      if (error instanceof CurfewError && error.status === 404) return null;
-      throw error;
-    });
-    if (found?.session.status !== "active") return;
-    throw new LoginRequired("the session is still active; log out with its new token", { code: "session_not_found", status: 401 });
-  }
-
-  /** Records that `addFactor` has replaced a token. */
-  recordReplacement(token: string, jwt: string): void {
-    this.#dropped.set(cacheKey(token), jwt);
-    this.recordRevocation(token, "replaced");
-  }
-
   #recordRejection(key: string, error: unknown): void {
     if (!(error instanceof LoginRequired) || this.#rejections.get(key) !== null) return;
-    const jwt = this.#jwts.get(key);
-    if (jwt !== undefined && error.code === "session_not_found") this.#dropped.set(key, jwt);
     this.#jwts.delete(key);
     this.#rejections.add(key, { code: error.code, message: error.message });
   }

@@ -171,7 +171,7 @@ class Routes:
         session["version"] += 1
         if "add_factor" in fields:
             session["factors"].append(_factor(fields["add_factor"]))
-            record.issue_token()
+            record.replace_token()
             rotated = record.token_field()
         if fields.get("apply") == "now":
             self.store.publish("change", record)
@@ -185,7 +185,7 @@ class Routes:
             records = [record for record in self.store.of_user(fields["user_id"]) if record is not exempt]
         else:
             record = self.store.find({"session_id": request.name, **fields})
-            records = [record] if record else []
+            records = [record] if record else self.store.find_by_replaced_token(fields.get("session_token", ""))
         return self.store.end(records, fields.get("reason"))
 
     def _explain(self, request: Asked) -> Any:

@@ -35,11 +35,18 @@ class Record:
     change: int = 0
     token: str = field(init=False)
     rotation: Rotation | None = field(init=False)
+    replaced: list[Record] = field(init=False, default_factory=list, repr=False, compare=False)
+    """Copies from before each step-up. Their tokens can only revoke the session."""
 
     def issue_token(self, custom_token: str | None = None) -> None:
         """Replaces the session token, or the refresh token if the session rotates."""
         self.rotation = Rotation(seconds_of(self.session["started_at"])) if self.session["rotation"] else None
         self.token = self.rotation.first_token if self.rotation else custom_token or new_token()
+
+    def replace_token(self) -> None:
+        """Issues a new token after a step-up, and remembers the old one."""
+        self.replaced.append(copy.copy(self))
+        self.issue_token()
 
     def token_field(self) -> dict[str, str]:
         """The response field that contains a newly issued token."""
@@ -106,6 +113,10 @@ class Store:
         if jwt := credential.get("session_jwt"):
             return self.records.get((self.feeds.read(jwt) or {}).get("sid", ""))
         return self.records.get(credential.get("session_id", ""))
+
+    def find_by_replaced_token(self, token: str) -> list[Record]:
+        """Returns the sessions that had this token before a step-up."""
+        return [record for record in self.records.values() if any(old.owns(token) for old in record.replaced)]
 
     def sign(self, record: Record, audience: str | None) -> str:
         """Signs a JWT for the given audience, or for all known audiences."""

@@ -60,8 +60,6 @@ class Identifier:
         self._verifier = verifier
         self._settings = settings
         self.memory = JwtMemory()
-        self._dropped = JwtMemory()
-        """The last JWTs of tokens that ``add_factor`` may have replaced. They never authenticate a request."""
         self.cookie_ends = CookieEnds()
         self._issuer = ("", float("-inf"))
         self._has_warned_about_clock = False
@@ -157,27 +155,8 @@ class Identifier:
             async with self.breaker.guard_write(nodes.sleep):
                 await nodes.client.authenticate(session_token=identity.token, consistency="strict")
         except LoginRequired:
-            self.drop(identity.token, identity.jwt)
+            self.memory.forget(key_of(identity.token))
             raise
-
-    def drop(self, token: str, jwt: str) -> None:
-        """Evicts a token that may have been replaced, and remembers its session for :meth:`require_ended`."""
-        self._dropped.keep(key_of(token), jwt)
-        self.memory.forget(key_of(token))
-
-    async def require_ended(self, nodes: Nodes, token: str) -> None:
-        """Raises if a rejected token's session is known to be active under a newer token."""
-        if (dropped := self._dropped.find(key_of(token))) is None:
-            return
-        try:
-            found = await nodes.client.request("GET", f"/v1/sessions/{session_id_in(dropped.jwt)}")
-        except CurfewError as error:
-            if error.status == 404:
-                return
-            raise
-        if found["session"]["status"] == "active":
-            message = "the session is still active; log out with its new token"
-            raise LoginRequired(message, code="session_not_found", status=401)
 
     def fresh(self, token: str | None, answer: SessionAnswer) -> Identity:
         """Builds and caches the identity from a response that a node just returned."""
@@ -212,8 +191,6 @@ class Identifier:
                 # The verifier has received a revocation or change that this node hasn't applied yet.
                 identity = self._accept(await authenticate(consistency="strict"), token)
         except LoginRequired as error:
-            if previous is not None and previous.jwt and error.code == "session_not_found":
-                self.drop(token, previous.jwt)
             rejection = Refusal(error.code, await _should_delete_cookie(nodes, self.breaker, token, error.code))
             self.memory.refuse(key_of(token), rejection)
             raise TokenRefused(rejection) from None

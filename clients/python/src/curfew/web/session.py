@@ -221,8 +221,9 @@ class AsyncSession(Visitor):
             else:
                 await self._revoke_by_jwt(credential)
         await self._revoke_retired_tokens("logout")
-        for credential in filter(None, (*state.tokens, state.rejected_bearer)):
-            await self.web.identifier.require_ended(self._nodes, credential)
+        if state.rejected_bearer is not None and is_session_token(state.rejected_bearer):
+            # The session is still active if a step-up has replaced this token.
+            await client.revoke(session_token=state.rejected_bearer, reason="logout")
         self.forget()
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
@@ -309,7 +310,7 @@ class AsyncSession(Visitor):
             await self._finish_step_up(response)
             return
         if "session_token" in response and identity.token is not None:
-            self.web.identifier.drop(identity.token, identity.jwt)
+            self.web.identifier.memory.forget(key_of(identity.token))
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(response)
