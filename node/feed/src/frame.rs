@@ -2,18 +2,21 @@
 //! of its scope.
 
 use super::freshness::FreshnessFields;
+use super::scopes::{self, SupportedScopes};
 use bytes::Bytes;
+use curfew_model::command::{EXPANDED_SESSIONS_MAX, LISTED_SESSIONS_MAX};
 use curfew_model::domain::{
-    ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
-    Timestamp, UserGroup,
+    ApplicationScope, ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope,
+    SessionId, Timestamp, UserGroup,
 };
 use curfew_model::serde_string::AsText;
+use curfew_state::View;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// The client's reconnect delay, sent in the `retry:` field.
 const RETRY_MS: u64 = 1_000;
@@ -96,17 +99,15 @@ pub struct RevocationData<Revocations> {
     pub revocations: Revocations,
 }
 
-/// Encodes all revocations in a log entry as one event.
-pub(crate) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
-    let id = Position {
-        cluster,
-        index: entry.index,
-    };
+/// Encodes revocations as one event. If more events for the same log entry follow, this one must
+/// not advance the client's position or be acknowledged as that entry.
+fn revocation(cluster: ClusterId, entry: &RevocationEntry, is_last: bool) -> Frame {
+    let index = entry.index - u64::from(!is_last);
     Frame::new(
-        Some(id),
+        is_last.then_some(Position { cluster, index }),
         "revocation",
         &RevocationData {
-            index: entry.index,
+            index,
             revocations: EntryRevocations(entry),
         },
     )
@@ -118,9 +119,13 @@ pub(crate) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
 pub(crate) struct RevocationFrames {
     cluster: ClusterId,
     entry: Arc<RevocationEntry>,
-    unredacted: Frame,
+    /// Whether these revocations complete their log entry.
+    is_last: bool,
+    unredacted: OnceLock<Frame>,
     /// One frame per application. Those that the entry doesn't affect share the key `None`.
     redacted: Mutex<Vec<(Option<UserGroup>, Frame)>>,
+    /// The cached result of [`Self::expand`].
+    expanded: OnceLock<Option<Vec<Self>>>,
 }
 
 impl RevocationFrames {
@@ -128,23 +133,58 @@ impl RevocationFrames {
         Self {
             cluster,
             entry: entry.clone(),
-            unredacted: revocation(cluster, entry),
+            is_last: true,
+            unredacted: OnceLock::new(),
+            expanded: OnceLock::new(),
             redacted: Mutex::default(),
         }
+    }
+
+    /// Returns the events that a subscriber needs, or `None` if there are too many for a stream.
+    pub(crate) fn for_scopes(&self, scopes: SupportedScopes, view: &View) -> Option<&[Self]> {
+        match scopes.application_to_expand(&self.entry) {
+            Some(scope) => self
+                .expanded
+                .get_or_init(|| self.expand(scope, view))
+                .as_deref(),
+            None => Some(std::slice::from_ref(self)),
+        }
+    }
+
+    fn expand(&self, scope: &ApplicationScope, view: &View) -> Option<Vec<Self>> {
+        let (entry, None) = scopes::expand(view, &self.entry, scope, 0, EXPANDED_SESSIONS_MAX)
+        else {
+            return None;
+        };
+        let parts = entry.revocations.chunks(LISTED_SESSIONS_MAX);
+        let count = parts.len();
+        let frames = parts.zip(1..).map(|(part, number)| {
+            let revocations = part.to_vec();
+            let part = Arc::new(RevocationEntry {
+                revocations,
+                ..entry
+            });
+            Self {
+                is_last: number == count,
+                ..Self::new(self.cluster, &part)
+            }
+        });
+        Some(frames.collect())
     }
 
     /// Returns the frame for a subscriber restricted to `users`, or the unredacted frame if `users`
     /// is `None`.
     pub(crate) fn frame_for_users(&self, users: Option<UserGroup>) -> Bytes {
         let Some(users) = users else {
-            return self.unredacted.with_id();
+            let encode = || revocation(self.cluster, &self.entry, self.is_last);
+            return self.unredacted.get_or_init(encode).with_id();
         };
         let cache_key = self.entry.affects(users).then_some(users);
         let mut frames = self.redacted.lock().expect("encoding does not panic");
         if let Some((_, frame)) = frames.iter().find(|(key, _)| *key == cache_key) {
             return frame.with_id();
         }
-        let frame = revocation(self.cluster, &self.entry.redact(users));
+        let frame = revocation(self.cluster, &self.entry.redact(users), self.is_last);
         frames.push((cache_key, frame.clone()));
         frame.with_id()
     }
@@ -255,6 +295,8 @@ pub struct RevocationView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_id: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rev_below: Option<LogIndex>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub except_session_id: Option<AsText<SessionId>>,
@@ -278,6 +320,7 @@ impl<'a> RevocationView<'a> {
             scope: "".into(),
             session_id: None,
             user_id: None,
+            application: None,
             rev_below: None,
             except_session_id: None,
             kid: None,
@@ -305,6 +348,12 @@ impl<'a> RevocationView<'a> {
             }
             RevocationScope::All(scope) => Self {
                 scope: "all".into(),
+                rev_below: Some(scope.rev_below),
+                ..base
+            },
+            RevocationScope::Application(scope) => Self {
+                scope: "application".into(),
+                application: Some(Cow::Borrowed(&scope.name)),
                 rev_below: Some(scope.rev_below),
                 ..base
             },

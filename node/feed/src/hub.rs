@@ -683,7 +683,7 @@ impl Hub {
         let legacy = inner
             .stream_registry
             .iter()
-            .filter(|subscriber| subscriber.verifier.is_some() && !subscriber.supports_changes);
+            .filter(|subscriber| subscriber.verifier.is_some() && !subscriber.scopes.change);
         legacy.count() as u64
     }
 

@@ -22,6 +22,7 @@ mod hub;
 mod leases;
 mod list;
 mod ring;
+mod scopes;
 mod signal;
 mod stream;
 mod subscribers;
@@ -36,7 +37,8 @@ pub use leases::{
     AckReport, AckStatus, CLOSED_STREAMS_MAX, IncompleteReason, Leases, StalenessBounds,
     UnackedReason, UnackedVerifiers, lease_ms,
 };
-pub use list::RevocationPage;
+pub use list::{ListCursor, RevocationPage};
+pub use scopes::SupportedScopes;
 pub use signal::{SignalReceiver, Urgency};
 pub use stream::Stream;
 pub use subscribers::{AckError, StaleMode, SubscribeError, Subscription};

@@ -3,6 +3,7 @@
 use super::frame::ListedRevocation;
 use super::freshness::FreshnessFields;
 use super::hub::Hub;
+use super::scopes::{self, SupportedScopes};
 use super::stream::PAGE_ENTRIES;
 use curfew_model::domain::{LogIndex, Position, RevocationEntry, Timestamp, UserGroup};
 use curfew_model::paging::page_size;
@@ -10,27 +11,46 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RevocationPage {
-    /// The revocations in log order. A log entry is never split across pages.
+    /// The revocations in log order. Only an expanded application is split across pages.
     pub revocations: Vec<ListedRevocation>,
     /// The position from which a stream can resume without a gap once the last page has been read.
     pub position: Position,
     /// The node's freshness, sampled before reading the list. If the response echoes the client's
     /// nonce, the client can use these fields to relate the node's clock to its own.
     pub freshness_fields: FreshnessFields,
-    /// The `after` parameter for the next page, if there is one.
-    pub next_after: Option<LogIndex>,
+    /// The start of the next page, if there is one.
+    pub next_cursor: Option<ListCursor>,
+}
+
+/// The point in the list at which a page starts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ListCursor {
+    /// The earlier pages contain all entries up to this index.
+    pub after: LogIndex,
+    /// If the entry at the next index is being expanded, the `rev` to resume from. Otherwise, 0.
+    pub expand_from: LogIndex,
+}
+
+impl ListCursor {
+    #[must_use]
+    pub fn after(after: LogIndex) -> Self {
+        Self {
+            after,
+            expand_from: 0,
+        }
+    }
 }
 
 impl Hub {
     /// Returns a page of unexpired revocations, or `None` if the cluster has not formed. A page
-    /// exceeds `limit` only if a single log entry does. `include_changes` adds revocations that
-    /// affect only a session's older JWTs. If `users` is set, other users are redacted.
+    /// exceeds `limit` only if a single log entry does. If `users` is set, other users are
+    /// redacted.
     #[must_use]
     pub fn list(
         &self,
-        after: Option<LogIndex>,
+        cursor: Option<ListCursor>,
         limit: usize,
-        include_changes: bool,
+        scopes: SupportedScopes,
         users: Option<UserGroup>,
     ) -> Option<RevocationPage> {
         let freshness_fields = self.freshness_fields();
@@ -44,15 +64,19 @@ impl Hub {
             limit,
             now: freshness_fields.now.0,
             retention_ms,
-            include_changes,
+            scopes,
             users,
         };
-        let next_after = self.fill_page(&mut page, after.unwrap_or(0), freshness_fields.index);
+        let next_cursor = self.fill_page(
+            &mut page,
+            cursor.unwrap_or_default(),
+            freshness_fields.index,
+        );
         Some(RevocationPage {
             revocations: page.revocations,
             position,
             freshness_fields,
-            next_after,
+            next_cursor,
         })
     }
 
@@ -61,9 +85,10 @@ impl Hub {
     fn fill_page(
         &self,
         page: &mut PageBuilder,
-        mut after: LogIndex,
+        cursor: ListCursor,
         last_published: LogIndex,
-    ) -> Option<LogIndex> {
+    ) -> Option<ListCursor> {
+        let mut after = cursor.after;
         loop {
             let entries = self.view().read().revocations_after(
                 after,
@@ -71,8 +96,24 @@ impl Hub {
                 page_size(PAGE_ENTRIES),
             );
             for entry in &entries {
-                if !page.try_push(entry) {
-                    return Some(after);
+                if let Some(scope) = page.scopes.application_to_expand(entry)
+                    && page.retained_until(entry) >= page.now
+                {
+                    let is_resumed = entry.index - 1 == cursor.after;
+                    let from = if is_resumed { cursor.expand_from } else { 0 };
+                    let max = page.limit.saturating_sub(page.revocations.len()).max(1);
+                    let (part, next) = scopes::expand(self.view(), entry, scope, from, max);
+                    if !page.try_push(&Arc::new(part)) {
+                        return Some(ListCursor::after(after));
+                    }
+                    if let Some(expand_from) = next {
+                        return Some(ListCursor {
+                            after: entry.index - 1,
+                            expand_from,
+                        });
+                    }
+                } else if !page.try_push(entry) {
+                    return Some(ListCursor::after(after));
                 }
                 after = entry.index;
             }
@@ -89,17 +130,21 @@ struct PageBuilder {
     now: Timestamp,
     /// The retention period under the current policy.
     retention_ms: u64,
-    include_changes: bool,
+    scopes: SupportedScopes,
     users: Option<UserGroup>,
 }
 
 impl PageBuilder {
+    /// An increase in the retention period also applies to existing revocations.
+    fn retained_until(&self, entry: &RevocationEntry) -> Timestamp {
+        entry.until.max(entry.at.plus_ms(self.retention_ms))
+    }
+
     /// Adds an entry, or returns `false` if it does not fit. An empty page accepts any entry, so
     /// that pagination always makes progress.
     fn try_push(&mut self, entry: &Arc<RevocationEntry>) -> bool {
-        // An increase in the retention period also applies to existing revocations.
-        let until = entry.until.max(entry.at.plus_ms(self.retention_ms));
-        if until < self.now || entry.is_change() && !self.include_changes {
+        let until = self.retained_until(entry);
+        if until < self.now || entry.is_change() && !self.scopes.change {
             return true;
         }
         let redacted = self.users.map(|users| Arc::new(entry.redact(users)));

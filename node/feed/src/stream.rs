@@ -1,14 +1,14 @@
 //! A single subscriber's stream of feed events.
 
 use super::cursor::StreamCursor;
-use super::frame;
+use super::frame::{self, RevocationFrames};
 use super::freshness::FreshnessFields;
 use super::hub::{Hub, RingRead};
 use super::ring::{RingItem, RingOffset};
 use super::subscribers::Subscriber;
 use super::subscribers::{SubscribeError, Subscription};
 use bytes::Bytes;
-use curfew_model::domain::{LogIndex, RevocationEntry};
+use curfew_model::domain::LogIndex;
 use curfew_model::paging::page_size;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -56,8 +56,8 @@ impl Stream {
         &self.subscriber.id
     }
 
-    /// Makes the stream send `resync`. Used when the client claims a position that this cluster's
-    /// log has never reached.
+    /// Makes the stream send `resync`, for example because the client claims a position that this
+    /// cluster's log has never reached.
     pub fn force_resync(&mut self) {
         self.cursor.needs_resync = true;
     }
@@ -122,12 +122,24 @@ impl Stream {
             self.cursor.needs_resync = true;
             return;
         };
-        let include_changes = self.subscriber.supports_changes;
+        let include_changes = self.subscriber.scopes.change;
         for entry in page
             .iter()
             .filter(|entry| include_changes || !entry.is_change())
         {
-            self.push_entry(entry);
+            self.push_entry(
+                entry.index,
+                &RevocationFrames::new(self.cursor.cluster, entry),
+            );
+            if self
+                .subscriber
+                .scopes
+                .application_to_expand(entry)
+                .is_some()
+            {
+                // That may have queued many frames, or required a resync.
+                return;
+            }
         }
         // Advance past skipped entries too, or a full page of them would be read forever.
         self.cursor.position = page.last().map_or(after, |entry| entry.index);
@@ -142,15 +154,19 @@ impl Stream {
         }
     }
 
-    fn push_entry(&mut self, entry: &RevocationEntry) {
+    fn push_entry(&mut self, index: LogIndex, frames: &RevocationFrames) {
         assert!(
-            entry.index > self.cursor.position,
+            index > self.cursor.position,
             "stream indexes must be strictly increasing (G8)"
         );
-        self.cursor.position = entry.index;
-        let redacted = self.subscriber.users.map(|users| entry.redact(users));
-        let frame = frame::revocation(self.cursor.cluster, redacted.as_ref().unwrap_or(entry));
-        self.ready.push_back(frame.with_id());
+        let Some(parts) = frames.for_scopes(self.subscriber.scopes, self.hub.view()) else {
+            // The client reads the sessions from the list instead.
+            return self.force_resync();
+        };
+        self.cursor.position = index;
+        let users = self.subscriber.users;
+        self.ready
+            .extend(parts.iter().map(|part| part.frame_for_users(users)));
     }
 
     fn read_ring(&mut self) -> RefillOutcome {
@@ -171,13 +187,11 @@ impl Stream {
         for item in items {
             self.cursor.ring_offset += 1;
             match self.mask_freshness(item) {
-                RingItem::Change(..) if !self.subscriber.supports_changes => {}
+                RingItem::Change(..) if !self.subscriber.scopes.change => {}
                 RingItem::Revocation(index, frame) | RingItem::Change(index, frame)
                     if index > self.cursor.position =>
                 {
-                    self.cursor.position = index;
-                    self.ready
-                        .push_back(frame.frame_for_users(self.subscriber.users));
+                    self.push_entry(index, &frame);
                 }
                 RingItem::Revocation(..) | RingItem::Change(..) => {}
                 RingItem::Heartbeat(index, frame) if index >= self.cursor.position => {

@@ -2,6 +2,7 @@
 //! per-API-key limits.
 
 use super::ring::RingOffset;
+use super::scopes::SupportedScopes;
 use curfew_model::domain::{Position, SecretHash, UserGroup};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -16,7 +17,7 @@ pub(crate) struct Subscriber {
     pub(crate) key_name: String,
     key: SecretHash,
     pub(crate) verifier: Option<StaleMode>,
-    pub(crate) supports_changes: bool,
+    pub(crate) scopes: SupportedScopes,
     pub(crate) users: Option<UserGroup>,
     ring_offset: AtomicU64,
     closed: AtomicBool,
@@ -28,7 +29,7 @@ impl Subscriber {
             key_name,
             key,
             verifier,
-            supports_changes,
+            scopes,
             ..
         } = subscription;
         let ring_offset = AtomicU64::new(ring_offset);
@@ -38,7 +39,7 @@ impl Subscriber {
             key_name: key_name.clone(),
             key: *key,
             verifier: *verifier,
-            supports_changes: *supports_changes,
+            scopes: *scopes,
             users: subscription.users,
             ring_offset,
             closed,
@@ -176,8 +177,7 @@ pub struct Subscription {
     pub key: SecretHash,
     /// The stale mode, if the subscriber is a verifier that acknowledges revocations.
     pub verifier: Option<StaleMode>,
-    /// Whether the subscriber supports revocations that affect only a session's older JWTs.
-    pub supports_changes: bool,
+    pub scopes: SupportedScopes,
     /// The users visible to the subscriber, or `None` for all users.
     pub users: Option<UserGroup>,
     /// A nonce that `hello` echoes. The caller must limit its length.

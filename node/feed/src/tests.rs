@@ -1,5 +1,6 @@
 //! Tests the feed against a real state: no revocation is missed, repeated, or sent too early.
 
+mod applications;
 mod confirm;
 mod keys;
 mod leases;
@@ -155,7 +156,7 @@ fn new_subscription(after: Option<Position>) -> Subscription {
         key_name: "app".into(),
         key: ROOT_KEY_HASH,
         verifier: None,
-        supports_changes: true,
+        scopes: SupportedScopes::ALL,
         users: None,
         nonce: None,
     }
@@ -479,7 +480,7 @@ fn backlog_advances_past_full_page_of_skipped_changes() {
     );
 
     let subscription = Subscription {
-        supports_changes: false,
+        scopes: SupportedScopes::default(),
         ..new_subscription(after)
     };
     let mut reader = FrameReader::new(node.hub.subscribe(subscription).unwrap());
@@ -720,7 +721,7 @@ fn clock_rollback_triggers_resync() {
     );
     // This heartbeat still contains the wrong, later time.
     node.send_heartbeat();
-    let list = node.hub.list(None, 10, true, None).unwrap();
+    let list = node.hub.list(None, 10, SupportedScopes::ALL, None).unwrap();
     assert!(
         list.freshness_fields.now.0 < START_TIME,
         "{:?}",
@@ -947,7 +948,7 @@ fn feed_is_unavailable_until_cluster_forms() {
         hub.subscribe(new_subscription(None)).err(),
         Some(SubscribeError::NotFormed)
     );
-    assert_eq!(hub.list(None, 10, true, None), None);
+    assert_eq!(hub.list(None, 10, SupportedScopes::ALL, None), None);
 }
 
 #[test]
@@ -962,7 +963,7 @@ fn list_paginates_unexpired_revocations() {
     let mut after = None;
     let mut pages = 0;
     loop {
-        let page = node.hub.list(after, 3, true, None).unwrap();
+        let page = node.hub.list(after, 3, SupportedScopes::ALL, None).unwrap();
         assert_eq!(
             page.position,
             Position {
@@ -973,7 +974,7 @@ fn list_paginates_unexpired_revocations() {
         assert!(page.freshness_fields.fresh);
         listed.extend(page.revocations.iter().map(ListedRevocation::index));
         pages += 1;
-        let Some(next) = page.next_after else { break };
+        let Some(next) = page.next_cursor else { break };
         after = Some(next);
     }
     assert_eq!(
@@ -983,7 +984,7 @@ fn list_paginates_unexpired_revocations() {
     );
     assert_eq!(
         node.hub
-            .list(None, 0, true, None)
+            .list(None, 0, SupportedScopes::ALL, None)
             .unwrap()
             .revocations
             .len(),

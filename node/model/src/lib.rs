@@ -12,4 +12,5 @@ pub mod digest;
 pub mod domain;
 pub mod hash;
 pub mod paging;
+pub mod parallel;
 pub mod serde_string;

@@ -27,5 +27,6 @@ pub(crate) fn session() -> Session {
         changed_at: 0,
         actor: None,
         rotation: None,
+        replaced_tokens: Vec::new(),
     }
 }

@@ -48,6 +48,7 @@ pub enum LogoutScope {
     /// The session that was created at this log index.
     Session(LogIndex),
     User,
+    Application,
     All,
 }
 
@@ -147,6 +148,7 @@ impl State {
                 LogoutScope::All,
                 self.indexes.count_active_console_sessions(None, *rev_below),
             ),
+            CutoffScope::Application(_) => (LogoutScope::Application, 0),
             CutoffScope::User(user_scope) => {
                 let user = Some(UserHash::for_user(Some(&user_scope.user_id)));
                 (

@@ -79,7 +79,7 @@ impl State {
     pub(crate) fn track_session_end(&mut self, session: &Session, end: &SessionEnd) {
         let is_early = session.stored_key.is_some_and(|key| match end.cause {
             EndCause::Expired(_) => key.metadata.is_shortened,
-            // Skip sessions that an earlier log entry ended. That entry was a global revocation,
+            // Skip sessions that an earlier log entry ended. That entry was a bulk revocation,
             // which a restore already applies.
             _ => session.user_id.is_none() && end.index == self.last_applied,
         });
@@ -125,7 +125,7 @@ impl State {
         }
     }
 
-    fn record_early_expiry(&mut self, session_id: SessionId, expires_at: Timestamp) {
+    pub(crate) fn record_early_expiry(&mut self, session_id: SessionId, expires_at: Timestamp) {
         if !self.has_level(SEQUENCE_IDS_LEVEL) {
             return;
         }

@@ -23,6 +23,11 @@ pub(crate) const USER_EXACT_COUNT_MAX: u64 = 10_000;
 /// The maximum number of retained revocations. New ones are rejected at the limit, because deleting
 /// a revocation early would be unsafe.
 pub(crate) const REVOCATIONS_MAX: usize = 2_000_000;
+/// A revocation must leave this much of the limit free for each further session that it lists.
+/// A mass deletion therefore stops before it can block ordinary logouts.
+pub(crate) const REVOCATION_HEADROOM_PER_SESSION: usize = 1_000;
+/// The number of replaced tokens that can still revoke a session.
+pub(crate) const REPLACED_TOKENS_MAX: usize = 16;
 pub(crate) const RETIRED_NODES_MAX: usize = 10_000;
 /// The maximum number of stored idempotent writes. At the limit, a new one evicts the oldest, even
 /// within its retention period. If the oldest is newer than [`IDEMPOTENCY_RETENTION_MIN_MS`], the

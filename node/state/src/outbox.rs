@@ -28,16 +28,6 @@ impl Record for Webhook {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct OutboxEntry(pub(crate) RevocationEntry);
 
-impl OutboxEntry {
-    /// Returns the number of listed sessions, counting at least one per revocation.
-    fn size(&self) -> usize {
-        let revocations = self.0.revocations.iter();
-        revocations
-            .map(|revocation| revocation.sessions.len().max(1))
-            .sum()
-    }
-}
-
 impl Record for OutboxEntry {
     const TAG: u8 = 34;
     type Key = LogIndex;
@@ -51,7 +41,7 @@ impl Record for OutboxEntry {
 pub(crate) struct OutboxIndex {
     /// The undelivered entries of each webhook.
     pub(crate) backlogs: BTreeMap<LogIndex, BTreeSet<LogIndex>>,
-    /// The sum of [`OutboxEntry::size`].
+    /// The sum of [`RevocationEntry::record_count`].
     pub(crate) size: usize,
 }
 
@@ -72,7 +62,7 @@ impl OutboxIndex {
     }
 
     pub(crate) fn add(&mut self, tables: &StateTables, row: &OutboxEntry) {
-        self.size += row.size();
+        self.size += row.0.record_count();
         for webhook in tables.webhooks.values() {
             if row.0.index > webhook.cursor && webhook.should_deliver(&row.0) {
                 let backlog = self.backlogs.entry(webhook.index).or_default();
@@ -83,7 +73,7 @@ impl OutboxIndex {
 
     /// Removes a row and returns the webhooks that had not delivered it yet.
     pub(crate) fn remove(&mut self, row: &OutboxEntry) -> Vec<LogIndex> {
-        self.size -= row.size();
+        self.size -= row.0.record_count();
         let backlogs = self.backlogs.iter_mut();
         backlogs
             .filter_map(|(webhook, backlog)| backlog.remove(&row.0.index).then_some(*webhook))

@@ -98,6 +98,7 @@ fn session(ended: Option<SessionEnd>) -> Session {
         changed_at: 0,
         actor: None,
         rotation: None,
+        replaced_tokens: Vec::new(),
     }
 }
 
@@ -1450,6 +1451,27 @@ fn level_24_commands_match_golden_bytes() {
     let (_, cluster) = state.rows().next().expect("the cluster's row");
     lines.push(("cluster with discarded history".to_owned(), cluster));
     assert_golden("level-24-commands.txt", &lines);
+}
+
+#[test]
+fn level_24_application_cutoff_and_replaced_tokens_match_golden_bytes() {
+    let mut state = populated_state();
+    let start = start(24, "ada");
+    let revoke = Command::Revoke(Revoke {
+        selector: Selector::Application(start.client_id.clone()),
+        reason: Some("leak".to_owned()),
+        revoked_by: "root".to_owned(),
+    });
+    let start = Command::Start(start);
+    let mut lines = apply_and_encode(&mut state, vec![Command::RaiseLevel(24), start, revoke]);
+    let entry = state.last_revocation_up_to(state.last_applied()).unwrap();
+    assert!(entry.application().is_some());
+    let session = Session {
+        replaced_tokens: vec![TokenHash([9; 32])],
+        ..session(None)
+    };
+    lines.push(golden_line("session", &session));
+    assert_golden("level-24-revocations.txt", &lines);
 }
 
 #[test]

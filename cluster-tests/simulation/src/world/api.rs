@@ -2,7 +2,7 @@
 //! and response bodies match the real routes.
 
 use bytes::Bytes;
-use curfew_consensus::feed::{Hub, StaleMode, Subscription};
+use curfew_consensus::feed::{Hub, ListCursor, StaleMode, Subscription, SupportedScopes};
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::tokens::SigningKeys;
 use curfew_model::domain::{ROOT_KEY_NAME, SecretHash};
@@ -75,12 +75,18 @@ async fn respond(
         ApiRequest::Keys if !cluster.freshness().fresh => return None,
         ApiRequest::Keys => keys.lock().ok()?.as_ref()?.combined_jwks().to_owned(),
         ApiRequest::List { nonce, after } => {
-            let page = hub.list(after, page_size(PAGE_LIMIT), true, None)?;
-            let count_after =
-                |after| Some(hub.list(after, usize::MAX, true, None)?.revocations.len());
-            if page.next_after.is_some() {
+            let after = after.map(ListCursor::after);
+            let page = hub.list(after, page_size(PAGE_LIMIT), SupportedScopes::ALL, None)?;
+            let count_after = |after| {
+                Some(
+                    hub.list(after, usize::MAX, SupportedScopes::ALL, None)?
+                        .revocations
+                        .len(),
+                )
+            };
+            if page.next_cursor.is_some() {
                 assert_eq!(
-                    page.revocations.len() + count_after(page.next_after)?,
+                    page.revocations.len() + count_after(page.next_cursor)?,
                     count_after(after)?,
                     "the list skips or repeats revocations between two pages (G3)"
                 );
@@ -89,7 +95,7 @@ async fn respond(
                 "nonce": nonce,
                 "revocations": page.revocations,
                 "position": page.position.to_string(),
-                "next_cursor": page.next_after.map(|after| after.to_string()),
+                "next_cursor": page.next_cursor.map(|cursor| cursor.after.to_string()),
             });
             merge_json(fields, json!(page.freshness_fields))
         }
@@ -120,7 +126,7 @@ async fn stream_feed(
         key_name: ROOT_KEY_NAME.to_owned(),
         key: ROOT_KEY,
         verifier: Some(StaleMode::FailClosed),
-        supports_changes: true,
+        scopes: SupportedScopes::ALL,
         users: None,
         nonce: Some(nonce),
     };

@@ -7,7 +7,7 @@
 //! of the previous line's hash and the text before the field, so a missing, moved, or altered line
 //! is detected.
 
-use curfew_model::domain::{AllScope, SigningKeyScope};
+use curfew_model::domain::{AllScope, ApplicationScope, SigningKeyScope, UserGroup};
 use curfew_model::domain::{
     ApiKeyId, ClusterId, Fingerprint, LogIndex, Position, RevocationScope, SessionId, SessionScope,
     Timestamp, UserScope,
@@ -82,6 +82,13 @@ pub enum ExportedRevocation {
     },
     /// All sessions that were created before a log index.
     All {
+        /// Sessions created before this log index are revoked.
+        rev_below: LogIndex,
+    },
+    /// All of an application's sessions that were created before a log index.
+    Application {
+        /// The name of the application.
+        application: String,
         /// Sessions created before this log index are revoked.
         rev_below: LogIndex,
     },
@@ -160,6 +167,10 @@ impl ExportedRevocation {
             },
             RevocationScope::All(AllScope { rev_below }) => Self::All { rev_below },
             RevocationScope::Key(SigningKeyScope { kid }) => Self::Key { kid },
+            RevocationScope::Application(scope) => Self::Application {
+                application: scope.name,
+                rev_below: scope.rev_below,
+            },
             RevocationScope::Change(_) => return None,
         };
         Some(revocation)
@@ -186,6 +197,17 @@ impl From<ExportedRevocation> for RevocationScope {
                 except_session_id: except_session_id.map(|id| id.0),
             }),
             ExportedRevocation::All { rev_below } => Self::All(AllScope { rev_below }),
+            // A restore uses only the name and the cutoff.
+            ExportedRevocation::Application {
+                application,
+                rev_below,
+            } => Self::Application(Box::new(ApplicationScope {
+                name: application,
+                rev_below,
+                users: UserGroup::COMMON,
+                list_from: 0,
+                revokes_all_earlier: false,
+            })),
             ExportedRevocation::Key { kid } => Self::Key(SigningKeyScope { kid }),
         }
     }

@@ -80,6 +80,7 @@ pub(super) fn session() -> Session {
         changed_at: 0,
         actor: None,
         rotation: None,
+        replaced_tokens: Vec::new(),
     }
 }
 

@@ -136,7 +136,7 @@ function newestLogouts({ newest_logouts: logouts, since }) {
       line(
         device ? deviceIcon(device) : h('span', { class: 'avatar' }, icon('user')),
         [
-          scope === 'all' ? 'All users' : userLink(user),
+          { all: 'All users', application: 'All users of an application' }[scope] ?? userLink(user),
           ' ',
           h(
             'span',

@@ -13,14 +13,17 @@ pub(crate) fn parse_page_params(
     query: &Query,
     kind: CursorKind,
 ) -> Result<(usize, Option<LogIndex>), Problem> {
-    let limit = query
-        .number("limit", 1..=PAGE_SIZE_MAX)?
-        .unwrap_or(PAGE_SIZE_DEFAULT);
+    let limit = parse_limit(query)?;
     let after = query
         .get("cursor")
         .map(|cursor| cursor::decode(kind, cursor))
         .transpose()?;
-    Ok((usize::try_from(limit).unwrap_or(usize::MAX), after))
+    Ok((limit, after))
+}
+
+pub(crate) fn parse_limit(query: &Query) -> Result<usize, Problem> {
+    let limit = query.number("limit", 1..=PAGE_SIZE_MAX)?;
+    Ok(usize::try_from(limit.unwrap_or(PAGE_SIZE_DEFAULT)).unwrap_or(usize::MAX))
 }
 
 /// Truncates `entries` to one page. Returns the next page's cursor if there are more.

@@ -59,7 +59,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         DIGEST_VOTE_LEVEL,
         "digest comparisons between voters, progress reports and conflict hints in replication, \
          floating-point counters, Rust sessions, compressed fields, times of returned logins, \
-         timelines, history that a restore discarded",
+         timelines, history that a restore discarded, application cutoffs, replaced tokens",
     ),
 ];
 
@@ -110,6 +110,9 @@ pub const FLOAT_COUNTERS_LEVEL: u32 = 24;
 pub const STORE_EVIDENCE_LEVEL: u32 = 24;
 /// From this level on, each member reports the configured settings that have no effect.
 pub const IGNORED_SETTINGS_LEVEL: u32 = 24;
+/// From this level on, one entry revokes an application, the limit on revocations counts records
+/// instead of entries, and a replaced token can revoke its session.
+pub const APPLICATION_CUTOFF_LEVEL: u32 = 24;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

@@ -414,6 +414,8 @@ tagged! {
         5 => Listed(Vec<LogIndex>),
         /// A single session, but only if it is still at the given version.
         6 => Version(SessionVersion),
+        /// All sessions with this `client_id`.
+        7 => Application(String) since 24,
     }
 }
 
@@ -427,6 +429,10 @@ pub struct SessionVersion {
 /// The maximum number of sessions that one revocation can list. The feed reports them all in a
 /// single event.
 pub const LISTED_SESSIONS_MAX: usize = 250;
+
+/// The most sessions of a revoked application that a stream sends to a subscriber that doesn't
+/// support that scope. A verifier abandons a stream that takes too long between heartbeats.
+pub const EXPANDED_SESSIONS_MAX: usize = 10_000;
 
 /// All sessions of a user, with at most one exception.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

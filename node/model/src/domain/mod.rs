@@ -62,8 +62,8 @@ pub use provider::{
 pub use receipt::{Receipt, ReceiptDevice, ReceiptScope};
 pub use refresh_token::{HashedRefreshToken, ROTATION_AGE_MIN_MS, RefreshAction, Rotation};
 pub use revocation::{
-    AllScope, ChangeScope, REDACTED_USER, Revocation, RevocationEntry, RevocationScope,
-    RevokedSession, SessionScope, SigningKeyScope, UserScope,
+    AllScope, ApplicationScope, ChangeScope, REDACTED_USER, Revocation, RevocationEntry,
+    RevocationScope, RevokedSession, SessionScope, SigningKeyScope, UserScope,
 };
 pub use rules::active_policy::{ActivePolicy, PreviousBound};
 pub use rules::key_lifetime::StoredLifetime;

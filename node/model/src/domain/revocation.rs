@@ -1,6 +1,6 @@
 //! Revocations: replicated records of sessions or keys that were invalidated before they expired.
 
-use super::{LogIndex, SessionId, Timestamp, UserGroup};
+use super::{LogIndex, Session, SessionId, Timestamp, UserGroup};
 use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ tagged! {
         4 => Key(SigningKeyScope),
         /// The JWTs that were issued for a session before it was updated. The session stays active.
         5 => Change(ChangeScope) since 17,
+        /// The sessions of one application that started before a log index.
+        6 => Application(Box<ApplicationScope>) since 24,
     }
 }
 
@@ -35,6 +37,32 @@ pub struct UserScope {
     pub rev_below: LogIndex,
     /// A session to exclude, regardless of its `rev`.
     pub except_session_id: Option<SessionId>,
+}
+
+/// An application's sessions with `rev` below a cutoff.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ApplicationScope {
+    /// The `client_id` of the sessions.
+    pub name: String,
+    /// The index of the entry that revoked the sessions.
+    pub rev_below: LogIndex,
+    /// The applications that may see the reason and the user IDs.
+    pub users: UserGroup,
+    /// Subscribers that don't support this scope receive a list of the sessions from this `rev` on.
+    pub list_from: LogIndex,
+    /// Whether those subscribers also receive a revocation of all sessions before `list_from`. If
+    /// so, no other application has an active session that old.
+    pub revokes_all_earlier: bool,
+}
+
+impl ApplicationScope {
+    /// Returns the scope that covers the revoked sessions before `list_from`, if there are any.
+    #[must_use]
+    pub fn unlisted_scope(&self) -> Option<RevocationScope> {
+        let rev_below = self.list_from;
+        self.revokes_all_earlier
+            .then_some(RevocationScope::All(AllScope { rev_below }))
+    }
 }
 
 /// All sessions with `rev` below a cutoff.
@@ -72,6 +100,26 @@ impl Revocation {
             reason,
             sessions: Vec::new(),
         }
+    }
+
+    /// Revokes one session whose user ID is visible to `users`. Returns `None` for an anonymous
+    /// session, which has no JWTs.
+    #[must_use]
+    pub fn for_session(
+        session: &Session,
+        users: UserGroup,
+        reason: Option<String>,
+    ) -> Option<Self> {
+        let session_id = session.id;
+        let user_id = session.user_id.clone()?;
+        Some(Self {
+            scope: RevocationScope::Session(SessionScope {
+                session_id,
+                user_id,
+            }),
+            reason,
+            sessions: vec![RevokedSession { session_id, users }],
+        })
     }
 }
 
@@ -143,7 +191,12 @@ impl Revocation {
                     )
                 })
                 .collect(),
-            RevocationScope::All(_) | RevocationScope::Key(_) => vec![self.clone()],
+            RevocationScope::Application(scope) if scope.users != users => {
+                vec![Self::new(self.scope.clone(), None)]
+            }
+            RevocationScope::All(_) | RevocationScope::Key(_) | RevocationScope::Application(_) => {
+                vec![self.clone()]
+            }
         }
     }
 }
@@ -162,7 +215,7 @@ impl RevocationEntry {
         }
     }
 
-    /// Returns whether the entry lists a session in the given user group. All unaffected groups see
+    /// Returns whether the entry covers a session in the given user group. All unaffected groups see
     /// the same redacted entry.
     #[must_use]
     pub fn affects(&self, users: UserGroup) -> bool {
@@ -171,6 +224,26 @@ impl RevocationEntry {
             .iter()
             .flat_map(|revocation| &revocation.sessions);
         sessions.any(|session| session.users == users)
+            || self.application().is_some_and(|scope| scope.users == users)
+    }
+
+    /// Returns the application that the entry revokes. That revocation always comes first.
+    #[must_use]
+    pub fn application(&self) -> Option<&ApplicationScope> {
+        match &self.revocations.first()?.scope {
+            RevocationScope::Application(scope) => Some(scope),
+            _ => None,
+        }
+    }
+
+    /// Returns the most records that a current verifier stores for this entry. Redaction turns a
+    /// user's revocation into one record per session.
+    #[must_use]
+    pub fn record_count(&self) -> usize {
+        let revocations = self.revocations.iter();
+        revocations
+            .map(|revocation| revocation.sessions.len().max(1))
+            .sum()
     }
 
     /// Returns whether the entry only revokes the outdated JWTs of sessions that stay active. Older

@@ -59,6 +59,10 @@ pub struct Session {
     /// Set if the session has a rotating refresh token instead of a session token.
     #[serde(with = "Since::<23>")]
     pub rotation: Option<Rotation>,
+    /// The most recent tokens that reauthentication replaced, newest first. They can only revoke
+    /// the session, so that a logout works even if the browser never received the new token.
+    #[serde(with = "Since::<24>")]
+    pub replaced_tokens: Vec<TokenHash>,
 }
 
 /// Describes when and why a session ended.

@@ -102,8 +102,9 @@ impl Webhook {
 }
 
 impl RevocationScope {
-    /// Returns whether this scope revokes sessions rather than only JWTs.
-    pub fn revokes_sessions(&self) -> bool {
+    /// Returns whether webhooks receive this scope. They don't if it revokes only JWTs. A revoked
+    /// application reaches them as individual sessions.
+    pub fn is_sent_to_webhooks(&self) -> bool {
         matches!(self, Self::Session(_) | Self::User(_) | Self::All(_))
     }
 }

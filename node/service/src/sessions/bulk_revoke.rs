@@ -1,5 +1,5 @@
-//! Revokes sessions that no single command can select, such as all of an application's. Writes one
-//! log entry per [`LISTED_SESSIONS_MAX`] sessions.
+//! Revokes sessions that no single command can select, such as a user's sessions in one
+//! application. Writes one log entry per [`LISTED_SESSIONS_MAX`] sessions.
 
 use crate::call::ServiceCall;
 use crate::error::{Problem, problems};
@@ -39,7 +39,8 @@ impl UserFilter {
 
 #[derive(Clone, Copy)]
 pub(crate) enum SessionSearch<'a> {
-    /// All sessions started with this application's API keys.
+    /// All sessions started with this application's API keys. Used only until all members
+    /// support application cutoffs.
     Application(&'a str),
     /// The sessions of one of the caller's users.
     User(&'a UserSelector, &'a UserFilter),
@@ -183,13 +184,16 @@ impl SessionSearch<'_> {
 }
 
 impl ServiceCall<'_> {
-    /// Counts an application's active sessions. This iterates over all sessions.
+    /// Counts an application's active sessions.
     ///
     /// # Errors
     /// If the caller is not an operator, or a quorum does not respond.
     pub async fn count_application_sessions(self, name: &str) -> Result<u64, Problem> {
         self.caller.require_scope(ApiScope::AdminWrite)?;
-        Ok(SessionSearch::Application(name).count(self).await?.0)
+        self.catch_up().await?;
+        let now = self.now();
+        let selector = Selector::Application(name.to_owned());
+        Ok(self.state().count_revocable(&selector, now))
     }
 
     /// Whether this caller's revocation of `user` applies to `session`.

@@ -14,6 +14,7 @@ use crate::lookup::{self, SessionWithStatus};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
+use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{
     LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
 };
@@ -159,7 +160,7 @@ impl ServiceCall<'_> {
         };
         let find = |state: &State, now| {
             let session = match &credential {
-                VerifiedCredential::Token(token) => state.session_by_token(token),
+                VerifiedCredential::Token(token) => state.session_to_revoke(token),
                 VerifiedCredential::Jwt(verified) => state
                     .session(&verified.sid())
                     .filter(|session| ensure_jwt_matches_session(verified, session).is_ok()),
@@ -171,6 +172,9 @@ impl ServiceCall<'_> {
 
     async fn plan_revocation(self, target: &RevokeTarget) -> Result<RevokePlan<'_>, Problem> {
         let selector = match target {
+            RevokeTarget::Application(name) if self.state().has_level(APPLICATION_CUTOFF_LEVEL) => {
+                Selector::Application(name.clone())
+            }
             RevokeTarget::Application(name) => {
                 return Ok(RevokePlan::Search(SessionSearch::Application(name)));
             }
@@ -191,7 +195,7 @@ impl ServiceCall<'_> {
             RevokeTarget::Token(token) if self.caller.application_restriction().is_some() => {
                 // Another node may have just created a new session with this token.
                 self.catch_up().await?;
-                self.select_if_accessible(self.state().session_by_token(token))
+                self.select_if_accessible(self.state().session_to_revoke(token))
             }
             RevokeTarget::Token(token) => Selector::Token(*token),
         };
@@ -269,7 +273,7 @@ impl RevokeTarget {
     pub fn describe(&self, state: &State) -> String {
         let id = match self {
             Self::Id(id) | Self::Version(id, _) => Some(*id),
-            Self::Token(hash) => state.session_by_token(hash).map(|session| session.id),
+            Self::Token(hash) => state.session_to_revoke(hash).map(|session| session.id),
             Self::Jwt(jwt) => unverified_session_id(jwt),
             Self::User(user, filter) => {
                 let application = filter.application.as_deref().map(redact_credential);

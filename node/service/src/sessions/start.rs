@@ -327,5 +327,6 @@ fn preview_session(start: &Start, context: &StartContext) -> Session {
         changed_at: 0,
         actor: None,
         rotation: None,
+        replaced_tokens: Vec::new(),
     }
 }

@@ -246,6 +246,9 @@ impl StoredSessions<'_> {
             match &revocation.scope {
                 RevocationScope::User(scope) => drop(revoked.users.insert(scope.user_id.clone())),
                 RevocationScope::All(_) => revoked.all_users = true,
+                RevocationScope::Application(scope) => {
+                    revoked.all_users |= scope.name == self.application()
+                }
                 _ => {}
             }
         }

@@ -129,7 +129,15 @@ impl NodeClient {
     }
 
     pub(crate) fn get(&self, path: &str) -> Result<NodeResponse, CliError> {
-        self.read_response(self.send(Method::GET, path, &[], None)?)
+        self.get_with_headers(path, &[])
+    }
+
+    pub(crate) fn get_with_headers(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<NodeResponse, CliError> {
+        self.read_response(self.send(Method::GET, path, headers, None)?)
     }
 
     /// Checks that a GET request succeeds, without reading the body, which may be an endless

@@ -181,13 +181,15 @@ impl State {
                 self.apply_once(entry, meta, |state| state.refresh(entry, refresh))
             }
             Command::Touch(touch) => with_index(self.touch(entry, &touch)),
-            Command::Expire(expire) => with_index(self.expire(entry, &expire)),
+            Command::Expire(expire) => {
+                with_index(self.batch_revocations(entry, |state| state.expire(entry, &expire)))
+            }
             Command::Revoke(revoke) => {
                 self.apply_once(entry, meta, |state| state.revoke(entry, revoke))
             }
-            Command::FinalizeEndings(finalize) => {
-                with_index(self.finalize_revocations(entry, &finalize))
-            }
+            Command::FinalizeEndings(finalize) => with_index(
+                self.batch_revocations(entry, |state| state.finalize_revocations(entry, &finalize)),
+            ),
             Command::DeleteExpired(delete) => with_index(self.delete_expired(entry, &delete)),
             Command::RetireNode(retire) => {
                 self.apply_once(entry, meta, |state| state.retire_node(&retire))

@@ -250,14 +250,8 @@ impl State {
             }
             (Cutoff::TAG, Some(value)) => {
                 let cutoff: Cutoff = codec::decode(value)?;
-                let revs: Vec<_> = match cutoff.user() {
-                    Some(user) => self
-                        .active_user_sessions(UserHash::for_user(Some(&user.user_id)), 0, at)
-                        .map(|session| session.rev)
-                        .collect(),
-                    None => self.indexes.live.range(0, LogIndex::MAX).collect(),
-                };
-                for rev in revs.into_iter().filter(|rev| cutoff.covers_rev(*rev)) {
+                let revs = self.indexes.covered_revs(&cutoff, usize::MAX);
+                for rev in revs {
                     self.revoke_restored_session(rev, at);
                 }
             }
@@ -294,6 +288,10 @@ impl State {
                     .collect()
             }
             RevocationScope::All(scope) => self.indexes.live.range(0, scope.rev_below).collect(),
+            RevocationScope::Application(scope) => {
+                let revs = self.indexes.application_revs(&scope.name, scope.rev_below);
+                revs.collect()
+            }
             // The new cluster has new signing keys, so no older JWT is valid.
             RevocationScope::Key(_) | RevocationScope::Change(_) => Vec::new(),
         };

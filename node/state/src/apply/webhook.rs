@@ -11,8 +11,8 @@ use curfew_model::command::{
     WebhookChange,
 };
 use curfew_model::domain::{
-    AttemptHistory, LogIndex, Revocation, RevocationEntry, RevocationScope, RevokedSession,
-    Session, StateLimit, Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
+    AttemptHistory, LogIndex, Revocation, RevocationEntry, RevocationScope, Session, StateLimit,
+    Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
 };
 use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
@@ -163,7 +163,7 @@ impl State {
         };
         let logouts = revocations.iter();
         let logouts = logouts.filter(|revocation| {
-            revocation.scope.revokes_sessions() && !is_console_session(&revocation.scope)
+            revocation.scope.is_sent_to_webhooks() && !is_console_session(&revocation.scope)
         });
         let logouts: Vec<Revocation> = logouts.cloned().collect();
         let has_row = self.tables.outbox.get(entry.index).is_some();
@@ -210,13 +210,8 @@ impl State {
         reason: &str,
     ) {
         let revocations = sessions.iter().filter_map(|session| {
-            let mut revocation =
-                super::sessions::session::session_revocation(session, Some(reason.to_owned()))?;
-            revocation.sessions.push(RevokedSession {
-                session_id: session.id,
-                users: self.user_group(&session.client_id),
-            });
-            Some(revocation)
+            let users = self.user_group(&session.client_id);
+            Revocation::for_session(session, users, Some(reason.to_owned()))
         });
         let revocations: Vec<_> = revocations.collect();
         self.enqueue_for_webhooks(entry, &revocations);

@@ -1,8 +1,8 @@
 //! The lookup indexes over the rows. They are rebuilt from the rows when the state is loaded, and
 //! never stored. A hash map is never iterated where its order could change the rows.
 
-pub(crate) mod anonymous;
 mod api_keys;
+mod cutoffs;
 pub(crate) mod live_sessions;
 pub(crate) mod session_totals;
 
@@ -13,17 +13,22 @@ use super::outbox::OutboxIndex;
 use super::providers::ProviderIndex;
 use super::receipts::ReceiptIndex;
 use super::rows::{Cutoff, CutoffScope, OutcomeRecord, StateTables};
-use crate::parallel::Workers;
 use crate::queries::application_stores::StoredIndex;
 use crate::table::PackedTable;
-use anonymous::{AnonymousSessions, EvictionRank};
 use api_keys::ApiKeyIndex;
+use curfew_model::collections::application_sessions::ApplicationSessions;
+use curfew_model::collections::eviction_order::{AnonymousSessions, EvictionRank};
 use curfew_model::collections::prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
-use curfew_model::domain::{CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp};
-use live_sessions::{SessionBitmap, UserHash, UserIndex};
+pub(crate) use curfew_model::collections::random_key_map::RandomKeyMap;
+use curfew_model::collections::session_bitmap::SessionBitmap;
+use curfew_model::domain::{
+    CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp,
+};
+use curfew_model::parallel::Workers;
+use cutoffs::{ApplicationCutoffs, CutoffSeries};
+use live_sessions::{UserHash, UserIndex};
 use session_totals::TotalsByApplication;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
 /// All indexes. A session is *live* until its record is marked as ended, even if it has already
@@ -39,7 +44,13 @@ pub(crate) struct Indexes {
     pub(crate) bytes: SessionBytes,
     pub(crate) users: UserIndex,
     pub(crate) live: SessionBitmap,
-    pub(crate) global_cutoffs: GlobalCutoffs,
+    pub(crate) global_cutoffs: CutoffSeries,
+    application_cutoffs: ApplicationCutoffs,
+    pub(crate) by_application: ApplicationSessions,
+    /// Sessions by each of their [`Session::replaced_tokens`].
+    pub(crate) by_replaced_token: BTreeSet<PrefixEntry>,
+    /// The number of records that a verifier needs for the retained revocations.
+    pub(crate) revocation_records: usize,
     pub(crate) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(crate) applications: HashMap<String, LogIndex>,
@@ -94,6 +105,11 @@ fn console_key(session: &Session) -> Option<(UserHash, LogIndex)> {
         .then(|| (UserHash::for_user(session.user_id.as_deref()), session.rev))
 }
 
+fn replaced_token_keys(session: &Session) -> impl Iterator<Item = PrefixEntry> {
+    let tokens = session.replaced_tokens.iter();
+    tokens.map(|token| (key_prefix(&token.0), session.rev))
+}
+
 impl Indexes {
     pub(crate) fn build(
         tables: &StateTables,
@@ -104,14 +120,17 @@ impl Indexes {
             providers: ProviderIndex::build(tables),
             outbox: OutboxIndex::build(tables),
             non_session: NonSessionIndex::build(tables),
+            revocation_records: tables
+                .revocations
+                .values()
+                .map(|row| row.record_count())
+                .sum(),
             ..Self::default()
         };
         for cutoff in tables.cutoffs.values() {
             match cutoff.scope {
                 CutoffScope::User(_) => indexes.users.load_cutoff(cutoff.clone()),
-                CutoffScope::All(rev_below) => {
-                    indexes.global_cutoffs.insert(rev_below, cutoff.clone())
-                }
+                _ => indexes.add_cutoff(cutoff.clone()),
             }
         }
         indexes.index_sessions(tables, entries, workers)?;
@@ -157,6 +176,7 @@ impl Indexes {
         }
         if !indexes.users.is_consistent()
             || !indexes.global_cutoffs.is_consistent(indexes.live.first())
+            || !indexes.are_application_cutoffs_consistent()
         {
             return Err(LoadError::Inconsistent("a cutoff covers no session"));
         }
@@ -183,7 +203,11 @@ impl Indexes {
             bytes,
             stored,
             records,
+            by_application,
+            replaced_tokens,
         } = entries;
+        self.by_application = by_application;
+        self.by_replaced_token = replaced_tokens.into_iter().collect();
         self.records = records;
         let index_by_user = || {
             live.iter().for_each(|(_, rev)| self.live.insert(*rev));
@@ -250,6 +274,7 @@ impl Indexes {
     pub(crate) fn insert_session(&mut self, session: &Session) {
         self.users.insert_session(session);
         self.records.add(session);
+        self.by_application.add(session);
         self.add_secondary_entries(session);
         self.live.insert(session.rev);
         self.by_id.insert(&session.id.0, session.rev);
@@ -262,6 +287,7 @@ impl Indexes {
         self.remove_secondary_entries(old);
         self.add_secondary_entries(new);
         self.records.update(old, new);
+        self.by_application.update(old, new);
         if old.token != new.token {
             self.by_token.remove(&old.token.0, old.rev);
             self.by_token.insert(&new.token.0, new.rev);
@@ -282,6 +308,7 @@ impl Indexes {
         {
             obsolete.push(index);
         }
+        obsolete.extend(self.pop_obsolete_application_cutoffs(&session.client_id));
         obsolete
     }
 
@@ -290,9 +317,11 @@ impl Indexes {
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         let user_cutoff = self.users.earliest_cutoff(session);
         let global_cutoff = self.global_cutoffs.earliest_cutoff(session.rev);
+        let series = self.application_cutoffs.get(&session.client_id);
         user_cutoff
             .into_iter()
             .chain(global_cutoff)
+            .chain(series.and_then(|series| series.earliest_cutoff(session.rev)))
             .min_by_key(|cutoff| cutoff.index)
     }
 
@@ -305,17 +334,18 @@ impl Indexes {
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
         self.users
             .uncovered_revs(user, from.max(self.global_cutoffs.floor()))
+            .filter(|rev| !self.is_in_revoked_application(*rev))
     }
 
     /// Counts the user's live sessions, excluding those revoked in bulk.
     pub(crate) fn count_active_for_user(&self, user: UserHash) -> u64 {
         let floor = self.global_cutoffs.floor();
         let uncovered = self.users.count_uncovered(user);
-        // `uncovered` ignores global revocations, so recount if one is pending and could lower it.
-        if floor == 0 || uncovered == 0 {
+        // `uncovered` ignores wider revocations, so recount if one is pending and could lower it.
+        if floor == 0 && self.application_cutoffs.is_empty() || uncovered == 0 {
             uncovered
         } else {
-            self.users.uncovered_revs(user, floor).count() as u64
+            self.active_revs(user, 0).count() as u64
         }
     }
 
@@ -325,17 +355,21 @@ impl Indexes {
         if rev <= floor {
             return 0;
         }
-        let live = self
-            .live
-            .count_below(rev)
-            .strict_sub(self.live.count_below(floor));
-        live.strict_sub(self.users.count_covered(floor, rev))
+        let in_applications = self
+            .revoked_applications(rev)
+            .map(|(sessions, revs)| self.count_without_revoked_users(sessions, revs));
+        let covered = self.users.count_covered(floor, rev) + in_applications.sum::<u64>();
+        self.live.count_range(floor, rev).strict_sub(covered)
     }
 
     /// Counts the live anonymous sessions, excluding those revoked in bulk.
     pub(crate) fn count_active_anonymous(&self) -> u64 {
         let covered = self.anonymous.count_below(self.global_cutoffs.floor());
-        self.anonymous.len().strict_sub(covered)
+        let in_applications: u64 = self
+            .revoked_applications(LogIndex::MAX)
+            .map(|(sessions, revs)| sessions.count_live_anonymous(revs))
+            .sum();
+        self.anonymous.len().strict_sub(covered + in_applications)
     }
 
     /// Counts the live console sessions that started before `rev`, excluding those revoked in bulk.
@@ -349,7 +383,7 @@ impl Indexes {
             Some(user) => self.console_sessions.range((user, 0)..(user, rev)),
             None => self.console_sessions.range(..),
         };
-        let uncovered = self.global_cutoffs.floor()..rev;
+        let uncovered = self.application_floor(CONSOLE_CLIENT_ID)..rev;
         let is_active = |(user, rev): &&(UserHash, LogIndex)| {
             uncovered.contains(rev) && self.users.find_cutoff_key(*user, *rev).is_none()
         };
@@ -362,12 +396,17 @@ impl Indexes {
         match &cutoff.scope {
             CutoffScope::User(user) => self.users.covered_revs(cutoff.index, user, max),
             CutoffScope::All(rev_below) => self.live.range(0, *rev_below).take(max).collect(),
+            CutoffScope::Application(scope) => {
+                let sessions = self.by_application.get(&scope.name);
+                sessions.live(0..cutoff.index).take(max).collect()
+            }
         }
     }
 
     pub(crate) fn remove_tombstone(&mut self, session: &Session) {
         self.users.remove_tombstone(session);
         self.records.remove(session);
+        self.by_application.remove(session);
         self.remove_secondary_entries(session);
         self.by_id.remove(&session.id.0, session.rev);
         self.by_token.remove(&session.token.0, session.rev);
@@ -387,6 +426,7 @@ impl Indexes {
         }
         self.impersonations.extend(impersonation_key(session));
         self.console_sessions.extend(console_key(session));
+        self.by_replaced_token.extend(replaced_token_keys(session));
         self.stored.add(session);
     }
 
@@ -401,6 +441,9 @@ impl Indexes {
         };
         assert!(was_indexed, "session {rev} is missing from the time index");
         self.stored.remove(session);
+        for key in replaced_token_keys(session) {
+            self.by_replaced_token.remove(&key);
+        }
         if let Some(rank) = EvictionRank::for_session(session) {
             self.anonymous.remove(rank);
         }
@@ -429,6 +472,8 @@ pub(crate) struct SessionIndexEntries {
     console_sessions: Vec<(UserHash, LogIndex)>,
     bytes: SessionBytes,
     stored: StoredIndex,
+    by_application: ApplicationSessions,
+    replaced_tokens: Vec<PrefixEntry>,
     records: TotalsByApplication,
 }
 
@@ -460,6 +505,7 @@ impl SessionIndexEntries {
         let rev = session.rev;
         self.ids.push((key_prefix(&session.id.0), rev));
         self.tokens.push((key_prefix(&session.token.0), rev));
+        self.replaced_tokens.extend(replaced_token_keys(session));
         self.anonymous.extend(EvictionRank::for_session(session));
         self.impersonations.extend(impersonation_key(session));
         self.console_sessions.extend(console_key(session));
@@ -477,85 +523,7 @@ impl SessionIndexEntries {
         }
         self.bytes.add(session, bytes);
         self.records.add(session);
+        self.by_application.add(session);
         self.stored.add(session);
-    }
-}
-
-/// Maps a random ID or a hash to the index of its row.
-pub(crate) type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<PrefixHasher>>;
-
-/// A hasher for keys that are already random. It uses their first eight bytes.
-#[derive(Default)]
-pub(crate) struct PrefixHasher(u64);
-
-impl Hasher for PrefixHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        for (position, byte) in bytes.iter().take(8).enumerate() {
-            self.0 ^= u64::from(*byte) << (8 * position);
-        }
-    }
-
-    /// Ignores the length of the key, which is always the same.
-    fn write_usize(&mut self, _: usize) {}
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
-
-/// Bulk revocations that apply to all users and still have sessions to mark as ended. Each one
-/// revokes the sessions created before a log index, which is higher than the previous one's.
-#[derive(Clone, Default, PartialEq)]
-pub(crate) struct GlobalCutoffs {
-    cutoffs: BTreeMap<LogIndex, (LogIndex, Arc<Cutoff>)>,
-}
-
-impl GlobalCutoffs {
-    /// Adds a bulk revocation. `rev_below` must be higher than that of every existing one.
-    pub(crate) fn insert(&mut self, rev_below: LogIndex, cutoff: Arc<Cutoff>) {
-        self.cutoffs.insert(cutoff.index, (rev_below, cutoff));
-    }
-
-    /// Returns the log index before which all sessions are revoked, or 0 if `self` is empty.
-    pub(crate) fn floor(&self) -> LogIndex {
-        self.cutoffs
-            .values()
-            .next_back()
-            .map_or(0, |(rev_below, _)| *rev_below)
-    }
-
-    /// Returns the earliest bulk revocation that applies to the session created at `rev`.
-    pub(crate) fn earliest_cutoff(&self, rev: LogIndex) -> Option<&Arc<Cutoff>> {
-        self.cutoffs
-            .values()
-            .find(|(rev_below, _)| rev < *rev_below)
-            .map(|(_, cutoff)| cutoff)
-    }
-
-    /// Removes the oldest bulk revocation if all its sessions are marked as ended, and returns its
-    /// log index. `first_live` is the `rev` of the oldest session not yet marked as ended.
-    pub(crate) fn pop_obsolete(&mut self, first_live: Option<LogIndex>) -> Option<LogIndex> {
-        let oldest = self.cutoffs.first_entry()?;
-        let rev_below = oldest.get().0;
-        if first_live.is_some_and(|rev| rev < rev_below) {
-            None
-        } else {
-            Some(oldest.remove().1.index)
-        }
-    }
-
-    /// Whether the `rev_below` bounds strictly increase, and the lowest is above `first_live`.
-    pub(crate) fn is_consistent(&self, first_live: Option<LogIndex>) -> bool {
-        let floors: Vec<LogIndex> = self
-            .cutoffs
-            .values()
-            .map(|(rev_below, _)| *rev_below)
-            .collect();
-        let covers = |floor: &LogIndex| first_live.is_some_and(|rev| rev < *floor);
-        floors.is_sorted_by(|a, b| a < b) && floors.first().is_none_or(covers)
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.cutoffs.is_empty()
     }
 }

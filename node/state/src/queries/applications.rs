@@ -1,8 +1,11 @@
 //! Queries about applications.
 
-use crate::State;
 use crate::table::Record;
-use curfew_model::domain::{Application, LogIndex, UserGroup};
+use crate::{EXACT_COUNT_MAX, State};
+use curfew_model::command::EXPANDED_SESSIONS_MAX;
+use curfew_model::domain::{
+    Application, ApplicationScope, LogIndex, Session, SessionStatus, Timestamp, UserGroup,
+};
 use std::sync::Arc;
 
 // Key space 25: applications, keyed by the log index of their creation. Rows are immutable.
@@ -51,5 +54,74 @@ impl State {
     #[must_use]
     pub fn in_same_user_group(&self, a: &str, b: &str) -> bool {
         a == b || self.user_group(a) == self.user_group(b)
+    }
+
+    /// Counts an application's active sessions. Above [`EXACT_COUNT_MAX`], the count includes
+    /// sessions not yet marked as expired.
+    pub(crate) fn count_active_for_application(&self, name: &str, now: Timestamp) -> u64 {
+        let indexes = &self.indexes;
+        let revs = indexes.application_floor(name)..LogIndex::MAX;
+        match indexes.count_without_revoked_users(indexes.by_application.get(name), revs) {
+            count if count > EXACT_COUNT_MAX => count,
+            _ => self.count_active(indexes.application_revs(name, LogIndex::MAX), now),
+        }
+    }
+
+    /// Builds the scope with which the current entry revokes an application's `count` sessions.
+    pub(crate) fn application_scope(&self, name: &str, count: u64) -> ApplicationScope {
+        let rev_below = self.last_applied;
+        let oldest = |name| self.indexes.application_revs(name, rev_below).next();
+        let others = self
+            .indexes
+            .by_application
+            .names()
+            .filter(|other| *other != name);
+        let oldest_other = others.filter_map(oldest).min().unwrap_or(rev_below);
+        let oldest_own = oldest(name).unwrap_or(rev_below);
+        let revokes_all_earlier = count > EXPANDED_SESSIONS_MAX as u64 && oldest_own < oldest_other;
+        ApplicationScope {
+            name: name.to_owned(),
+            rev_below,
+            users: self.user_group(name),
+            list_from: if revokes_all_earlier {
+                oldest_other
+            } else {
+                oldest_own
+            },
+            revokes_all_earlier,
+        }
+    }
+
+    /// Lists the sessions that a retained revocation of an application ended, starting at `from`.
+    /// Reads at most `max` records, and also returns the `rev` to resume from.
+    #[must_use]
+    pub fn list_revoked_sessions(
+        &self,
+        scope: &ApplicationScope,
+        from: LogIndex,
+        max: usize,
+    ) -> (Vec<Session>, Option<LogIndex>) {
+        let sessions = self.indexes.by_application.get(&scope.name);
+        let mut revs = sessions.all(from.max(scope.list_from)..scope.rev_below);
+        let scanned = revs
+            .by_ref()
+            .take(max)
+            .filter_map(|rev| self.tables.sessions.get(rev));
+        let revoked = scanned.filter(|session| {
+            let status = self.session_status(session, self.last_applied_at());
+            matches!(status, SessionStatus::Ended(end) if end.index == scope.rev_below)
+        });
+        (revoked.collect(), revs.next())
+    }
+
+    /// Whether [`State::list_revoked_sessions`] still needs this tombstone (G3).
+    pub(crate) fn is_tombstone_listed(&self, rev: LogIndex) -> bool {
+        let end = self
+            .tables
+            .sessions
+            .get(rev)
+            .and_then(|session| session.ended);
+        end.and_then(|end| self.tables.revocations.get(end.index)?.application())
+            .is_some_and(|scope| rev >= scope.list_from)
     }
 }

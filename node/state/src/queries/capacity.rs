@@ -32,13 +32,12 @@ impl State {
     /// undoing a logout, so it must also be older than [`STORED_TOMBSTONE_RETENTION_MIN_MS`].
     pub(crate) fn tombstone_older_than(&self, age_ms: u64, now: Timestamp) -> Option<LogIndex> {
         let stored_age_ms = age_ms.max(STORED_TOMBSTONE_RETENTION_MIN_MS);
-        revs_older_than(&self.indexes.tombstones, age_ms, now)
-            .chain(revs_older_than(
-                &self.indexes.stored_tombstones,
-                stored_age_ms,
-                now,
-            ))
-            .next()
+        let oldest = |tombstones, age_ms| {
+            let rev = revs_older_than(tombstones, age_ms, now).next();
+            rev.filter(|rev| !self.is_tombstone_listed(*rev))
+        };
+        oldest(&self.indexes.tombstones, age_ms)
+            .or_else(|| oldest(&self.indexes.stored_tombstones, stored_age_ms))
     }
 }
 

@@ -158,7 +158,7 @@ impl State {
             Selector::SessionId(id) => by_id(id),
             Selector::Version(version) => by_id(&version.session_id),
             Selector::Token(token) => {
-                describe_sessions("revocation of", self.session_by_token(token))
+                describe_sessions("revocation of", self.session_to_revoke(token))
             }
             Selector::Listed(revs) => {
                 describe_sessions("revocation of", self.sessions_by_revs(revs))
@@ -172,6 +172,9 @@ impl State {
                 vec![format!(
                     "revocation of all sessions of user {user_id}{except}"
                 )]
+            }
+            Selector::Application(name) => {
+                vec![format!("revocation of all sessions of application {name}")]
             }
             Selector::IssuedBefore(time) => {
                 vec![format!("revocation of all sessions issued before {time}")]

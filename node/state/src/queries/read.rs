@@ -10,6 +10,7 @@ use crate::{
     EXACT_COUNT_MAX, EXPIRED_API_KEY_RETENTION_MS, EXPIRED_INVITATION_RETENTION_MS, State,
     TOMBSTONE_RETENTION_MIN_MS, USER_EXACT_COUNT_MAX,
 };
+use curfew_model::collections::prefix_index::key_prefix;
 use curfew_model::command::Selector;
 use curfew_model::domain::{
     ActivePolicy, ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Invitation, InvitationId, JwtTyp,
@@ -292,6 +293,23 @@ impl State {
         self.sessions_by_token(token).next()
     }
 
+    /// Looks up the session that a logout with this token ends, even if the token was replaced.
+    /// Never use this to authenticate.
+    #[must_use]
+    pub fn session_to_revoke(&self, token: &TokenHash) -> Option<Arc<Session>> {
+        let prefix = key_prefix(&token.0);
+        let candidates = (prefix, 0)..=(prefix, LogIndex::MAX);
+        let replaced = self
+            .indexes
+            .by_replaced_token
+            .range(candidates)
+            .rev()
+            .filter_map(|(_, rev)| self.session_by_rev(*rev))
+            .find(|session| session.replaced_tokens.contains(token));
+        let sessions = self.session_by_token(token).into_iter().chain(replaced);
+        sessions.max_by_key(|session| session.rev)
+    }
+
     /// Returns all sessions with this token, newest first.
     pub fn sessions_by_token(&self, token: &TokenHash) -> impl Iterator<Item = Arc<Session>> {
         self.indexes
@@ -420,24 +438,13 @@ impl State {
         limit: usize,
     ) -> (Vec<LogIndex>, Option<LogIndex>) {
         let mut revs = Vec::new();
-        for (scanned, rev) in self
-            .indexes
-            .live
-            .range(
-                range.start.max(self.indexes.global_cutoffs.floor()),
-                range.end,
-            )
-            .enumerate()
-        {
+        let from = range.start.max(self.indexes.application_floor(application));
+        let sessions = self.indexes.by_application.get(application);
+        for (scanned, rev) in sessions.live(from..range.end).enumerate() {
             if revs.len() == limit || scanned == SCAN_MAX {
                 return (revs, Some(rev));
             }
-            let session = self
-                .session_by_rev(rev)
-                .filter(|session| session.client_id == application);
-            if session
-                .is_some_and(|session| self.session_status(&session, now) == SessionStatus::Active)
-            {
+            if self.count_if_active(self.session_by_rev(rev), now) > 0 {
                 revs.push(rev);
             }
         }
@@ -469,14 +476,12 @@ impl State {
             Selector::Version(session) => {
                 self.count_if_active(self.session(&session.session_id), now)
             }
-            Selector::Token(token) => self.count_if_active(self.session_by_token(token), now),
+            Selector::Token(token) => self.count_if_active(self.session_to_revoke(token), now),
+            Selector::Application(name) => self.count_active_for_application(name, now),
             Selector::IssuedBefore(time) => {
                 self.count_active_below(self.first_rev_since(*time), now)
             }
-            Selector::Listed(revs) => revs
-                .iter()
-                .map(|rev| self.count_if_active(self.session_by_rev(*rev), now))
-                .sum(),
+            Selector::Listed(revs) => self.count_active(revs.iter().copied(), now),
             Selector::User(user) => {
                 let exempt_session = user
                     .except_session_id
@@ -486,6 +491,11 @@ impl State {
                     - self.count_if_active(exempt_session, now)
             }
         }
+    }
+
+    pub(super) fn count_active(&self, revs: impl Iterator<Item = LogIndex>, now: Timestamp) -> u64 {
+        revs.map(|rev| self.count_if_active(self.session_by_rev(rev), now))
+            .sum()
     }
 
     fn count_if_active(&self, session: Option<Arc<Session>>, now: Timestamp) -> u64 {
@@ -518,14 +528,9 @@ impl State {
         if upper_bound > EXACT_COUNT_MAX {
             return upper_bound;
         }
-        let from = self.indexes.global_cutoffs.floor();
-        let live = self
-            .indexes
-            .live
-            .range(from, rev.max(from))
-            .filter_map(|rev| self.session_by_rev(rev));
-        live.filter(|session| self.session_status(session, now) == SessionStatus::Active)
-            .count() as u64
+        let names = self.indexes.by_application.names();
+        let revs = names.flat_map(|name| self.indexes.application_revs(name, rev));
+        self.count_active(revs, now)
     }
 
     /// Returns the lowest log index such that all sessions created from there on started at or

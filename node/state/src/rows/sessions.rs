@@ -3,8 +3,8 @@
 use crate::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    Blob, EndCause, ImportOrigin, LogIndex, RevocationDetails, RevocationEntry, SealedSecret,
-    Session, SessionEnd, Timestamp,
+    ApplicationScope, Blob, EndCause, ImportOrigin, LogIndex, RevocationDetails, RevocationEntry,
+    SealedSecret, Session, SessionEnd, Timestamp,
 };
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -84,6 +84,8 @@ tagged! {
         1 => User(UserCutoff),
         /// All sessions with a `rev` below this index.
         2 => All(LogIndex),
+        /// One application's sessions that started before the cutoff.
+        3 => Application(Box<ApplicationScope>) since 24,
     }
 }
 
@@ -96,20 +98,21 @@ pub(crate) struct UserCutoff {
 }
 
 impl Cutoff {
-    /// Whether this revocation applies to the session created at `rev`. For a per-user revocation,
-    /// the caller must ensure that the session belongs to that user.
+    /// Whether this revocation applies to the session created at `rev`. The caller must ensure that
+    /// the session belongs to the revoked user or application.
     pub(crate) fn covers_rev(&self, rev: LogIndex) -> bool {
         match &self.scope {
             CutoffScope::User(user) => rev < self.index && user.except != Some(rev),
             CutoffScope::All(rev_below) => rev < *rev_below,
+            CutoffScope::Application(_) => rev < self.index,
         }
     }
 
-    /// Returns the affected user, or `None` for a global cutoff.
+    /// Returns the affected user, or `None` for a wider cutoff.
     pub(crate) fn user(&self) -> Option<&UserCutoff> {
         match &self.scope {
             CutoffScope::User(user) => Some(user),
-            CutoffScope::All(_) => None,
+            CutoffScope::All(_) | CutoffScope::Application(_) => None,
         }
     }
 

@@ -176,6 +176,13 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
         29 if seed < 50 => webhooks::change_webhook(name, WebhookChange::Remove),
         29 if seed < 100 => webhooks::change_webhook(name, WebhookChange::Skip(rev)),
         29 => Command::NoteDelivery(env.delivery(name, rev)),
+        30 => revoke(Selector::Application(
+            ["shop", "blog"][usize::from(seed % 2)].to_owned(),
+        )),
+        31 => Command::Start(Start {
+            client_id: "blog".to_owned(),
+            ..start
+        }),
         _ => Command::DeleteExpired(DeleteExpired { max: 3 }),
     }
 }
@@ -184,7 +191,7 @@ proptest! {
     #[test]
     fn invariants_hold_under_tight_limits(
         limits in (2u64..12, 1u64..4, 1u64..4, 200u64..2_000),
-        steps in prop::collection::vec((0u8..30, any::<u8>(), 0u64..8), 1..100),
+        steps in prop::collection::vec((0u8..32, any::<u8>(), 0u64..8), 1..100),
     ) {
         let mut env = TestEnv::with_policy(|policy| {
             let max;
@@ -194,6 +201,11 @@ proptest! {
         for (n, (kind, seed, minutes)) in (1..).zip(steps) {
             env.advance(minutes * MINUTE);
             env.run(build_command(&env, n, kind, seed));
+            let sessions = env.state.tables.sessions.range(..);
+            let active: Vec<_> = sessions.filter(|session| session.ended.is_none() && env.state.pending_revocation(session).is_none()).collect();
+            let anonymous = active.iter().filter(|session| session.user_id.is_none()).count();
+            let totals = env.state.active_session_totals();
+            prop_assert_eq!((totals.sessions, totals.anonymous), (active.len() as u64, anonymous as u64));
         }
         env.state.assert_consistent();
         let stored_sessions = env.state.tables.sessions.range(..).filter(|session| session.stored_key.is_some());

@@ -4,7 +4,7 @@
 use crate::client::send;
 use crate::feed::EventStream;
 use crate::node::{HttpNode, HttpSession, ROOT_KEY, node, start_node, start_with_default_timers};
-use curfew_verifier::{Refused, Verifier};
+use curfew_verifier::{Refused, Verified, Verifier};
 use serde_json::{Value, json};
 use test_support::wait_until;
 
@@ -113,25 +113,8 @@ fn outdated_jwt_is_rejected_but_can_be_exchanged() {
 fn verifier_rejects_outdated_jwt_after_confirmation() {
     let (node, _stopper) = start_with_default_timers("http-change-confirmed");
     let session = create_admin_session(node, "ada");
-    let url = format!("http://{}", node.api);
-    let verifier = Verifier::builder()
-        .nodes([url])
-        .api_key(ROOT_KEY)
-        .issuer("http://127.0.0.1:7400")
-        .start()
-        .expect("the verifier starts");
-    // The keys are fetched in a separate request, so they can arrive after the lease.
-    wait_until("the verifier is fresh and has the keys", || {
-        let status = verifier.status();
-        status.fresh && status.keys > 0
-    });
-    // On a busy machine, the verifier can be stale for a moment.
-    let verify = |jwt: &str| {
-        wait_until("the verifier is fresh", || match verifier.verify(jwt) {
-            Err(Refused::Stale { .. }) => None,
-            verdict => Some(verdict),
-        })
-    };
+    let verifier = start_verifier(node);
+    let verify = |jwt: &str| verify_when_fresh(&verifier, jwt);
     verify(&session.jwt).expect("the session is active");
     let update = demote_to_guest(node, &session, &json!({"confirm": "everywhere"}));
     // The first verdict after the confirmation must already reject the JWT.
@@ -161,4 +144,28 @@ fn confirm_requires_apply_now() {
     assert!(response.body.get("older_verifiers").is_none());
     node.authenticate(&json!({"session_jwt": session.jwt}))
         .expect(200, "");
+}
+
+pub(super) fn start_verifier(node: HttpNode) -> Verifier {
+    let url = format!("http://{}", node.api);
+    let verifier = Verifier::builder()
+        .nodes([url])
+        .api_key(ROOT_KEY)
+        .issuer("http://127.0.0.1:7400")
+        .start()
+        .expect("the verifier starts");
+    // The keys are fetched in a separate request, so they can arrive after the lease.
+    wait_until("the verifier is fresh and has the keys", || {
+        let status = verifier.status();
+        status.fresh && status.keys > 0
+    });
+    verifier
+}
+
+/// On a busy machine, the verifier can be stale for a moment.
+pub(super) fn verify_when_fresh(verifier: &Verifier, jwt: &str) -> Result<Verified, Refused> {
+    wait_until("the verifier is fresh", || match verifier.verify(jwt) {
+        Err(Refused::Stale { .. }) => None,
+        verdict => Some(verdict),
+    })
 }

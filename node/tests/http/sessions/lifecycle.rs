@@ -527,3 +527,21 @@ fn revocation_warns_about_a_malformed_session_id() {
         }
     }
 }
+
+#[test]
+fn token_replaced_by_a_step_up_still_logs_out() {
+    let node = node();
+    let session = node.create_session_with(&json!({"user_id": "replaced-token"}));
+    let path = format!("/v1/sessions/{}", session.id);
+    for method in ["otp", "hwk"] {
+        let factor = json!({"add_factor": {"method": method}});
+        node.request("PATCH", &path, Some(&factor)).expect(200, "");
+    }
+    let replaced = json!({"session_token": session.token});
+    node.authenticate(&replaced)
+        .expect(401, "session_not_found");
+    let response = node.post("/v1/sessions/revoke", &replaced).expect(200, "");
+    assert_eq!(response.body["revoked"], 1);
+    node.authenticate(&json!({"session_jwt": session.jwt}))
+        .expect(401, "session_revoked");
+}

@@ -1,6 +1,7 @@
 //! Tests for the session routes.
 
 mod anonymous;
+mod application_revocation;
 mod attacks;
 mod custom_tokens;
 mod devices;

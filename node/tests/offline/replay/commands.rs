@@ -33,7 +33,7 @@ macro_rules! commands {
 }
 
 commands! {
-    log_steps: Init, Expire, Revoke, FinalizeEndings, DeleteExpired, RetireNode,
+    log_steps: Init, Expire, FinalizeEndings, DeleteExpired, RetireNode,
         ResetRoot, RotateSigningKey, WithdrawSigningKey, RewrapSigningKeys,
         SetPolicy, CreateApiKey, NoteAccepting;
     generator: Start 6, RecoverClock 1, Note 1, SetIssuer 1, SetJwtTyp 1, Audit 3,
@@ -45,8 +45,7 @@ commands! {
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
-        BeginTimeline 2,
-        ConfirmArchive 2;
+        Revoke 2, BeginTimeline 2, ConfirmArchive 2;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -115,6 +114,11 @@ impl<'a> Generator<'a> {
             Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
             Kind::ShareAuditLog => Command::ShareAuditLog,
             Kind::BeginTimeline => Command::BeginTimeline(self.random_below(4)),
+            Kind::Revoke => Command::Revoke(Revoke {
+                selector: Selector::Application(self.application()),
+                reason: None,
+                revoked_by: "root".to_owned(),
+            }),
             Kind::ConfirmArchive => Command::ConfirmArchive,
             Kind::RaiseLevel => {
                 let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);

@@ -237,7 +237,7 @@ impl Model {
             (Command::Revoke(revoke), Some(outcome))
                 if matches!(
                     revoke.selector,
-                    Selector::User(_) | Selector::IssuedBefore(_)
+                    Selector::User(_) | Selector::IssuedBefore(_) | Selector::Application(_)
                 ) || *outcome != Outcome::Count(0) =>
             {
                 ExpectedOutcome::Exact(outcome.clone())
@@ -496,6 +496,7 @@ impl Model {
             changed_at: 0,
             actor,
             rotation: None,
+            replaced_tokens: Vec::new(),
         };
         self.sessions.insert(
             index,
@@ -697,6 +698,10 @@ impl Model {
             record.factors.remove(i);
         }
         record.factors.extend(patch.add_factor.clone());
+        if self.has_newest_format && patch.token.is_some_and(|token| token != record.token) {
+            record.replaced_tokens.insert(0, record.token);
+            record.replaced_tokens.truncate(16);
+        }
         record.token = patch.token.unwrap_or(record.token);
         Ok(Outcome::Session(Arc::new(record.clone())))
     }
@@ -783,9 +788,12 @@ impl Model {
     pub(super) fn revocable_sessions(&self, selector: &Selector) -> Vec<LogIndex> {
         let is_selected = |session: &&ModelSession| match selector {
             Selector::SessionId(id) => session.record.id == *id,
-            Selector::Token(token) => session.record.token == *token,
+            Selector::Token(token) => {
+                session.record.token == *token || session.record.replaced_tokens.contains(token)
+            }
             Selector::Version(expected) => session.record.id == expected.session_id,
             Selector::IssuedBefore(cutoff) => session.record.started_at < *cutoff,
+            Selector::Application(name) => session.record.client_id == *name,
             Selector::Listed(revs) => revs.contains(&session.record.rev),
             Selector::User(user) => {
                 session.record.user_id.as_ref() == Some(&user.user_id)
@@ -822,18 +830,22 @@ impl Model {
             }
             session.end = Some(end.clone());
             match selector {
-                Selector::User(_) | Selector::IssuedBefore(_) => {
+                Selector::User(_) | Selector::IssuedBefore(_) | Selector::Application(_) => {
                     session.pending_revocation = Some(index)
                 }
                 _ => session.record.ended = Some(end.clone()),
             }
         }
-        let is_bulk = matches!(selector, Selector::User(_) | Selector::IssuedBefore(_));
+        let is_bulk = matches!(
+            selector,
+            Selector::User(_) | Selector::IssuedBefore(_) | Selector::Application(_)
+        );
         if is_bulk && !revs.is_empty() {
             // `FinalizeEndings` also finalizes any expired sessions in the revocation's scope.
             let now = self.now;
             let is_in_scope = |session: &&mut ModelSession| match selector {
                 Selector::IssuedBefore(cutoff) => session.record.started_at < *cutoff,
+                Selector::Application(name) => session.record.client_id == *name,
                 Selector::User(user) => session.record.user_id.as_ref() == Some(&user.user_id),
                 Selector::SessionId(_)
                 | Selector::Version(_)

@@ -107,7 +107,7 @@ impl LogoutDetails {
     fn look_up(state: &State, logout: &Logout, now: Timestamp) -> Self {
         let session = match logout.scope {
             LogoutScope::Session(rev) => state.session_by_rev(rev),
-            LogoutScope::User | LogoutScope::All => None,
+            LogoutScope::User | LogoutScope::Application | LogoutScope::All => None,
         };
         let device = session.map(|session| DeviceRecord::new(state, session, now));
         let receipt = match &device {
@@ -179,7 +179,7 @@ struct ActivityPointView {
 struct LogoutView<'a> {
     #[serde(flatten)]
     revoked: RevocationDetailsView<'a>,
-    /// `session`, `user` or `all`.
+    /// `session`, `user`, `application`, or `all`.
     scope: &'static str,
     /// The number of sessions that were revoked.
     sessions: u64,
@@ -204,6 +204,7 @@ impl<'a> LogoutView<'a> {
             scope: match logout.scope {
                 LogoutScope::Session(_) => "session",
                 LogoutScope::User => "user",
+                LogoutScope::Application => "application",
                 LogoutScope::All => "all",
             },
             sessions: logout.sessions,

@@ -7,14 +7,16 @@ mod fan_out;
 
 use crate::format::cursor::{self, CursorKind};
 use crate::format::header::single_header;
-use crate::format::pagination::parse_page_params;
+use crate::format::pagination::parse_limit;
 use crate::format::query::Query;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::consistency::catch_up_if_strict;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
 use bytes::Bytes;
-use curfew_consensus::feed::{FreshnessFields, ListedRevocation, StaleMode, Stream, Subscription};
+use curfew_consensus::feed::{
+    FreshnessFields, ListCursor, ListedRevocation, StaleMode, Stream, Subscription, SupportedScopes,
+};
 use curfew_consensus::raft::{CatchUpError, Cluster};
 use curfew_model::domain::{LogIndex, Position};
 use curfew_service::confirmation::{check_stale_acceptance_capacity, record_stale_acceptance};
@@ -33,7 +35,7 @@ use std::time::Duration;
 /// The header in which an SSE client sends the last position that it received.
 static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The header in which a verifier lists the revocation scopes that it supports. A verifier that
-/// omits the header does not support the `change` scope.
+/// omits the header does not support the `change` and `application` scopes.
 static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
 const NONCE_MAX_BYTES: usize = 128;
 /// How long to spend checking whether the cluster's log has reached a client's position. If the
@@ -57,21 +59,22 @@ pub struct RevocationList<Revocation = ListedRevocation> {
 
 /// `GET /v1/revocations`. A stale node also responds, and reports that it is stale.
 pub(crate) async fn list(call: Call) -> HandlerResult {
-    let (limit, cursor) = parse_page_params(&call.query, CursorKind::Revocations)?;
+    let limit = parse_limit(&call.query)?;
+    let cursor = call.query.get("cursor").map(decode_cursor).transpose()?;
     let after = parse_position(call.query.get("after"), "after")?;
     let nonce = parse_nonce(call.query.get("nonce"))?;
     catch_up_if_strict(&call).await?;
     let cluster_id = call.shared.cluster.cluster_id();
     let after = cursor.or(after
         .filter(|after| Some(after.cluster) == cluster_id)
-        .map(|after| after.index));
+        .map(|after| ListCursor::after(after.index)));
     let page = call
         .shared
         .hub
         .list(
             after,
             limit,
-            supports_changes(call.headers())?,
+            supported_scopes(call.headers())?,
             call.service().visible_user_group()?,
         )
         .ok_or_else(problems::not_formed)?;
@@ -82,10 +85,28 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
             position: page.position.to_string(),
             nonce,
             freshness_fields: page.freshness_fields,
-            next_cursor: page
-                .next_after
-                .map(|after| cursor::encode(CursorKind::Revocations, after)),
+            next_cursor: page.next_cursor.map(encode_cursor),
         }))
+}
+
+/// Encodes a cursor. It has a second part only in the middle of a revoked application's sessions.
+fn encode_cursor(cursor: ListCursor) -> String {
+    let after = cursor::encode(CursorKind::Revocations, cursor.after);
+    match cursor.expand_from {
+        0 => after,
+        rev => after + &cursor::encode(CursorKind::Sessions, rev),
+    }
+}
+
+fn decode_cursor(text: &str) -> Result<ListCursor, Problem> {
+    let (after, rev) = text.split_at_checked(cursor::LENGTH).unwrap_or((text, ""));
+    Ok(ListCursor {
+        after: cursor::decode(CursorKind::Revocations, after)?,
+        expand_from: match rev {
+            "" => 0,
+            rev => cursor::decode(CursorKind::Sessions, rev)?,
+        },
+    })
 }
 
 /// `GET /v1/revocations/stream`. Streams Server-Sent Events, even if the cluster has no leader.
@@ -104,7 +125,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
             .api_key_hash
             .ok_or_else(|| Problem::new(Kind::ApiKeyMissing, "send an API key to open a stream"))?,
         verifier: parse_stale_mode(&call.query)?,
-        supports_changes: supports_changes(call.headers())?,
+        scopes: supported_scopes(call.headers())?,
         users: call.service().visible_user_group()?,
         nonce: parse_nonce(call.query.get("nonce"))?,
     };
@@ -244,11 +265,13 @@ impl AckRequest {
     }
 }
 
-/// Returns whether the caller supports `change` revocations, which invalidate only a session's
-/// older JWTs.
-fn supports_changes(headers: &HeaderMap) -> Result<bool, Problem> {
+pub(crate) fn supported_scopes(headers: &HeaderMap) -> Result<SupportedScopes, Problem> {
     let scopes = single_header(headers, &SCOPES)?.unwrap_or_default();
-    Ok(scopes.split(',').any(|scope| scope.trim() == "change"))
+    let has = |name| scopes.split(',').any(|scope| scope.trim() == name);
+    Ok(SupportedScopes {
+        change: has("change"),
+        application: has("application"),
+    })
 }
 
 pub(crate) fn parse_position(text: Option<&str>, name: &str) -> Result<Option<Position>, Problem> {

@@ -108,6 +108,7 @@ impl ReceiptDraft {
                 // A newer session may have reused the token.
                 let session = state
                     .sessions_by_token(&token)
+                    .chain(state.session_to_revoke(&token))
                     .find(|session| session.rev < index);
                 (ReceiptScope::Session, session, None, None)
             }

@@ -5,6 +5,7 @@ use super::session::session_revocation;
 use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
+use crate::limits::REVOCATION_HEADROOM_PER_SESSION;
 use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
 use curfew_model::command::{
     ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Revoke, Selector, SessionVersion, UserSelector,
@@ -46,13 +47,14 @@ impl State {
                 }
             }
             Selector::Token(token) => {
-                self.revoke_one(entry, self.session_by_token(&token), revoked)
+                self.revoke_one(entry, self.session_to_revoke(&token), revoked)
             }
             Selector::User(user) => self.revoke_user(entry, user, revoked),
             Selector::IssuedBefore(issued_before) => {
                 self.revoke_issued_before(entry, issued_before, revoked)
             }
             Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked),
+            Selector::Application(name) => self.revoke_application(entry, &name, revoked),
         }
     }
 
@@ -102,7 +104,7 @@ impl State {
         if active.is_empty() {
             return Ok(CommandResult::no_op());
         }
-        self.check_revocation_capacity()?;
+        self.check_revocation_headroom((active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION)?;
         self.publish_revocations(
             entry,
             active
@@ -157,24 +159,11 @@ impl State {
             except_session_id,
         });
         self.publish_revocations(entry, vec![Revocation::new(scope, revoked.reason.clone())]);
-        let RevocationDetails {
-            by: revoked_by,
-            reason,
-        } = revoked;
         let scope = CutoffScope::User(UserCutoff {
             user_id: user.user_id,
             except,
         });
-        let cutoff = Arc::new(Cutoff {
-            index: entry.index,
-            at: entry.at,
-            scope,
-            revoked_by,
-            reason,
-        });
-        self.record_bulk_logout(&cutoff, count);
-        self.indexes.users.add_cutoff(cutoff.clone());
-        self.tables.cutoffs.put(cutoff, &mut self.ledger);
+        self.add_cutoff(entry, scope, revoked, count);
         self.revoke_orphaned_impersonations(entry);
         Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
@@ -201,26 +190,54 @@ impl State {
                     revoked.reason.clone(),
                 )],
             );
-            let RevocationDetails {
-                by: revoked_by,
-                reason,
-            } = revoked;
-            let cutoff = Arc::new(Cutoff {
-                index: entry.index,
-                at: entry.at,
-                scope: CutoffScope::All(rev_below),
-                revoked_by,
-                reason,
-            });
-            self.record_bulk_logout(&cutoff, count);
-            self.indexes
-                .global_cutoffs
-                .insert(rev_below, cutoff.clone());
-            self.tables.cutoffs.put(cutoff, &mut self.ledger);
+            self.add_cutoff(entry, CutoffScope::All(rev_below), revoked, count);
             self.revoke_orphaned_impersonations(entry);
         }
         self.add_exclusion(None, &ExclusionTarget::All, rev_below);
         Ok(CommandResult::applied(StoredOutcome::Count(count)))
+    }
+
+    /// Revokes an application's sessions by writing a single `Cutoff` row.
+    fn revoke_application(
+        &mut self,
+        entry: Entry,
+        name: &str,
+        revoked: RevocationDetails,
+    ) -> Result<CommandResult, Rejection> {
+        let count = self.count_active_for_application(name, entry.at);
+        if count > 0 {
+            self.check_revocation_capacity()?;
+            let scope = Box::new(self.application_scope(name, count));
+            let published = RevocationScope::Application(scope.clone());
+            self.publish_revocations(
+                entry,
+                vec![Revocation::new(published, revoked.reason.clone())],
+            );
+            self.add_cutoff(entry, CutoffScope::Application(scope), revoked, count);
+            self.revoke_orphaned_impersonations(entry);
+        }
+        self.add_exclusion(Some(name), &ExclusionTarget::All, entry.index);
+        Ok(CommandResult::applied(StoredOutcome::Count(count)))
+    }
+
+    /// Stores a bulk revocation of `count` sessions.
+    pub(super) fn add_cutoff(
+        &mut self,
+        entry: Entry,
+        scope: CutoffScope,
+        revoked: RevocationDetails,
+        count: u64,
+    ) {
+        let cutoff = Arc::new(Cutoff {
+            index: entry.index,
+            at: entry.at,
+            scope,
+            revoked_by: revoked.by,
+            reason: revoked.reason,
+        });
+        self.record_bulk_logout(&cutoff, count);
+        self.indexes.add_cutoff(cutoff.clone());
+        self.tables.cutoffs.put(cutoff, &mut self.ledger);
     }
 
     /// Resolves the session to exempt from a user's revocation. Only an active session of that user

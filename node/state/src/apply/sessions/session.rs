@@ -5,11 +5,11 @@ use super::eviction::{AddedData, EVICTION_PLAN_LEVEL};
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::index::live_sessions::UserHash;
-use crate::limits::TOMBSTONE_EVICTIONS_PER_START;
+use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
 use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::StoredOutcome;
 use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
-use curfew_model::codec::APPLICATIONS_LEVEL;
+use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
     CONSOLE_CLIENT_ID, ChangeScope, EndCause, EvictionDetails, LimitMode, LogIndex, Revocation,
@@ -134,7 +134,8 @@ impl State {
     /// Finds the login that this one replaces, if the caller is allowed to revoke it.
     fn find_previous_login(&mut self, entry: Entry, start: &Start) -> Option<Arc<Session>> {
         let previous = start.previous_login.as_ref()?;
-        self.find_active_or_finalize(entry, &previous.token)
+        let token = self.session_to_revoke(&previous.token)?.token;
+        self.find_active_or_finalize(entry, &token)
             .filter(|session| {
                 let may_revoke =
                     previous.allow_any_application || session.client_id == start.client_id;
@@ -192,6 +193,7 @@ impl State {
             changed_at: 0,
             actor: None,
             rotation: start.rotation.then(Rotation::default),
+            replaced_tokens: Vec::new(),
         }
     }
 
@@ -355,10 +357,9 @@ impl State {
 const REASON_NEW_LOGIN: &str = "new login in the same browser";
 
 fn is_previous_login(session: &Session, start: &Start) -> bool {
-    start
-        .previous_login
-        .as_ref()
-        .is_some_and(|previous| previous.token == session.token)
+    start.previous_login.as_ref().is_some_and(|previous| {
+        previous.token == session.token || session.replaced_tokens.contains(&previous.token)
+    })
 }
 
 /// Whether `sessions_per_user_max` applies to a session.
@@ -434,12 +435,16 @@ impl State {
         } else {
             old.changed_at
         };
-        let new = Session {
+        let mut new = Session {
             last_seen_at,
             factors,
             changed_at,
             ..apply_patch(&old, patch)
         };
+        if new.token != old.token && self.has_level(APPLICATION_CUTOFF_LEVEL) {
+            new.replaced_tokens.insert(0, old.token);
+            new.replaced_tokens.truncate(REPLACED_TOKENS_MAX);
+        }
         if patchable_bytes(&new) > patchable_bytes(&old) {
             self.check_session_byte_limits(&old.client_id)?;
         }

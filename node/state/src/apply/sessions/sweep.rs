@@ -116,7 +116,8 @@ impl State {
         while pruned < max as u64
             && let Some(index) = self.prunable_revocation(now)
         {
-            self.tables.revocations.remove(index, &mut self.ledger);
+            let row = self.tables.revocations.remove(index, &mut self.ledger);
+            self.indexes.revocation_records -= row.map_or(0, |row| row.record_count());
             floor = floor.max(index);
             pruned += 1;
         }

@@ -4,13 +4,14 @@
 use crate::apply::Entry;
 use crate::apply::signing_keys::{as_withdrawn, init_keyring};
 use crate::index::live_sessions::UserHash;
-use crate::rows::{Cutoff, CutoffScope};
+use crate::rows::CutoffScope;
 use crate::{REVOCATIONS_MAX, State};
+use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{Event, LISTED_SESSIONS_MAX, Rejection};
 use curfew_model::domain::{
-    AllScope, EndCause, ExpiryDetails, Keyring, LogIndex, Revocation, RevocationEntry,
-    RevocationScope, RevokedSession, Session, SessionDeadline, SessionEnd, SessionId,
-    SessionStatus, SigningKeyRecord, SigningKeyScope, StateLimit, Timestamp,
+    AllScope, EndCause, ExpiryDetails, Keyring, LogIndex, Revocation, RevocationDetails,
+    RevocationEntry, RevocationScope, RevokedSession, Session, SessionDeadline, SessionEnd,
+    SessionId, SessionStatus, SigningKeyRecord, SigningKeyScope, StateLimit, Timestamp,
 };
 use curfew_model::paging::page_size;
 use std::sync::Arc;
@@ -120,6 +121,7 @@ impl State {
             self.activity.record_end(session, &end);
         }
         self.track_session_end(session, &end);
+        self.report_application_logout(session, &end);
         self.observe_end(session);
         let has_expired = matches!(end.cause, EndCause::Expired(_));
         if !has_expired {
@@ -140,8 +142,38 @@ impl State {
         }
     }
 
+    /// Reports a session of a revoked application to the consumers that expect individual sessions.
+    fn report_application_logout(&mut self, session: &Session, end: &SessionEnd) {
+        let cutoff = self.indexes.earliest_cutoff(session).cloned();
+        let Some(cutoff) = cutoff else { return };
+        let CutoffScope::Application(scope) = &cutoff.scope else {
+            return;
+        };
+        if end.index == cutoff.index {
+            let entry = Entry {
+                index: self.last_applied,
+                at: cutoff.at,
+            };
+            let revocation = Revocation::for_session(session, scope.users, cutoff.reason.clone());
+            self.enqueue_for_webhooks(entry, revocation.as_slice());
+        } else if session.user_id.is_none() && session.stored_key.is_some() {
+            // An evicted session leaves no tombstone from which an export could list it.
+            self.record_early_expiry(session.id, cutoff.at);
+        }
+    }
+
     pub(crate) fn check_revocation_capacity(&self) -> Result<(), Rejection> {
-        if self.tables.revocations.len() < REVOCATIONS_MAX {
+        self.check_revocation_headroom(0)
+    }
+
+    /// Fails unless more than `headroom` revocations remain before the limit.
+    pub(super) fn check_revocation_headroom(&self, headroom: usize) -> Result<(), Rejection> {
+        let used = if self.has_level(APPLICATION_CUTOFF_LEVEL) {
+            self.indexes.revocation_records + headroom
+        } else {
+            self.tables.revocations.len()
+        };
+        if used < REVOCATIONS_MAX {
             Ok(())
         } else {
             Err(Rejection::Overloaded(StateLimit::Revocations))
@@ -205,8 +237,15 @@ impl State {
             until,
             revocations: [existing, revocations].concat(),
         });
-        self.tables.revocations.put(row.clone(), &mut self.ledger);
+        self.put_revocations(row.clone());
         self.ledger.emit_revocations(row);
+    }
+
+    fn put_revocations(&mut self, row: Arc<RevocationEntry>) {
+        let replaced = self.tables.revocations.get(row.index);
+        self.indexes.revocation_records -= replaced.map_or(0, |row| row.record_count());
+        self.indexes.revocation_records += row.record_count();
+        self.tables.revocations.put(row, &mut self.ledger);
     }
 
     /// Lists the sessions that a revocation will affect. Returns an empty list if there are too
@@ -222,7 +261,9 @@ impl State {
                 .filter(|session| Some(session.id) != scope.except_session_id)
                 .take(page_size(LISTED_SESSIONS_MAX) + 1)
                 .collect(),
-            RevocationScope::All(_) | RevocationScope::Key(_) => Vec::new(),
+            RevocationScope::All(_) | RevocationScope::Key(_) | RevocationScope::Application(_) => {
+                Vec::new()
+            }
         };
         if sessions.len() > page_size(LISTED_SESSIONS_MAX) {
             return Vec::new();
@@ -273,20 +314,11 @@ impl State {
         );
         let count = self.indexes.count_active_below(rev_below);
         if count > 0 {
-            let revoked_by = OPERATOR.to_owned();
-            let reason = Some(reason.to_owned());
-            let cutoff = Arc::new(Cutoff {
-                index: entry.index,
-                at: entry.at,
-                scope: CutoffScope::All(rev_below),
-                revoked_by,
-                reason,
-            });
-            self.record_bulk_logout(&cutoff, count);
-            self.indexes
-                .global_cutoffs
-                .insert(rev_below, cutoff.clone());
-            self.tables.cutoffs.put(cutoff, &mut self.ledger);
+            let revoked = RevocationDetails {
+                by: OPERATOR.to_owned(),
+                reason: Some(reason.to_owned()),
+            };
+            self.add_cutoff(entry, CutoffScope::All(rev_below), revoked, count);
         }
     }
 
@@ -316,7 +348,7 @@ impl State {
             until,
             revocations,
         });
-        self.tables.revocations.put(row.clone(), &mut self.ledger);
+        self.put_revocations(row.clone());
         self.ledger.emit(Event::Revoked(row));
     }
 

@@ -136,6 +136,7 @@ impl State {
             .filter(|session| session.ended.is_some())
             .skip(TOMBSTONES_PER_KEY_MAX)
             .map(|session| session.rev)
+            .filter(|rev| !self.is_tombstone_listed(*rev))
             .collect();
         old.into_iter().for_each(|rev| self.remove_tombstone(rev));
     }

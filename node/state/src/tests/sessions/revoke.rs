@@ -330,3 +330,16 @@ fn list_of_active_sessions_omits_revoked_ones() {
     assert_eq!(ids(true), [2, 4]);
     assert_eq!(ids(false), [1, 2, 3, 4]);
 }
+
+#[test]
+fn limit_counts_records_and_stops_lists_first() {
+    let mut env = TestEnv::at_newest_level();
+    let revs: Vec<_> = (1..=4).map(|n| env.start("ann", n).rev).collect();
+    let list = |from: usize, to: usize| revoke(Selector::Listed(revs[from..to].to_vec()));
+    env.run(list(0, 2));
+    env.state.indexes.revocation_records += crate::REVOCATIONS_MAX - 3;
+    let full = Outcome::Rejected(Rejection::Overloaded(StateLimit::Revocations));
+    assert_eq!(env.run(list(2, 4)), full);
+    assert_eq!(env.run(list(2, 3)), Outcome::Count(1));
+    assert_eq!(env.run(list(3, 4)), full);
+}
