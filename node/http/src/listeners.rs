@@ -206,7 +206,7 @@ fn listen(
             let dispatcher = dispatcher.clone();
             async move {
                 match dispatcher.node.get() {
-                    Some(shared) => handle_request(shared.clone(), &path, request, payload).await,
+                    Some(shared) => handle_request(shared, &path, request, payload).await,
                     None => dispatcher.startup.handle(&path, &request),
                 }
             }

@@ -1595,7 +1595,7 @@ fn end_causes_and_scopes_match_golden_bytes() {
         }),
     ];
     // Newer scopes are compared in the test for their format level.
-    let newer_tags = [5];
+    let newer_tags = [5, 6];
     let ends = session_ends();
     let lines = ends.iter().map(|end| {
         golden_line(

@@ -2,6 +2,8 @@
 //! waits until the node has reached the position that the client sent.
 //!
 //! `service/src/auth/mod.rs` identifies the caller.
+//!
+//! Steps that a session check doesn't need are boxed, because each request copies its whole future.
 
 use super::body::has_body;
 use super::call::{Call, Effect};
@@ -108,12 +110,12 @@ impl Call {
             check_headers(route, call.headers())?;
         }
         if needs_catch_up {
-            call.service().catch_up().await?;
+            Box::pin(call.service().catch_up()).await?;
         }
         match route.effect {
             Effect::Read => call.wait_for_position().await?,
             Effect::Write | Effect::StrictWrite | Effect::ClusterChange => {
-                call.read_idempotency_key().await?
+                Box::pin(call.read_idempotency_key()).await?
             }
             Effect::Immediate => {}
         }
@@ -122,7 +124,7 @@ impl Call {
 
     /// Authenticates the caller and checks its scope.
     async fn identify(&mut self, access: RouteAccess) -> Result<Caller, Problem> {
-        let shared = self.shared.clone();
+        let shared = &self.shared;
         let (scope, caller) = match access {
             RouteAccess::Open | RouteAccess::Provider => return Ok(Caller::UNAUTHENTICATED),
             RouteAccess::AnyKey => return self.identify_by_key_or_cookie().await,
@@ -139,9 +141,10 @@ impl Call {
                 shared.identify(&proxy_key_hash(self.headers())?).await?,
             ),
             RouteAccess::Client(scope) => {
+                let shared = shared.clone();
                 let is_known = |hash: &SecretHash| shared.is_known_api_key(hash);
                 let ClientApiKey { hash, client_ids } =
-                    oauth_client::extract_api_key(self, is_known).await?;
+                    Box::pin(oauth_client::extract_api_key(self, is_known)).await?;
                 let caller = shared.identify(&hash).await?;
                 caller.require_scope(scope)?;
                 if client_ids.is_empty() || client_ids.iter().any(|id| caller.matches_client_id(id))
@@ -157,7 +160,7 @@ impl Call {
 
     async fn identify_by_key_or_cookie(&self) -> Result<Caller, Problem> {
         match self.checked_console_token()? {
-            Some(token) => self.shared.identify_console(token).await,
+            Some(token) => Box::pin(self.shared.identify_console(token)).await,
             None => {
                 let key = bearer_token(self.headers())?;
                 let result = self.shared.identify(&tokens::hash_api_key(key)).await;

@@ -255,7 +255,7 @@ pub(crate) async fn read_body(
             ),
         )
     };
-    wait::timeout(BODY_TIMEOUT, body_future)
+    Box::pin(wait::timeout(BODY_TIMEOUT, body_future))
         .await
         .map_err(timeout_error)?
 }

@@ -63,9 +63,8 @@ impl Call {
         if self.shared.cluster.cluster_id() != Some(position.cluster) {
             return Ok(());
         }
-        self.shared
-            .cluster
-            .wait_for_applied(position.index, POSITION_TIMEOUT)
+        let cluster = &self.shared.cluster;
+        Box::pin(cluster.wait_for_applied(position.index, POSITION_TIMEOUT))
             .await
             .map_err(Problem::from)?;
         self.service().revalidate_caller()

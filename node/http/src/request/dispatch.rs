@@ -25,6 +25,7 @@ use curfew_telemetry::names;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::field::display;
@@ -42,13 +43,13 @@ static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const REQUEST_ID_MAX: usize = 128;
 
 pub(crate) async fn handle_request(
-    shared: Arc<ApiContext>,
+    shared: &Arc<ApiContext>,
     path: &PathRoutes,
     request: HttpRequest,
     payload: Payload,
 ) -> HttpResponse {
-    let info = RequestInfo::new(&shared, path, &request);
-    let mut audit_guard = info.audit_guard(&shared, &request);
+    let info = RequestInfo::new(shared, path, &request);
+    let mut audit_guard = info.audit_guard(shared, &request);
     let is_idempotent = info.is_write && request.headers().contains_key(&IDEMPOTENCY_KEY);
     let is_upgrade = is_upgrade_request(&request);
     let recipient = path.error_recipient(&info.method, request.headers());
@@ -91,12 +92,12 @@ pub(crate) async fn handle_request(
                 .head_mut()
                 .set_connection_type(ConnectionType::Close);
         }
-        info.record_response(&shared, &response);
+        info.record_response(shared, &response);
         audit_guard.status = response.status().as_u16();
         drop(audit_guard);
         response
     };
-    work.instrument(info.span()).await
+    pin!(work).instrument(info.span()).await
 }
 
 /// Returns whether the client requests a protocol upgrade, as Java's HTTP client does on its first

@@ -22,7 +22,8 @@ pub const API_KEY_MAX_BYTES: usize = 512;
 pub fn is_api_key(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= API_KEY_MAX_BYTES
-        && text.bytes().all(|b| b.is_ascii_graphic() && b != b',')
+        // Without an early exit, the compiler checks many bytes at once.
+ && text.bytes().fold(true, |valid, b| valid & b.is_ascii_graphic() & (b != b','))
 }
 
 impl Service {
@@ -98,7 +99,7 @@ impl Service {
     pub(crate) async fn catch_up_for_unknown_caller(&self) -> Result<(), Problem> {
         let permit = self.unknown_key_permits.try_acquire();
         let _permit = permit.map_err(|_| Problem::from(BarrierError::Overloaded))?;
-        self.cluster.barrier().await?;
+        Box::pin(self.cluster.barrier()).await?;
         Ok(())
     }
 }

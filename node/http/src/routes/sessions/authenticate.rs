@@ -31,7 +31,7 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
     let request = validate_request(call.json().await?)?;
     if request.extend_ms.is_some() {
         call.caller.require_scope(ApiScope::SessionsWrite)?;
-        call.read_idempotency_key().await?;
+        Box::pin(call.read_idempotency_key()).await?;
     }
     let cache_key = is_cacheable(&request).then(|| request.credential.cache_key());
     if let Some(response) = cache_key
@@ -47,7 +47,7 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
         data,
         valid_until,
         extension,
-    } = call.service().authenticate(&request).await?;
+    } = Box::pin(call.service().authenticate(&request)).await?;
     let body = serialize_auth_response(&session, jwt.as_ref(), data.as_ref())?;
     if let Some(cache_key) = &cache_key {
         let entry = CacheCandidate {
