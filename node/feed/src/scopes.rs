@@ -34,7 +34,7 @@ pub(crate) fn expand(
     from: LogIndex,
     max: usize,
 ) -> (RevocationEntry, Option<LogIndex>) {
-    let (sessions, next) = view.read().list_revoked_sessions(scope, from, max);
+    let (sessions, next) = view.read().list_revoked_sessions(scope, from, max, false);
     let mut revocations = Vec::new();
     if from == 0 {
         revocations.extend(scope.unlisted_scope().map(|all| Revocation::new(all, None)));

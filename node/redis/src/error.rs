@@ -110,7 +110,8 @@ impl CommandError {
             match exceeded {
                 LimitExceeded::ArgSize(bytes) => format!(
                     "ERR the value has {bytes} bytes, and the policy allows {arg_max_bytes}; \
-                 store less in the session, or raise session_data_max_bytes with `curfew policy set`"
+                 store less in the session, or raise session_data_max_bytes with `curfew policy set` \
+                 to at most 1 MiB"
                 ),
                 LimitExceeded::RequestSize => {
                     "ERR the command has too many bytes; send its keys in several commands"

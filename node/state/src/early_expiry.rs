@@ -125,7 +125,7 @@ impl State {
         }
     }
 
-    pub(crate) fn record_early_expiry(&mut self, session_id: SessionId, expires_at: Timestamp) {
+    fn record_early_expiry(&mut self, session_id: SessionId, expires_at: Timestamp) {
         if !self.has_level(SEQUENCE_IDS_LEVEL) {
             return;
         }

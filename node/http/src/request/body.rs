@@ -115,8 +115,13 @@ impl Call {
 
     /// Adds the name of the limiting setting to an error about oversized session data.
     fn add_setting_hint(&self, problem: Problem) -> Problem {
-        if problem.kind() == Kind::BodyTooLarge && self.body_limit == BodyLimit::Data {
-            let detail = format!("{} (set by session_data_max_bytes)", problem.detail());
+        let settings = match self.body_limit {
+            BodyLimit::Data => "session_data_max_bytes",
+            BodyLimit::StandardPlusData => "api.body_max_bytes and session_data_max_bytes",
+            BodyLimit::Standard | BodyLimit::Batch => return problem,
+        };
+        if problem.kind() == Kind::BodyTooLarge {
+            let detail = format!("{} (set by {settings})", problem.detail());
             Problem::new(Kind::BodyTooLarge, detail)
         } else {
             problem

@@ -12,13 +12,15 @@ use std::ops::Range;
 pub struct SessionSets {
     with_user: SessionBitmap,
     anonymous: SessionBitmap,
-    ended: SessionBitmap,
+    ended_with_user: SessionBitmap,
+    ended_anonymous: SessionBitmap,
 }
 
 impl SessionSets {
     fn set_for(&mut self, session: &Session) -> &mut SessionBitmap {
         match (&session.ended, &session.user_id) {
-            (Some(_), _) => &mut self.ended,
+            (Some(_), Some(_)) => &mut self.ended_with_user,
+            (Some(_), None) => &mut self.ended_anonymous,
             (None, Some(_)) => &mut self.with_user,
             (None, None) => &mut self.anonymous,
         }
@@ -45,8 +47,22 @@ impl SessionSets {
     }
 
     /// Returns the live and ended sessions in `revs`, oldest first.
-    pub fn all(&self, revs: Range<LogIndex>) -> impl Iterator<Item = LogIndex> {
-        merge(self.ended.range(revs.start, revs.end), self.live(revs))
+    pub fn all(
+        &self,
+        revs: Range<LogIndex>,
+        with_anonymous: bool,
+    ) -> impl Iterator<Item = LogIndex> {
+        let anonymous_end = if with_anonymous { revs.end } else { 0 };
+        merge(
+            merge(
+                self.with_user.range(revs.start, revs.end),
+                self.ended_with_user.range(revs.start, revs.end),
+            ),
+            merge(
+                self.anonymous.range(revs.start, anonymous_end),
+                self.ended_anonymous.range(revs.start, anonymous_end),
+            ),
+        )
     }
 }
 

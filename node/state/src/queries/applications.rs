@@ -100,9 +100,10 @@ impl State {
         scope: &ApplicationScope,
         from: LogIndex,
         max: usize,
+        with_anonymous: bool,
     ) -> (Vec<Session>, Option<LogIndex>) {
         let sessions = self.indexes.by_application.get(&scope.name);
-        let mut revs = sessions.all(from.max(scope.list_from)..scope.rev_below);
+        let mut revs = sessions.all(from.max(scope.list_from)..scope.rev_below, with_anonymous);
         let scanned = revs
             .by_ref()
             .take(max)

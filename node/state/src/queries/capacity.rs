@@ -16,28 +16,31 @@ impl State {
         let used = self.tables.sessions.len() as u64 - self.anonymous_session_count();
         // Count evictable tombstones only until `threshold` is reached. Usually, none are needed.
         let needed = (used + threshold).saturating_sub(max);
-        let evictable = revs_older_than(&self.indexes.tombstones, TOMBSTONE_RETENTION_MIN_MS, now)
-            .chain(revs_older_than(
-                &self.indexes.stored_tombstones,
-                STORED_TOMBSTONE_RETENTION_MIN_MS,
-                now,
-            ))
+        let evictable = self
+            .deletable_tombstones(TOMBSTONE_RETENTION_MIN_MS, now)
             .take(usize::try_from(needed).unwrap_or(usize::MAX));
         let capacity = (max + evictable.count() as u64).saturating_sub(used);
         // A login can evict an anonymous session even if a lowered limit is already exceeded.
         Some(capacity.max(self.anonymous_session_count())).filter(|capacity| *capacity < threshold)
     }
 
-    /// Finds a tombstone older than `age_ms`. A stored session's tombstone stops slow requests from
-    /// undoing a logout, so it must also be older than [`STORED_TOMBSTONE_RETENTION_MIN_MS`].
     pub(crate) fn tombstone_older_than(&self, age_ms: u64, now: Timestamp) -> Option<LogIndex> {
+        self.deletable_tombstones(age_ms, now).next()
+    }
+
+    /// Lists tombstones older than `age_ms`. A stored session's tombstone stops slow requests from
+    /// undoing a logout, so it must also be older than [`STORED_TOMBSTONE_RETENTION_MIN_MS`].
+    /// Each kind is deleted in order, so none can be deleted while the feed needs the oldest.
+    fn deletable_tombstones(&self, age_ms: u64, now: Timestamp) -> impl Iterator<Item = LogIndex> {
         let stored_age_ms = age_ms.max(STORED_TOMBSTONE_RETENTION_MIN_MS);
-        let oldest = |tombstones, age_ms| {
-            let rev = revs_older_than(tombstones, age_ms, now).next();
-            rev.filter(|rev| !self.is_tombstone_listed(*rev))
-        };
-        oldest(&self.indexes.tombstones, age_ms)
-            .or_else(|| oldest(&self.indexes.stored_tombstones, stored_age_ms))
+        let is_listed = |(_, rev): &(Timestamp, LogIndex)| self.is_tombstone_listed(*rev);
+        [
+            (&self.indexes.tombstones, age_ms),
+            (&self.indexes.stored_tombstones, stored_age_ms),
+        ]
+        .into_iter()
+        .filter(move |(tombstones, _)| !tombstones.first().is_some_and(is_listed))
+        .flat_map(move |(tombstones, age_ms)| revs_older_than(tombstones, age_ms, now))
     }
 }
 

@@ -28,6 +28,8 @@ use tokio::task::spawn_blocking;
 const REVOCATIONS_MAX: usize = 100_000;
 /// Maximum number of changed sessions per response (about 45 MB).
 const CHANGED_SESSIONS_MAX: usize = 500_000;
+/// Maximum number of session records to read for a caller that needs applications expanded.
+const EXPANSION_SCAN_MAX: usize = 500_000;
 const TOO_MANY_REVOCATIONS: &str = "too much has ended since that position";
 
 /// Returns everything that ended after the `after` position. The `until` parameter is that
@@ -138,12 +140,12 @@ impl ExportSnapshot {
         state: &State,
         scopes: SupportedScopes,
     ) -> Result<Self, Problem> {
-        let mut remaining = REVOCATIONS_MAX;
+        let mut remaining = EXPANSION_SCAN_MAX;
         for entry in &mut self.revocations {
             let Some(scope) = scopes.application_to_expand(entry) else {
                 continue;
             };
-            let (sessions, None) = state.list_revoked_sessions(scope, 0, remaining) else {
+            let (sessions, None) = state.list_revoked_sessions(scope, 0, remaining, true) else {
                 return Err(gap_error(TOO_MANY_REVOCATIONS));
             };
             remaining -= sessions.len();

@@ -142,23 +142,15 @@ impl State {
         }
     }
 
-    /// Reports a session of a revoked application to the consumers that expect individual sessions.
+    /// Reports a session of a revoked application to webhooks, which expect individual sessions.
     fn report_application_logout(&mut self, session: &Session, end: &SessionEnd) {
-        let cutoff = self.indexes.earliest_cutoff(session).cloned();
-        let Some(cutoff) = cutoff else { return };
-        let CutoffScope::Application(scope) = &cutoff.scope else {
-            return;
-        };
-        if end.index == cutoff.index {
-            let entry = Entry {
-                index: self.last_applied,
-                at: cutoff.at,
-            };
+        if let Some(cutoff) = self.tables.cutoffs.get(end.index)
+            && let CutoffScope::Application(scope) = &cutoff.scope
+            && scope.name == session.client_id
+        {
+            let index = self.last_applied;
             let revocation = Revocation::for_session(session, scope.users, cutoff.reason.clone());
-            self.enqueue_for_webhooks(entry, revocation.as_slice());
-        } else if session.user_id.is_none() && session.stored_key.is_some() {
-            // An evicted session leaves no tombstone from which an export could list it.
-            self.record_early_expiry(session.id, cutoff.at);
+            self.enqueue_for_webhooks(Entry { index, at: end.at }, revocation.as_slice());
         }
     }
 

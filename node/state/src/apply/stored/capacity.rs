@@ -9,6 +9,7 @@ use crate::limits::{
     ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START, TOMBSTONES_PER_KEY_MAX,
 };
 use crate::rows::SessionData;
+use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{Outcome, Rejection, SWEEP_ENTRY_MAX};
 use curfew_model::domain::{Blob, LogIndex, Session, StateLimit};
 use std::sync::Arc;
@@ -18,7 +19,13 @@ impl State {
     /// session had no JWT.
     pub(crate) fn evict_anonymous_session(&mut self, entry: Entry, session: &Session) {
         assert!(session.user_id.is_none(), "the session must be anonymous");
-        self.mark_ended(session, eviction_record(entry));
+        // A revoked stored session needs its tombstone, which blocks late saves.
+        let needs_tombstone = session.stored_key.is_some()
+            && self.has_level(APPLICATION_CUTOFF_LEVEL)
+            && self.pending_revocation(session).is_some();
+        if !(needs_tombstone && self.finalize_session(entry, session.rev)) {
+            self.mark_ended(session, eviction_record(entry));
+        }
     }
 
     /// Evicts the oldest anonymous session, preferring those that were never modified. Returns

@@ -186,3 +186,14 @@ fn many_small_anonymous_sessions_do_not_block_large_value() {
     assert_eq!(env.state.anonymous_session_count(), 100);
     env.state.assert_consistent();
 }
+
+#[test]
+fn evicting_a_revoked_session_keeps_its_tombstone() {
+    let mut env = cluster_at_level(24, |policy| policy.visitors_max = 1);
+    env.add_anonymous(1..=1, 10);
+    let read = env.read_key(1);
+    env.run(revoke(Selector::Application("shop".to_owned())));
+    env.add_anonymous(2..=2, 10);
+    env.put(EXPRESS, read, 1, "", "late save");
+    assert_eq!(env.lookup(1), None);
+}
