@@ -76,8 +76,7 @@ def without_nodes_users_stay_logged_in(shop: Shop) -> None:
                 assert response.headers["access-control-allow-origin"] == FRIEND, response
     assert shop.ask("GET /hello", bearer(gateway_jwt())).expect(200).text == "nobody"
     fail(shop, Fault.NONE, Fault.NONE)
-    # A circuit breaker pauses after a slow failure and doesn't retry its probe, so the 503s may continue briefly.
-    until("the outage ends", lambda: it if (it := shop.ask("GET /me", unknown)).status != 503 else None).expect(200)
+    shop.me(unknown)
 
 
 @row("sessions", "network", alone=True)
