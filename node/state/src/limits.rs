@@ -23,7 +23,7 @@ pub(crate) const USER_EXACT_COUNT_MAX: u64 = 10_000;
 /// The maximum number of retained revocations. New ones are rejected at the limit, because deleting
 /// a revocation early would be unsafe.
 pub(crate) const REVOCATIONS_MAX: usize = 2_000_000;
-/// A revocation must leave this much of the limit free for each further session that it lists.
+/// The free capacity that a list of revocations requires for each session after the first.
 /// A mass deletion therefore stops before it can block ordinary logouts.
 pub(crate) const REVOCATION_HEADROOM_PER_SESSION: usize = 1_000;
 /// The number of replaced tokens that can still revoke a session.

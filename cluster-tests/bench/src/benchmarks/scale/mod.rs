@@ -1,5 +1,5 @@
 //! Runs the same operations on two clusters, the second of which has ten times as many sessions.
-//! To limit memory usage, the clusters run one after the other and have only two voters each.
+//! Only one cluster runs at a time, with two voters, to limit memory usage.
 
 mod freshness;
 mod generator;
