@@ -91,6 +91,17 @@ impl Storage for MemoryStorage {
         self.request(|files, _| files.stored.iter().filter_map(entry).collect())
     }
 
+    fn subdirectories(&self, directory: &Path) -> io::Result<Vec<String>> {
+        let parent = |(path, _): (String, u64)| Some(path.split_once('/')?.0.to_owned());
+        let mut names: Vec<_> = self
+            .list(directory)?
+            .into_iter()
+            .filter_map(parent)
+            .collect();
+        names.dedup();
+        Ok(names)
+    }
+
     fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
         if self.files().unreadable.as_deref() == Some(path) {
             return Err(io::ErrorKind::TimedOut.into());

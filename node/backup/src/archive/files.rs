@@ -29,6 +29,8 @@ pub trait Storage: Send + Sync {
     /// Lists the name and size of each file in a directory. A missing directory is treated as
     /// empty.
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>>;
+    /// Lists the names of a directory's subdirectories.
+    fn subdirectories(&self, directory: &Path) -> io::Result<Vec<String>>;
     /// Opens a file, or returns [`io::ErrorKind::NotFound`] if it does not exist.
     fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
     /// Creates or replaces a file, atomically and durably.
@@ -72,6 +74,9 @@ pub struct Head {
     pub sessions: u64,
     /// The cluster and its ancestors.
     pub lineage: Lineage,
+    /// The time up to which a restore discarded the history of related clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discarded_until: Option<Timestamp>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -248,6 +253,33 @@ impl Archive {
             Some((header, Manifest::Head(head), _)) => Ok(Some((header, head))),
             Some(_) => Err(self.file_error(HEAD_FILE, BackupError::NameMismatch)),
         }
+    }
+
+    /// Reads the heads of the destination's other archives. Omits those that are damaged, or that
+    /// this node isn't permitted to read or can't decrypt.
+    pub(super) fn other_heads(&self) -> Result<Vec<Head>, ArchiveError> {
+        let parent = self.directory.parent().unwrap_or(&self.directory);
+        let names = self
+            .storage
+            .subdirectories(parent)
+            .map_err(|error| ArchiveError::File(parent.to_owned(), BackupError::Io(error)))?;
+        let clusters = names
+            .iter()
+            .filter_map(|name| name.parse::<ClusterId>().ok());
+        let mut heads = Vec::new();
+        for cluster in clusters.filter(|cluster| *cluster != self.cluster) {
+            let other = Self {
+                directory: parent.join(cluster.to_string()),
+                cluster,
+                ..self.clone()
+            };
+            match other.head() {
+                Err(ArchiveError::File(_, BackupError::Io(error)))
+                    if error.kind() == io::ErrorKind::PermissionDenied => {}
+                result => heads.extend(none_if_lost(result)?.flatten().map(|(_, head)| head)),
+            }
+        }
+        Ok(heads)
     }
 
     /// Returns the cluster that replaced this one in a restore, from the authenticated marker file.

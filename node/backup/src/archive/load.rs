@@ -161,7 +161,7 @@ impl Archive {
     }
 
     /// Counts the leading files that contain no write after `time`, using a binary search.
-    fn count_files_until(
+    pub(super) fn count_files_until(
         &self,
         files: &[ArchiveFile],
         time: Timestamp,

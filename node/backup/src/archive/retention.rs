@@ -2,7 +2,7 @@
 
 use super::layout::ArchiveFile;
 use curfew_model::domain::{LogIndex, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const HOUR_MS: u64 = 3_600_000;
 /// How far back a restore can go.
@@ -23,6 +23,8 @@ pub(super) struct Retention {
     continuous_from: LogIndex,
     /// Earlier bases, which are kept without their segments.
     hourly_bases: Vec<LogIndex>,
+    /// Files that are kept regardless of their age.
+    pinned: BTreeSet<ArchiveFile>,
 }
 
 impl Retention {
@@ -33,6 +35,7 @@ impl Retention {
         Self {
             continuous_from: previous.map_or(current, |(index, _)| *index),
             hourly_bases: Vec::new(),
+            pinned: BTreeSet::new(),
         }
     }
 
@@ -63,7 +66,18 @@ impl Retention {
         self.hourly_bases = hourly.into_values().collect();
     }
 
+    /// Also keeps the state at the end of `files`, which must be sorted.
+    pub(super) fn pin(&mut self, files: &[ArchiveFile], bases: &BTreeMap<LogIndex, Timestamp>) {
+        let is_start = |file: &ArchiveFile| file.is_base() && bases.contains_key(&file.index);
+        if let Some(start) = files.iter().rposition(is_start) {
+            self.pinned.extend(&files[start..]);
+        }
+    }
+
     pub(super) fn keeps(&self, file: ArchiveFile) -> bool {
+        if self.pinned.contains(&file) {
+            return true;
+        }
         match file.is_base() {
             true => file.index >= self.continuous_from || self.hourly_bases.contains(&file.index),
             false => file.index > self.continuous_from,

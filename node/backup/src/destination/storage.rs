@@ -64,6 +64,10 @@ impl Storage for ArchiveStorage {
         }
     }
 
+    fn subdirectories(&self, directory: &Path) -> io::Result<Vec<String>> {
+        self.files.subdirectories(directory)
+    }
+
     fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
         self.files.reader(path)
     }

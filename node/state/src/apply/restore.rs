@@ -154,6 +154,7 @@ impl State {
     /// earlier state of `other`.
     pub fn merge_revocations(&mut self, other: &Self, fork: LogIndex, discarded: Option<&Self>) {
         let at = self.last_applied_at();
+        let early_expiries = other.early_expiries_after(discarded.map_or(fork, Self::last_applied));
         let shared: Vec<_> = self.indexes.live.range(0, fork.saturating_add(1)).collect();
         for rev in shared {
             let is_revoked_in = |state: &Self| {
@@ -162,17 +163,16 @@ impl State {
                     matches!(status, SessionStatus::Ended(end) if !matches!(end.cause, EndCause::Expired(_)))
                 })
             };
-            if is_revoked_in(other) && !discarded.is_some_and(is_revoked_in) {
+            // If `other` no longer knows every session whose lifetime was cut short, any stored
+            // session may have been logged out that way.
+            let is_stored = |session: Arc<Session>| session.stored_key.is_some();
+            let is_unknown =
+                early_expiries.is_none() && self.session_by_rev(rev).is_some_and(is_stored);
+            if (is_unknown || is_revoked_in(other)) && !discarded.is_some_and(is_revoked_in) {
                 self.revoke_restored_session(rev, at);
             }
         }
-        let after = discarded.map_or(fork, Self::last_applied);
-        let Some(early_expiries) = other.early_expiries_after(after) else {
-            // `other` no longer knows every session whose lifetime was cut short. Any stored
-            // session from before the fork may have been logged out that way, so revoke them all.
-            return self.revoke_stored_sessions(fork.saturating_add(1), at);
-        };
-        for (id, expires_at) in early_expiries {
+        for (id, expires_at) in early_expiries.into_iter().flatten() {
             self.replay_early_expiry(&id, expires_at, at);
         }
     }

@@ -2,9 +2,11 @@
 
 use super::cluster::{Cluster, is_active};
 use super::ends_early;
+use super::new_cluster;
 use curfew_backup::archive::{ArchiveError, GapPolicy};
 use curfew_model::command::*;
 use curfew_model::domain::*;
+use curfew_state::SessionRestoreMode;
 
 const GAP_POLICIES: [GapPolicy; 2] = [GapPolicy::Reject, GapPolicy::Accept];
 
@@ -175,4 +177,50 @@ fn merge_ignores_only_the_discarded_revocations() {
         state.merge_revocations(&cluster.state(), fork.last_applied(), discarded);
         assert_eq!(sessions.map(|session| is_active(&state, session)), expected);
     }
+}
+
+#[test]
+fn old_cluster_keeps_the_state_that_its_successor_discarded() {
+    let (mut old, sessions) = three_segments();
+    let mut origin = old.state();
+    let fork = origin.last_applied();
+    old.log_out(sessions[0]);
+    old.run_rounds(1);
+    let time = Timestamp(old.now_ms);
+    origin.discard_related_history(time);
+    let parameters = new_cluster(time, SessionRestoreMode::Resurrect);
+    let id = parameters.id;
+    origin.restore(parameters).unwrap();
+    let mut successor = Cluster {
+        id,
+        origin,
+        log: Vec::new(),
+        nodes: Vec::new(),
+        storage: old.storage.clone(),
+        ..old
+    };
+    successor.restart_all();
+    successor.run_rounds(2);
+    old.log_out(sessions[1]);
+
+    let run_for_a_day = |cluster: &mut Cluster| {
+        cluster.now_ms += 86_400_000;
+        cluster.log_in("bob");
+        cluster.restart_all();
+        cluster.run_rounds(4);
+        let archive = cluster.archive();
+        archive.load_until(&[], GapPolicy::Reject, time).unwrap()
+    };
+    for _ in 0..6 {
+        let discarded = run_for_a_day(&mut old).expect("the discarded state");
+        let mut state = successor.state();
+        state.merge_revocations(&old.state(), fork, Some(&discarded.state));
+        assert_eq!(
+            sessions.map(|session| is_active(&state, session)),
+            [true, false, true]
+        );
+    }
+    successor.archive().delete().unwrap();
+    assert!(old.storage.paths(".base").len() <= 4, "other bases expire");
+    assert!(run_for_a_day(&mut old).is_none());
 }

@@ -69,6 +69,7 @@ impl Archiver {
             let mut retention = Retention::minimal(base.index, &bases);
             if !is_low_on_space {
                 retention.extend_over_window(&bases, &sizes, until);
+                self.pin_discarded_history(&mut retention, &files, &bases)?;
             }
             self.prune(&entries, &retention)
         };
@@ -198,6 +199,29 @@ impl Archiver {
         }
         self.progress().base_times.clone_from(&times);
         Ok(times)
+    }
+
+    /// Keeps this cluster's state from when a related cluster discarded its history. A restore of
+    /// that cluster needs the state to distinguish discarded revocations from later logouts.
+    fn pin_discarded_history(
+        &self,
+        retention: &mut Retention,
+        files: &[ArchiveFile],
+        bases: &BTreeMap<LogIndex, Timestamp>,
+    ) -> Result<(), ArchiveError> {
+        if files.iter().all(|file| retention.keeps(*file)) {
+            return Ok(());
+        }
+        let lineage = self.view.read().lineage();
+        for head in self.archive.other_heads()? {
+            if let Some(time) = head.discarded_until
+                && lineage.fork_point(&head.lineage).is_some()
+            {
+                let count = self.archive.count_files_until(files, time)?;
+                retention.pin(&files[..count], bases);
+            }
+        }
+        Ok(())
     }
 
     fn prune(&self, entries: &[(String, u64)], retention: &Retention) -> Result<(), ArchiveError> {

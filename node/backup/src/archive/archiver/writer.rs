@@ -319,6 +319,7 @@ impl Archiver {
             writer,
             sessions: state.active_session_count(),
             lineage: state.lineage(),
+            discarded_until: state.cluster().and_then(|cluster| cluster.discarded_until),
         };
         drop(state);
         self.archive.write_head(point, until, head)?;
