@@ -14,6 +14,7 @@ use curfew_state::View;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::{RawValue, to_raw_value};
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -237,29 +238,35 @@ pub(crate) fn resync(cluster: ClusterId, index: LogIndex) -> Bytes {
 }
 
 /// A revocation in the format of `GET /v1/revocations`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ListedRevocation {
-    entry: Arc<RevocationEntry>,
-    offset: usize,
-}
+#[derive(Clone, Debug)]
+pub struct ListedRevocation(Arc<RawValue>);
 
 impl ListedRevocation {
-    pub(crate) fn from_entry(entry: &Arc<RevocationEntry>) -> impl Iterator<Item = Self> + '_ {
-        (0..entry.revocations.len()).map(|offset| Self {
-            entry: entry.clone(),
-            offset,
-        })
+    /// Encodes the entry's revocations, with `until` as the end of their retention.
+    pub(crate) fn from_entry(entry: &RevocationEntry, until: Timestamp) -> Vec<Self> {
+        let encode = |revocation| {
+            let view = RevocationView {
+                until: AsText(until),
+                ..RevocationView::new(entry, revocation)
+            };
+            Self(
+                to_raw_value(&view)
+                    .expect("feed payloads always serialize")
+                    .into(),
+            )
+        };
+        entry.revocations.iter().map(encode).collect()
     }
 
     #[cfg(test)]
     pub(crate) fn index(&self) -> LogIndex {
-        self.entry.index
+        serde_json::json!(self)["index"].as_u64().unwrap()
     }
 }
 
 impl Serialize for ListedRevocation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        RevocationView::new(&self.entry, &self.entry.revocations[self.offset]).serialize(serializer)
+        self.0.serialize(serializer)
     }
 }
 
@@ -451,7 +458,7 @@ mod tests {
             until: Timestamp(1_767_261_917_000),
             revocations,
         });
-        serde_json::to_string(&ListedRevocation::from_entry(&entry).next().unwrap()).unwrap()
+        serde_json::to_string(&ListedRevocation::from_entry(&entry, entry.until)[0]).unwrap()
     }
 
     #[test]

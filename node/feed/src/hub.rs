@@ -5,6 +5,7 @@ use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
 use super::freshness::{FreshnessFields, FreshnessSample};
 use super::leases::{AckReport, AckStatus, CLOSED_STREAMS_MAX, Leases, StalenessBounds};
+use super::page_cache::PageCache;
 use super::ring::{Lagged, Ring, RingItem, RingOffset, SharedHead};
 use super::signal::{SignalReceiver, SignalSender, Urgency};
 use super::subscribers::{
@@ -81,6 +82,7 @@ struct HubShared {
     /// The lowest index acknowledged by any verifier with an open stream.
     min_acked: watch::Sender<LogIndex>,
     counters: HubCounters,
+    pages: PageCache,
 }
 
 struct HubState {
@@ -204,6 +206,7 @@ impl Hub {
             wake,
             min_acked,
             counters: HubCounters::default(),
+            pages: PageCache::default(),
         }))
     }
 
@@ -343,6 +346,7 @@ impl Hub {
         drop(inner);
         self.0.counters.heartbeats.fetch_add(1, Ordering::Relaxed);
         self.0.wake.send(Urgency::Heartbeat);
+        self.0.pages.remove_expired(freshness.now);
         self.close_unauthorized_streams(freshness.now);
     }
 
@@ -589,6 +593,10 @@ impl Hub {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.0.closed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn pages(&self) -> &PageCache {
+        &self.0.pages
     }
 
     pub(crate) fn view(&self) -> &View {

@@ -21,6 +21,7 @@ mod freshness;
 mod hub;
 mod leases;
 mod list;
+mod page_cache;
 mod ring;
 mod scopes;
 mod signal;

@@ -3,13 +3,13 @@
 use super::frame::ListedRevocation;
 use super::freshness::FreshnessFields;
 use super::hub::Hub;
+use super::page_cache::PageKey;
 use super::scopes::{self, SupportedScopes};
 use super::stream::PAGE_ENTRIES;
 use curfew_model::domain::{LogIndex, Position, RevocationEntry, Timestamp, UserGroup};
 use curfew_model::paging::page_size;
-use std::sync::Arc;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct RevocationPage {
     /// The revocations in log order. Only an expanded application is split across pages.
     pub revocations: Vec<ListedRevocation>,
@@ -96,14 +96,25 @@ impl Hub {
                 page_size(PAGE_ENTRIES),
             );
             for entry in &entries {
-                if let Some(scope) = page.scopes.application_to_expand(entry)
-                    && page.retained_until(entry) >= page.now
-                {
+                let until = page.retained_until(entry);
+                if until < page.now || entry.is_change() && !page.scopes.change {
+                    // The subscriber doesn't need this entry.
+                } else if let Some(scope) = page.scopes.application_to_expand(entry) {
                     let is_resumed = entry.index - 1 == cursor.after;
                     let from = if is_resumed { cursor.expand_from } else { 0 };
-                    let max = page.limit.saturating_sub(page.revocations.len()).max(1);
-                    let (part, next) = scopes::expand(self.view(), entry, scope, from, max);
-                    if !page.try_push(&Arc::new(part)) {
+                    let key = PageKey {
+                        index: entry.index,
+                        from,
+                        limit: page.limit,
+                        users: page.users,
+                        until,
+                    };
+                    let (part, next) = self.pages().get_or_build(key, || {
+                        let (part, next) =
+                            scopes::expand(self.view(), entry, scope, from, page.limit);
+                        (page.encode(&part), next)
+                    });
+                    if !page.try_push(part) {
                         return Some(ListCursor::after(after));
                     }
                     if let Some(expand_from) = next {
@@ -112,7 +123,7 @@ impl Hub {
                             expand_from,
                         });
                     }
-                } else if !page.try_push(entry) {
+                } else if !page.try_push(page.encode(entry)) {
                     return Some(ListCursor::after(after));
                 }
                 after = entry.index;
@@ -140,30 +151,22 @@ impl PageBuilder {
         entry.until.max(entry.at.plus_ms(self.retention_ms))
     }
 
+    fn encode(&self, entry: &RevocationEntry) -> Vec<ListedRevocation> {
+        let redacted = self.users.map(|users| entry.redact(users));
+        ListedRevocation::from_entry(
+            redacted.as_ref().unwrap_or(entry),
+            self.retained_until(entry),
+        )
+    }
+
     /// Adds an entry, or returns `false` if it does not fit. An empty page accepts any entry, so
     /// that pagination always makes progress.
-    fn try_push(&mut self, entry: &Arc<RevocationEntry>) -> bool {
-        let until = self.retained_until(entry);
-        if until < self.now || entry.is_change() && !self.scopes.change {
-            return true;
+    fn try_push(&mut self, entry: Vec<ListedRevocation>) -> bool {
+        let fits =
+            self.revocations.is_empty() || self.revocations.len() + entry.len() <= self.limit;
+        if fits {
+            self.revocations.extend(entry);
         }
-        let redacted = self.users.map(|users| Arc::new(entry.redact(users)));
-        let entry = redacted.as_ref().unwrap_or(entry);
-        if !self.revocations.is_empty()
-            && self.revocations.len() + entry.revocations.len() > self.limit
-        {
-            return false;
-        }
-        let listed_entry = if until == entry.until {
-            entry.clone()
-        } else {
-            Arc::new(RevocationEntry {
-                until,
-                ..RevocationEntry::clone(entry)
-            })
-        };
-        self.revocations
-            .extend(ListedRevocation::from_entry(&listed_entry));
-        true
+        fits
     }
 }

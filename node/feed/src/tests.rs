@@ -948,7 +948,7 @@ fn feed_is_unavailable_until_cluster_forms() {
         hub.subscribe(new_subscription(None)).err(),
         Some(SubscribeError::NotFormed)
     );
-    assert_eq!(hub.list(None, 10, SupportedScopes::ALL, None), None);
+    assert!(hub.list(None, 10, SupportedScopes::ALL, None).is_none());
 }
 
 #[test]

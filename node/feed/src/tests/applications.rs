@@ -5,7 +5,7 @@ use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{
     ChangeWebhook, EXPANDED_SESSIONS_MAX, FinalizeEndings, NewWebhook, WebhookChange,
 };
-use curfew_model::domain::{SealedSecret, UserGroup};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, SealedSecret, UserGroup};
 use serde_json::{Value, json};
 
 const LEGACY: SupportedScopes = SupportedScopes {
@@ -25,13 +25,17 @@ fn new_node() -> FeedNode {
 
 impl FeedNode {
     fn start_shop_sessions(&mut self, count: usize) -> Vec<Value> {
+        self.start_sessions_for("shop", count)
+    }
+
+    fn start_sessions_for(&mut self, application: &str, count: usize) -> Vec<Value> {
         let start = |_| {
             let id = test_session_id(self.view.read().last_applied() + 1);
             let Command::Start(start) = start_command(id) else {
                 unreachable!()
             };
             self.apply_and_publish(Command::Start(Start {
-                client_id: "shop".into(),
+                client_id: application.into(),
                 ..start
             }));
             json!(id.to_string())
@@ -165,6 +169,7 @@ fn legacy_list_has_each_session_once_at_any_page_size() {
 #[test]
 fn large_application_is_left_to_the_list() {
     let mut node = new_node();
+    node.start_sessions_for(CONSOLE_CLIENT_ID, 1);
     node.start_shop_sessions(5);
     node.start_session();
     let other_rev = node.hub.last_published();

@@ -4,7 +4,8 @@ use crate::table::Record;
 use crate::{EXACT_COUNT_MAX, State};
 use curfew_model::command::EXPANDED_SESSIONS_MAX;
 use curfew_model::domain::{
-    Application, ApplicationScope, LogIndex, Session, SessionStatus, Timestamp, UserGroup,
+    Application, ApplicationScope, CONSOLE_CLIENT_ID, LogIndex, Session, SessionStatus, Timestamp,
+    UserGroup,
 };
 use std::sync::Arc;
 
@@ -71,11 +72,9 @@ impl State {
     pub(crate) fn application_scope(&self, name: &str, count: u64) -> ApplicationScope {
         let rev_below = self.last_applied;
         let oldest = |name| self.indexes.application_revs(name, rev_below).next();
-        let others = self
-            .indexes
-            .by_application
-            .names()
-            .filter(|other| *other != name);
+        // Verifiers never see console sessions, which have no JWTs.
+        let names = self.indexes.by_application.names();
+        let others = names.filter(|other| ![name, CONSOLE_CLIENT_ID].contains(other));
         let oldest_other = others.filter_map(oldest).min().unwrap_or(rev_below);
         let oldest_own = oldest(name).unwrap_or(rev_below);
         let revokes_all_earlier = count > EXPANDED_SESSIONS_MAX as u64 && oldest_own < oldest_other;
