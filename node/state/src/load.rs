@@ -58,14 +58,12 @@ impl Loader {
         }
     }
 
-    /// Creates a loader that shares unchanged rows with a previous state, so that installing a
-    /// snapshot does not double memory usage.
+    /// Shares unchanged rows with a previous state, so that installing a snapshot does not double
+    /// memory usage.
     #[must_use]
-    pub fn with_previous(previous: FrozenState) -> Self {
-        Self {
-            previous: previous.tables,
-            ..Self::default()
-        }
+    pub fn with_previous(mut self, previous: FrozenState) -> Self {
+        self.previous = previous.tables;
+        self
     }
 
     /// Adds one row.

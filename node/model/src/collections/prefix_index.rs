@@ -42,17 +42,16 @@ impl PartialEq for PrefixIndex {
 }
 
 impl PrefixIndex {
-    pub fn from_entries(entries: Vec<PrefixEntry>) -> Self {
+    pub fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
         let count = entries.len() / BUCKET_ENTRIES + 1;
-        let mut sizes = vec![0; count];
-        for (key, _) in &entries {
-            sizes[bucket_index(*key, count)] += 1;
+        let bucket_of = |(key, _): &PrefixEntry| bucket_index(*key, count);
+        // Filling the buckets in random order would miss the CPU cache for every entry.
+        entries.sort_unstable_by_key(bucket_of);
+        let mut buckets = vec![Vec::new(); count];
+        for bucket in entries.chunk_by_mut(|a, b| bucket_of(a) == bucket_of(b)) {
+            bucket.sort_unstable();
+            buckets[bucket_of(&bucket[0])] = bucket.to_vec();
         }
-        let mut buckets: Vec<_> = sizes.into_iter().map(Vec::with_capacity).collect();
-        for entry in &entries {
-            buckets[bucket_index(entry.0, count)].push(*entry);
-        }
-        buckets.iter_mut().for_each(|bucket| bucket.sort_unstable());
         Self {
             buckets,
             len: entries.len(),

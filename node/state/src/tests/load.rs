@@ -110,7 +110,7 @@ fn parallel_load_builds_the_same_state_and_checks_every_row() {
 #[test]
 fn loaded_state_shares_unchanged_rows_with_previous_state() {
     let env = populated_cluster();
-    let mut loader = Loader::with_previous(env.state.freeze());
+    let mut loader = Loader::new().with_previous(env.state.freeze());
     for (key, value) in env.state.rows() {
         loader.add_row(&key, &value).expect("a valid row");
     }

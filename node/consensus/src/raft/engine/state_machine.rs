@@ -300,7 +300,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let file = snapshot.clone();
         let previous = self.state.view().read().freeze();
         let load_task = machine::spawn_blocking(move || {
-            let mut loader = Loader::with_previous(previous);
+            let mut loader =
+                Loader::parallel(curfew_platform::threads::join).with_previous(previous);
             for row in file.rows() {
                 let (key, value) = row.map_err(io_error)?;
                 loader.add_row(&key, &value).map_err(io_error)?;
