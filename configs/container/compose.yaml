@@ -31,7 +31,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   restart: unless-stopped
-  stop_grace_period: 15s # a node needs at most 10 s
+  stop_grace_period: 630s # a node needs at most 10 s, unless it waits for session locks
 
 services:
   node-1:

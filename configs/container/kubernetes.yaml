@@ -139,7 +139,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 630
       securityContext:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch

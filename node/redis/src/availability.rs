@@ -1,6 +1,7 @@
 //! Decides whether Redis clients should use this node, and makes them fail over if not.
 
 use super::error::{CommandError, CommandResult};
+use super::lock_holders::LockHolders;
 use curfew_model::domain::NodeTiming;
 use curfew_platform::clock::wait;
 use curfew_service::service::Service;
@@ -26,8 +27,7 @@ pub(crate) struct Availability {
     total_connections: AtomicU64,
     /// Each open connection has a receiver.
     disconnect_tx: watch::Sender<()>,
-    /// Each connection that holds a session lock has a receiver.
-    pub(crate) lock_holders: watch::Sender<()>,
+    pub(crate) lock_holders: LockHolders,
 }
 
 impl Availability {
@@ -40,16 +40,14 @@ impl Availability {
             is_stopping: AtomicBool::new(false),
             total_connections: AtomicU64::new(0),
             disconnect_tx: watch::Sender::new(()),
-            lock_holders: watch::Sender::new(()),
+            lock_holders: LockHolders::default(),
         }
     }
 
     /// Returns an error if clients should use another node.
     pub(crate) fn check(&self, node: &Service) -> CommandResult<()> {
         self.check_leader(node)?;
-        if self.is_stopping.load(Ordering::Relaxed)
-            && node.cluster.has_other_members() == Some(true)
-        {
+        if self.is_stopping() && node.cluster.has_other_members() == Some(true) {
             Err(CommandError::new(
                 "LOADING this node is about to stop; use another node",
             ))
@@ -73,6 +71,15 @@ impl Availability {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this node serves only the connections that hold a session lock.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_stopping() && self.lock_holders.is_closed()
+    }
+
     /// Registers a connection, which must close when the returned receiver is notified.
     pub(crate) fn register_connection(&self) -> watch::Receiver<()> {
         self.total_connections.fetch_add(1, Ordering::Relaxed);
@@ -87,7 +94,8 @@ impl Availability {
         )
     }
 
-    /// Closes every open connection after its current command.
+    /// Closes every open connection after its current command, except for the lock holders that a
+    /// closing node still serves.
     pub(crate) fn disconnect_clients(&self) {
         self.disconnect_tx.send_replace(());
     }

@@ -94,12 +94,7 @@ impl RedisService {
         stopped: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let mut disconnect_rx = self.availability.register_connection();
-        let stopped = async {
-            tokio::select! {
-                () = stopped => {}
-                _ = disconnect_rx.changed() => {}
-            }
-        };
+        let mut disconnected = pin!(disconnect_rx.changed().fuse());
         let mut stopped = pin!(stopped.fuse());
         let mut requests = RequestReader::default();
         let mut output = BytesMut::new();
@@ -122,9 +117,10 @@ impl RedisService {
                     // socket.
                     read = unconstrained(read_future) => read?,
                     () = &mut stopped => 0,
+                    _ = &mut disconnected => if self.must_stay_open(client) { continue } else { 0 },
                 }
             };
-            if bytes_read == 0 {
+            if bytes_read == 0 || !client.lock.begin_commands(&self.availability) {
                 break;
             }
             requests.record_read(bytes_read);
@@ -157,7 +153,11 @@ impl RedisService {
             record_traffic(bytes_read, output.len());
             stream.write_all(&output).await?;
             stream.flush().await?;
-            if client.has_quit || (&mut stopped).now_or_never().is_some() {
+            if client.has_quit
+                || !client.lock.end_commands(&self.availability)
+                || (&mut stopped).now_or_never().is_some()
+                || (&mut disconnected).now_or_never().is_some() && !self.must_stay_open(client)
+            {
                 break;
             }
             output.clear();
@@ -167,6 +167,10 @@ impl RedisService {
             consume_budget().await;
         }
         stream.shutdown().await
+    }
+
+    fn must_stay_open(&self, client: &ClientState) -> bool {
+        client.lock.delays_shutdown() && self.availability.is_closing()
     }
 
     /// Reads the backlog that built up during a stall. Returns the earliest arrival time of

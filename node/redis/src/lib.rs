@@ -16,6 +16,7 @@ mod error;
 mod handshake;
 mod limits;
 pub mod listener;
+mod lock_holders;
 mod metrics;
 mod pipeline;
 mod reply;

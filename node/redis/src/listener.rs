@@ -19,8 +19,6 @@ const LOG_TARGET: &str = "curfew_redis::listener";
 /// How long a stopping node waits for clients to disconnect, because a PHP request reads and writes
 /// its session on the same connection.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How much longer it waits for requests that hold a session lock.
-const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The Sentinel gets a third of the connection limit.
 const SENTINEL_SHARE_DIVISOR: usize = 3;
 /// The first byte of a TLS connection.
@@ -131,14 +129,35 @@ impl RunningRedis {
         }
     }
 
-    /// Waits for the requests that hold a session lock, which would otherwise outlive the node.
+    /// Returns whether any client has locked a session on this node.
+    #[must_use]
+    pub fn has_seen_session_locks(&self) -> bool {
+        self.service.availability.lock_holders.is_used()
+    }
+
+    /// Waits for the requests that hold a session lock, and closes all other connections.
     pub async fn wait_for_session_locks(&self) {
-        let released = self.service.availability.lock_holders.closed();
-        if wait::timeout(LOCK_RELEASE_TIMEOUT, released).await.is_err() {
+        let availability = &self.service.availability;
+        let holders = &availability.lock_holders;
+        let connections = holders.count();
+        if connections > 0 {
+            tracing::info!(target: LOG_TARGET, connections, "waiting for requests to release their session locks; signal again to stop now");
+        }
+        // Keep serving at first, so that one slow request doesn't take a single node offline.
+        holders.wait_for_current().await;
+        holders.close();
+        availability.disconnect_clients();
+        holders.wait_for_current().await;
+    }
+
+    /// Logs a warning if stopping now would leave sessions locked.
+    pub fn report_session_locks(&self) {
+        let connections = self.service.availability.lock_holders.count();
+        if connections > 0 {
             tracing::warn!(
                 target: LOG_TARGET,
-                "the node is stopping while requests hold session locks, so those sessions are blocked until \
-                 the locks expire; set node.shutdown_delay_seconds to the duration of your slowest request"
+                connections,
+                "the node is stopping while requests hold session locks, so those sessions may be blocked until the locks expire"
             );
         }
     }

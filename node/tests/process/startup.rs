@@ -1,5 +1,7 @@
 //! Tests a node's behavior during startup and shutdown.
 
+mod session_locks;
+
 use crate::node::{CommandExt as _, curfew, exit_reason, serve};
 use rustix::process::Signal;
 use std::fs::{self, File, OpenOptions};

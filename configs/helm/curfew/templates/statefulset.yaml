@@ -29,8 +29,8 @@ spec:
       {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Covers node.shutdown_delay_seconds plus up to 10 seconds to stop.
-      terminationGracePeriodSeconds: 30
+      # Covers node.shutdown_delay_seconds, the wait for session locks, and up to 10 seconds to stop.
+      terminationGracePeriodSeconds: 630
       {{- /* `helm upgrade --reuse-values` from 0.3.0 ignores values.yaml, so both security contexts need a fallback. */}}
       securityContext: {{ with .Values.podSecurityContext }}{{ toJson . }}{{ else }}
         runAsNonRoot: true

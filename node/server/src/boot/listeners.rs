@@ -2,9 +2,11 @@
 
 use curfew_connection::server::RunningServer;
 use curfew_http::{ApiDeps, HttpListeners, ListenerDeps, StartupProgress};
+use curfew_platform::clock::wait;
 use curfew_redis::listener::{RedisListener, RunningRedis};
 use futures::future::{join, join_all};
 use std::io;
+use std::time::Duration;
 
 /// The client-facing listeners of a node. All clones control the same listeners.
 #[derive(Clone)]
@@ -56,15 +58,26 @@ impl Listeners {
         }
     }
 
+    /// Lets the requests that hold a session lock finish. Other Redis clients get at least `notice`
+    /// to switch to another node.
+    pub(super) async fn wait_for_session_locks(&self, notice: Duration) {
+        if let Some(redis) = &self.redis
+            && redis.has_seen_session_locks()
+        {
+            self.drain();
+            wait::sleep(notice).await;
+            redis.hand_over().await;
+            redis.wait_for_session_locks().await;
+        }
+    }
+
     /// Stops accepting connections, and gives in-flight requests a few seconds to finish.
     pub(super) async fn stop(&self) {
         self.drain();
-        let redis = async {
-            if let Some(redis) = &self.redis {
-                redis.wait_for_session_locks().await;
-            }
-            join_all(self.redis_servers().map(RunningServer::stop)).await;
-        };
+        if let Some(redis) = &self.redis {
+            redis.report_session_locks();
+        }
+        let redis = join_all(self.redis_servers().map(RunningServer::stop));
         join(self.http.stop(), redis).await;
     }
 

@@ -278,12 +278,14 @@ impl Node {
     }
 
     /// Keeps serving for the configured delay while `/readyz` fails, so that load balancers switch
-    /// to another node before this one refuses connections.
+    /// to another node before this one refuses connections. Then waits for session locks.
     async fn delay_shutdown(&self) {
         if !self.shutdown_delay.is_zero() {
             self.listeners.drain();
             wait::sleep(self.shutdown_delay).await;
         }
+        let notice = Duration::from_millis(DRAIN_NOTICE_MS);
+        self.listeners.wait_for_session_locks(notice).await;
     }
 
     /// Shuts down gracefully: fails `/readyz`, transfers leadership, finishes in-flight requests,

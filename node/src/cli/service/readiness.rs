@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A node stops within 10 s after its `shutdown_delay_seconds`.
-const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+/// A node stops within 10 s after its `shutdown_delay_seconds`, unless sessions are locked.
+const STOP_TIMEOUT: Duration = Duration::from_secs(630);
 /// Exceeding this is not an error, because a large node loads slowly and a node without a quorum
 /// never becomes ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
