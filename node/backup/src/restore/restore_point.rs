@@ -134,9 +134,12 @@ impl RestorePoint {
                 .fold(last_write, Timestamp::max);
         }
         self.state.discard_related_history(last_write);
-        self.warnings
-            .retain(|warning| !latest.warnings.contains(warning));
-        self.warnings.extend(latest.warnings);
+        for warning in latest.warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings
+                    .push(format!("in the history that is being discarded, {warning}"));
+            }
+        }
         Ok(discarded)
     }
 
