@@ -26,7 +26,7 @@ SCOPES = "session, user, all, key, change, application"
 """The revocation scopes that this release supports."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000
-NO_RESPONSE_YET = "no node has responded yet"
+NO_RESPONSE_YET = "no node has finished sending the revocation list yet"
 log = logging.getLogger("curfew")
 
 

@@ -94,7 +94,7 @@ public final class ClusterVerifier implements Verifier {
 
     private String describeFailure() {
         return "the Curfew verifier is not ready: "
-                + feedFailures.last().or(keyFailures::last).orElse("no node has reported that it is fresh");
+                + feedFailures.last().or(keyFailures::last).orElse("the list is still loading, or no node is fresh");
     }
 
     private void runTimer() {
