@@ -146,6 +146,7 @@ impl RunningRedis {
         // Keep serving at first, so that one slow request doesn't take a single node offline.
         holders.wait_for_current().await;
         holders.close();
+        tracing::info!(target: LOG_TARGET, connections = holders.count(), "now serving only the Redis clients that hold a session lock");
         availability.disconnect_clients();
         holders.wait_for_current().await;
     }

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 /// The longest time that a stopping node waits for one lock.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(300);
-/// How long a stopping node waits after a lock holder resumes sending commands. A request is silent
-/// until it saves its session, so a connection that stays busy is probably shared with other work.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a stopping node waits for a command that should follow immediately.
+const NEXT_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A connection's most recent lock. It is a session lock once the connection reads a key that is a
 /// prefix of the lock's key, as with `ci_session:ID` and `ci_session:ID:lock`.
@@ -40,10 +39,9 @@ impl SessionLock {
         if !availability.is_stopping() || !availability.lock_holders.is_used() {
             return true;
         }
-        let limit = Deadline::after(RELEASE_TIMEOUT);
-        match &self.holder {
-            Some(holder) => holder.update_deadline(|deadline| deadline.min(limit)),
-            None => self.holder = availability.lock_holders.register(limit),
+        if self.holder.is_none() {
+            let limit = Deadline::after(NEXT_COMMAND_TIMEOUT);
+            self.holder = availability.lock_holders.register(limit);
         }
         self.delays_shutdown()
     }
@@ -88,9 +86,21 @@ impl SessionLock {
                     None => self.holder = availability.lock_holders.register(expiry),
                 }
             }
+            ("SET" | "SETEX", _) if is_locked => self.expect_release(availability),
+            ("PING", _) => self.expect_release(availability),
             ("EXPIRE", Reply::Integer(0)) if is_locked => self.has_lost_session = true,
             ("DEL" | "UNLINK" | "EVAL" | "EVALSHA", _) if names_lock() => *self = Self::default(),
             _ => {}
+        }
+    }
+
+    /// A request saves its session or sends `PING` just before it releases its lock. If no release
+    /// follows, the lock was abandoned or isn't a session lock.
+    fn expect_release(&self, availability: &Availability) {
+        if let Some(holder) = &self.holder
+            && availability.is_stopping()
+        {
+            holder.update_deadline(|deadline| deadline.min(Deadline::after(NEXT_COMMAND_TIMEOUT)));
         }
     }
 }

@@ -75,6 +75,7 @@ fn slow_and_late_requests_release_their_locks() {
     let fixture = Fixture::start();
     let mut slow = fixture.lock("slow", "300");
     fixture.begin_shutdown();
+    assert_eq!(slow.call(&["GET", "other"]), NIL);
     // This lock lasts longer than a shutdown without locks.
     let _abandoned = fixture.lock("abandoned", "11");
     let mut observer = fixture.connect();
@@ -89,11 +90,11 @@ fn slow_and_late_requests_release_their_locks() {
 }
 
 #[test]
-fn busy_connection_does_not_block_shutdown() {
+fn lock_that_is_kept_after_saving_does_not_block_shutdown() {
     let fixture = Fixture::start();
     let mut client = fixture.lock("shared", "300");
     fixture.begin_shutdown();
-    assert_eq!(client.call(&["GET", "shared"]), NIL);
+    assert_eq!(client.call(&["SET", "shared", "value"]), OK);
     assert!(fixture.node.wait().success());
     assert!(fixture.node.stderr().contains("may be blocked"));
 }
