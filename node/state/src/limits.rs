@@ -23,6 +23,8 @@ pub(crate) const USER_EXACT_COUNT_MAX: u64 = 10_000;
 /// The maximum number of retained revocations. New ones are rejected at the limit, because deleting
 /// a revocation early would be unsafe.
 pub(crate) const REVOCATIONS_MAX: usize = 2_000_000;
+/// The limit for the responses to a leak: revoking an application, all sessions, or a signing key.
+pub(crate) const EMERGENCY_REVOCATIONS_MAX: usize = REVOCATIONS_MAX + 10_000;
 /// The free capacity that a list of revocations requires for each session after the first.
 /// A mass deletion therefore stops before it can block ordinary logouts.
 pub(crate) const REVOCATION_HEADROOM_PER_SESSION: usize = 1_000;

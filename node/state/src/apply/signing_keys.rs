@@ -69,7 +69,7 @@ impl State {
         if needs_replacement {
             ensure_unique_kid(&keyring, &next)?;
         }
-        self.check_revocation_capacity()?;
+        self.check_revocation_limit(crate::limits::EMERGENCY_REVOCATIONS_MAX)?;
         // Publish the key change before the revocation. The revocation advances a feed client's
         // position, so a client that disconnected between the two events would otherwise miss the
         // key change.

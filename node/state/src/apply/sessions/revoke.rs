@@ -5,7 +5,7 @@ use super::session::session_revocation;
 use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
-use crate::limits::REVOCATION_HEADROOM_PER_SESSION;
+use crate::limits::{EMERGENCY_REVOCATIONS_MAX, REVOCATION_HEADROOM_PER_SESSION, REVOCATIONS_MAX};
 use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
 use curfew_model::command::{
     ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Revoke, Selector, SessionVersion, UserSelector,
@@ -104,7 +104,8 @@ impl State {
         if active.is_empty() {
             return Ok(CommandResult::no_op());
         }
-        self.check_revocation_headroom((active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION)?;
+        let headroom = (active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION;
+        self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
         self.publish_revocations(
             entry,
             active
@@ -182,7 +183,7 @@ impl State {
         let rev_below = self.first_rev_since(issued_before);
         let count = self.count_active_below(rev_below, entry.at);
         if count > 0 {
-            self.check_revocation_capacity()?;
+            self.check_revocation_limit(EMERGENCY_REVOCATIONS_MAX)?;
             self.publish_revocations(
                 entry,
                 vec![Revocation::new(
@@ -206,7 +207,7 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let count = self.count_active_for_application(name, entry.at);
         if count > 0 {
-            self.check_revocation_capacity()?;
+            self.check_revocation_limit(EMERGENCY_REVOCATIONS_MAX)?;
             let scope = Box::new(self.application_scope(name, count));
             let published = RevocationScope::Application(scope.clone());
             self.publish_revocations(

@@ -155,21 +155,17 @@ impl State {
     }
 
     pub(crate) fn check_revocation_capacity(&self) -> Result<(), Rejection> {
-        self.check_revocation_headroom(0)
+        self.check_revocation_limit(REVOCATIONS_MAX)
     }
 
-    /// Fails unless more than `headroom` revocations remain before the limit.
-    pub(super) fn check_revocation_headroom(&self, headroom: usize) -> Result<(), Rejection> {
-        let used = if self.has_level(APPLICATION_CUTOFF_LEVEL) {
-            self.indexes.revocation_records + headroom
+    pub(crate) fn check_revocation_limit(&self, limit: usize) -> Result<(), Rejection> {
+        let has_room = if self.has_level(APPLICATION_CUTOFF_LEVEL) {
+            self.indexes.revocation_records < limit
         } else {
-            self.tables.revocations.len()
+            self.tables.revocations.len() < REVOCATIONS_MAX
         };
-        if used < REVOCATIONS_MAX {
-            Ok(())
-        } else {
-            Err(Rejection::Overloaded(StateLimit::Revocations))
-        }
+        let error = Rejection::Overloaded(StateLimit::Revocations);
+        has_room.then_some(()).ok_or(error)
     }
 
     /// Stores revocations and publishes them to the feed. May be called more than once per entry.

@@ -342,4 +342,6 @@ fn limit_counts_records_and_stops_lists_first() {
     assert_eq!(env.run(list(2, 4)), full);
     assert_eq!(env.run(list(2, 3)), Outcome::Count(1));
     assert_eq!(env.run(list(3, 4)), full);
+    let application = Selector::Application(env.start("bob", 5).client_id.clone());
+    assert_eq!(env.run(revoke(application)), Outcome::Count(2));
 }
