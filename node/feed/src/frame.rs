@@ -4,17 +4,16 @@
 use super::freshness::FreshnessFields;
 use super::scopes::{self, SupportedScopes};
 use bytes::Bytes;
-use curfew_model::command::{EXPANDED_SESSIONS_MAX, LISTED_SESSIONS_MAX};
+use curfew_model::command::LISTED_SESSIONS_MAX;
 use curfew_model::domain::{
     ApplicationScope, ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope,
     SessionId, Timestamp, UserGroup,
 };
 use curfew_model::serde_string::AsText;
 use curfew_state::View;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::JsonSchema;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
-use serde_json::value::{RawValue, to_raw_value};
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -153,10 +152,7 @@ impl RevocationFrames {
     }
 
     fn expand(&self, scope: &ApplicationScope, view: &View) -> Option<Vec<Self>> {
-        let (entry, None) = scopes::expand(view, &self.entry, scope, 0, EXPANDED_SESSIONS_MAX)
-        else {
-            return None;
-        };
+        let entry = scopes::expand(view, &self.entry, scope)?;
         let parts = entry.revocations.chunks(LISTED_SESSIONS_MAX);
         let count = parts.len();
         let frames = parts.zip(1..).map(|(part, number)| {
@@ -237,39 +233,6 @@ pub(crate) fn resync(cluster: ClusterId, index: LogIndex) -> Bytes {
     .with_id()
 }
 
-/// A revocation in the format of `GET /v1/revocations`.
-#[derive(Clone, Debug)]
-pub struct ListedRevocation(Arc<RawValue>);
-
-impl ListedRevocation {
-    /// Encodes the entry's revocations, with `until` as the end of their retention.
-    pub(crate) fn from_entry(entry: &RevocationEntry, until: Timestamp) -> Vec<Self> {
-        let encode = |revocation| {
-            let view = RevocationView {
-                until: AsText(until),
-                ..RevocationView::new(entry, revocation)
-            };
-            Self(
-                to_raw_value(&view)
-                    .expect("feed payloads always serialize")
-                    .into(),
-            )
-        };
-        entry.revocations.iter().map(encode).collect()
-    }
-
-    #[cfg(test)]
-    pub(crate) fn index(&self) -> LogIndex {
-        serde_json::json!(self)["index"].as_u64().unwrap()
-    }
-}
-
-impl Serialize for ListedRevocation {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
 /// The revocations of one entry as a JSON array.
 pub(crate) struct EntryRevocations<'a>(pub(crate) &'a RevocationEntry);
 
@@ -283,17 +246,8 @@ impl Serialize for EntryRevocations<'_> {
     }
 }
 
-impl JsonSchema for ListedRevocation {
-    fn schema_name() -> Cow<'static, str> {
-        "Revocation".into()
-    }
-
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        RevocationView::json_schema(generator)
-    }
-}
-
 #[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Revocation")]
 pub struct RevocationView<'a> {
     pub index: LogIndex,
     pub scope: Cow<'static, str>,
@@ -458,7 +412,7 @@ mod tests {
             until: Timestamp(1_767_261_917_000),
             revocations,
         });
-        serde_json::to_string(&ListedRevocation::from_entry(&entry, entry.until)[0]).unwrap()
+        serde_json::to_string(&RevocationView::new(&entry, &entry.revocations[0])).unwrap()
     }
 
     #[test]

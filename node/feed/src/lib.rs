@@ -16,6 +16,7 @@
 
 mod confirm;
 mod cursor;
+mod encoded_list;
 mod frame;
 mod freshness;
 mod hub;
@@ -30,7 +31,8 @@ mod subscribers;
 #[cfg(test)]
 mod tests;
 
-pub use frame::{ListedRevocation, RevocationData, RevocationView, encode_event};
+pub use encoded_list::EncodedList;
+pub use frame::{RevocationData, RevocationView, encode_event};
 pub use freshness::{FreshnessFields, FreshnessSample};
 pub use hub::subscriber_node_id;
 pub use hub::{FeedSettings, Hub, HubStats};

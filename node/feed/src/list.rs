@@ -1,18 +1,20 @@
 //! The paginated list of revocations that are still relevant. A verifier loads it at startup.
 
-use super::frame::ListedRevocation;
+use super::encoded_list::EncodedList;
 use super::freshness::FreshnessFields;
 use super::hub::Hub;
 use super::page_cache::PageKey;
 use super::scopes::{self, SupportedScopes};
 use super::stream::PAGE_ENTRIES;
-use curfew_model::domain::{LogIndex, Position, RevocationEntry, Timestamp, UserGroup};
+use curfew_model::domain::{
+    ApplicationScope, LogIndex, Position, RevocationEntry, Timestamp, UserGroup,
+};
 use curfew_model::paging::page_size;
 
 #[derive(Clone, Debug)]
 pub struct RevocationPage {
     /// The revocations in log order. Only an expanded application is split across pages.
-    pub revocations: Vec<ListedRevocation>,
+    pub revocations: EncodedList,
     /// The position from which a stream can resume without a gap once the last page has been read.
     pub position: Position,
     /// The node's freshness, sampled before reading the list. If the response echoes the client's
@@ -60,7 +62,7 @@ impl Hub {
             .read()
             .revocation_retention_ms(freshness_fields.now.0);
         let mut page = PageBuilder {
-            revocations: Vec::new(),
+            revocations: EncodedList::default(),
             limit,
             now: freshness_fields.now.0,
             retention_ms,
@@ -102,18 +104,7 @@ impl Hub {
                 } else if let Some(scope) = page.scopes.application_to_expand(entry) {
                     let is_resumed = entry.index - 1 == cursor.after;
                     let from = if is_resumed { cursor.expand_from } else { 0 };
-                    let key = PageKey {
-                        index: entry.index,
-                        from,
-                        limit: page.limit,
-                        users: page.users,
-                        until,
-                    };
-                    let (part, next) = self.pages().get_or_build(key, || {
-                        let (part, next) =
-                            scopes::expand(self.view(), entry, scope, from, page.limit);
-                        (page.encode(&part), next)
-                    });
+                    let (part, next) = self.expand_part(page, entry, scope, from);
                     if !page.try_push(part) {
                         return Some(ListCursor::after(after));
                     }
@@ -133,10 +124,44 @@ impl Hub {
             }
         }
     }
+
+    /// Returns one part of an entry, with the revocation of its application replaced by a page of
+    /// sessions. `from` is 0 for the first part. Also returns the `from` of the next part, if any.
+    fn expand_part(
+        &self,
+        page: &PageBuilder,
+        entry: &RevocationEntry,
+        scope: &ApplicationScope,
+        from: LogIndex,
+    ) -> (EncodedList, Option<LogIndex>) {
+        let is_redacted = page.users.is_some_and(|users| users != scope.users);
+        let until = page.retained_until(entry);
+        let key = PageKey {
+            index: entry.index,
+            from,
+            limit: page.limit,
+            is_redacted,
+            until,
+        };
+        let (sessions, next) = self.pages().get_or_build(key, || {
+            let (sessions, next) = self
+                .view()
+                .read()
+                .list_revoked_sessions(scope, from, page.limit, false);
+            let encoded = EncodedList::from_sessions(entry, until, &sessions, is_redacted);
+            (encoded.into(), next)
+        });
+        let mut part = match from {
+            0 => page.encode(&scopes::without_sessions(entry, scope)),
+            _ => EncodedList::default(),
+        };
+        part.extend(&sessions);
+        (part, next)
+    }
 }
 
 struct PageBuilder {
-    revocations: Vec<ListedRevocation>,
+    revocations: EncodedList,
     limit: usize,
     now: Timestamp,
     /// The retention period under the current policy.
@@ -151,9 +176,9 @@ impl PageBuilder {
         entry.until.max(entry.at.plus_ms(self.retention_ms))
     }
 
-    fn encode(&self, entry: &RevocationEntry) -> Vec<ListedRevocation> {
+    fn encode(&self, entry: &RevocationEntry) -> EncodedList {
         let redacted = self.users.map(|users| entry.redact(users));
-        ListedRevocation::from_entry(
+        EncodedList::from_entry(
             redacted.as_ref().unwrap_or(entry),
             self.retained_until(entry),
         )
@@ -161,11 +186,11 @@ impl PageBuilder {
 
     /// Adds an entry, or returns `false` if it does not fit. An empty page accepts any entry, so
     /// that pagination always makes progress.
-    fn try_push(&mut self, entry: Vec<ListedRevocation>) -> bool {
+    fn try_push(&mut self, entry: EncodedList) -> bool {
         let fits =
             self.revocations.is_empty() || self.revocations.len() + entry.len() <= self.limit;
         if fits {
-            self.revocations.extend(entry);
+            self.revocations.extend(&entry);
         }
         fits
     }

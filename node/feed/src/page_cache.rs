@@ -1,12 +1,12 @@
 //! Shares the pages of a revoked application's sessions between older verifiers. They all request
 //! the same pages at once, and building a copy for each would delay the node's other requests.
 
-use super::frame::ListedRevocation;
-use curfew_model::domain::{LogIndex, Timestamp, UserGroup};
+use super::encoded_list::EncodedList;
+use curfew_model::domain::{LogIndex, Timestamp};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// About 50 MB at the largest page size.
+/// About 60 MB at the largest page size.
 const PAGES_MAX: usize = 256;
 
 /// Everything that determines the contents of a page.
@@ -15,12 +15,12 @@ pub(crate) struct PageKey {
     pub(crate) index: LogIndex,
     pub(crate) from: LogIndex,
     pub(crate) limit: usize,
-    pub(crate) users: Option<UserGroup>,
+    pub(crate) is_redacted: bool,
     pub(crate) until: Timestamp,
 }
 
 /// The revocations, and the `from` of the next page, if any.
-type Page = (Vec<ListedRevocation>, Option<LogIndex>);
+type Page = (Arc<EncodedList>, Option<LogIndex>);
 type Slots = VecDeque<(PageKey, Arc<OnceLock<Page>>)>;
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ mod tests {
                 index: 1,
                 from,
                 limit: 1,
-                users: None,
+                is_redacted: false,
                 until: Timestamp(5),
             };
             cache.get_or_build(key, || {

@@ -1,6 +1,7 @@
 //! Adapts the feed to subscribers that don't support every revocation scope.
 
-use curfew_model::domain::{ApplicationScope, LogIndex, Revocation, RevocationEntry};
+use curfew_model::command::EXPANDED_SESSIONS_MAX;
+use curfew_model::domain::{ApplicationScope, Revocation, RevocationEntry};
 use curfew_state::View;
 
 /// The optional revocation scopes that a subscriber supports.
@@ -25,34 +26,35 @@ impl SupportedScopes {
     }
 }
 
-/// Returns one part of an entry, with the revocation of its application replaced by up to `max`
-/// sessions. `from` is 0 for the first part. Also returns the `from` of the next part, if any.
+/// Returns the revocations that precede the sessions when an entry's application is expanded.
+pub(crate) fn without_sessions(
+    entry: &RevocationEntry,
+    scope: &ApplicationScope,
+) -> RevocationEntry {
+    let unlisted = scope.unlisted_scope().map(|all| Revocation::new(all, None));
+    RevocationEntry {
+        revocations: [unlisted.as_slice(), &entry.revocations[1..]].concat(),
+        ..*entry
+    }
+}
+
+/// Replaces the revocation of an entry's application with its sessions. Returns `None` if there are
+/// too many for a stream.
 pub(crate) fn expand(
     view: &View,
     entry: &RevocationEntry,
     scope: &ApplicationScope,
-    from: LogIndex,
-    max: usize,
-) -> (RevocationEntry, Option<LogIndex>) {
-    let (sessions, next) = view.read().list_revoked_sessions(scope, from, max, false);
-    let mut revocations = Vec::new();
-    if from == 0 {
-        revocations.extend(scope.unlisted_scope().map(|all| Revocation::new(all, None)));
-        revocations.extend_from_slice(&entry.revocations[1..]);
-    }
-    let reason = &entry.revocations[0].reason;
-    for session in &sessions {
-        revocations.extend(Revocation::for_session(
-            session,
-            scope.users,
-            reason.clone(),
-        ));
-    }
-    (
-        RevocationEntry {
-            revocations,
-            ..*entry
-        },
-        next,
-    )
+) -> Option<RevocationEntry> {
+    let (sessions, next) =
+        view.read()
+            .list_revoked_sessions(scope, 0, EXPANDED_SESSIONS_MAX, false);
+    next.is_none().then(|| {
+        let reason = &entry.revocations[0].reason;
+        let revoke = |session| Revocation::for_session(session, scope.users, reason.clone());
+        let mut expanded = without_sessions(entry, scope);
+        expanded
+            .revocations
+            .extend(sessions.iter().filter_map(revoke));
+        expanded
+    })
 }

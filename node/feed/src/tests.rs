@@ -972,7 +972,12 @@ fn list_paginates_unexpired_revocations() {
             }
         );
         assert!(page.freshness_fields.fresh);
-        listed.extend(page.revocations.iter().map(ListedRevocation::index));
+        let revocations = page.revocations.to_values();
+        listed.extend(
+            revocations
+                .iter()
+                .map(|revocation| revocation["index"].as_u64().unwrap()),
+        );
         pages += 1;
         let Some(next) = page.next_cursor else { break };
         after = Some(next);

@@ -91,9 +91,12 @@ async fn respond(
                     "the list skips or repeats revocations between two pages (G3)"
                 );
             }
+            let list = page.revocations.insert_into(&json!({"revocations": []}));
+            let list: serde_json::Value =
+                serde_json::from_slice(&list).expect("a well-formed list");
             let fields = json!({
                 "nonce": nonce,
-                "revocations": page.revocations,
+                "revocations": list["revocations"],
                 "position": page.position.to_string(),
                 "next_cursor": page.next_cursor.map(|cursor| cursor.after.to_string()),
             });

@@ -78,8 +78,7 @@ impl FeedNode {
     ) -> Vec<Value> {
         let page = |cursor| self.hub.list(cursor, limit, scopes, users);
         std::iter::successors(page(None), |last| page(Some(last.next_cursor?)))
-            .flat_map(|page| page.revocations)
-            .map(|revocation| json!(revocation))
+            .flat_map(|page| page.revocations.to_values())
             .collect()
     }
 }
@@ -213,6 +212,50 @@ fn other_applications_see_no_user_or_reason() {
             "{redacted}"
         );
         assert!(text(UserGroup::COMMON).contains("leak"));
+    }
+}
+
+#[test]
+fn legacy_list_matches_the_stream_for_every_reader() {
+    const TEXT: &str = "a\"},{\\\n\u{0}é";
+    for reason in [None, Some(TEXT.to_owned())] {
+        let mut node = new_node();
+        node.start_shop_sessions(2);
+        let Command::Start(start) = start_command(test_session_id(99)) else {
+            unreachable!()
+        };
+        node.apply_and_publish(Command::Start(Start {
+            client_id: "shop".into(),
+            user_id: TEXT.into(),
+            ..start
+        }));
+        let readers = [
+            None,
+            Some(UserGroup(9)),
+            Some(UserGroup::COMMON),
+            Some(UserGroup(8)),
+        ]
+        .map(|users| {
+            let subscription = Subscription {
+                scopes: LEGACY,
+                users,
+                ..new_subscription(None)
+            };
+            (
+                users,
+                FrameReader::new(node.hub.subscribe(subscription).unwrap()),
+            )
+        });
+        node.apply_and_publish(Command::Revoke(Revoke {
+            selector: Selector::Application("shop".into()),
+            reason,
+            revoked_by: "root".into(),
+        }));
+        for (users, mut stream) in readers {
+            let listed = node.list_all(2, LEGACY, users);
+            assert_eq!(listed.len(), 3);
+            assert_eq!(json!(listed), stream.drain()[1].data["revocations"]);
+        }
     }
 }
 

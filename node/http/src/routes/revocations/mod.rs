@@ -12,10 +12,10 @@ use crate::format::query::Query;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::consistency::catch_up_if_strict;
 use actix_web::HttpResponse;
-use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName};
+use actix_web::http::header::{CACHE_CONTROL, ContentType, HeaderMap, HeaderName};
 use bytes::Bytes;
 use curfew_consensus::feed::{
-    FreshnessFields, ListCursor, ListedRevocation, StaleMode, Stream, Subscription, SupportedScopes,
+    FreshnessFields, ListCursor, RevocationView, StaleMode, Stream, Subscription, SupportedScopes,
 };
 use curfew_consensus::raft::{CatchUpError, Cluster};
 use curfew_model::domain::{LogIndex, Position};
@@ -45,7 +45,7 @@ const SUBSCRIBER_MAX_BYTES: usize = 128;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Listed")]
-pub struct RevocationList<Revocation = ListedRevocation> {
+pub struct RevocationList<Revocation = RevocationView<'static>> {
     pub revocations: Vec<Revocation>,
     pub position: String,
     /// The `nonce` from the request. Omitted if none was sent.
@@ -68,25 +68,27 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
     let after = cursor.or(after
         .filter(|after| Some(after.cluster) == cluster_id)
         .map(|after| ListCursor::after(after.index)));
-    let page = call
-        .shared
-        .hub
-        .list(
-            after,
-            limit,
-            supported_scopes(call.headers())?,
-            call.service().visible_user_group()?,
-        )
+    let scopes = supported_scopes(call.headers())?;
+    let users = call.service().visible_user_group()?;
+    let hub = call.shared.hub.clone();
+    let page = hub
+        .list(after, limit, scopes, users)
         .ok_or_else(problems::not_formed)?;
+    if let Some(next) = page.next_cursor.filter(|next| next.expand_from > 0) {
+        // Fill the hub's cache with the next page while the client parses this one.
+        actix_web::rt::spawn(async move { drop(hub.list(Some(next), limit, scopes, users)) });
+    }
+    let response: RevocationList = RevocationList {
+        revocations: Vec::new(),
+        position: page.position.to_string(),
+        nonce,
+        freshness_fields: page.freshness_fields,
+        next_cursor: page.next_cursor.map(encode_cursor),
+    };
     Ok(HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "no-store"))
-        .json(RevocationList {
-            revocations: page.revocations,
-            position: page.position.to_string(),
-            nonce,
-            freshness_fields: page.freshness_fields,
-            next_cursor: page.next_cursor.map(encode_cursor),
-        }))
+        .insert_header(ContentType::json())
+        .body(page.revocations.insert_into(&response)))
 }
 
 /// Encodes a cursor. It has a second part only in the middle of a revoked application's sessions.

@@ -305,18 +305,23 @@ fn withdrawn_verifying_key_is_not_replaced() {
 }
 
 #[test]
+fn withdrawal_can_use_the_revocation_reserve() {
+    let mut env = setup(|_| ());
+    env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
+    env.state.indexes.revocation_records = crate::limits::EMERGENCY_REVOCATIONS_MAX - 1;
+    assert_eq!(env.withdraw("a", "c").outcome, Outcome::Done);
+    let rejection = expect_rejection(env.withdraw("b", "d").outcome);
+    assert_eq!(rejection, Rejection::Overloaded(StateLimit::Revocations));
+}
+
+#[test]
 fn withdrawing_key_twice_is_no_op() {
     let mut env = setup(|_| ());
+    let [command, stale] = ["a", "b"].map(|kid| env.withdraw_command(kid, "d"));
     env.withdraw("a", "c");
     let keyring = env.keyring().clone();
     let revocation_count = env.state.revocations_after(0, u64::MAX, 10).len();
     // The outdated `generation` causes no error, because the key is already withdrawn.
-    let command = Command::WithdrawSigningKey(WithdrawSigningKey {
-        generation: 1,
-        kid: "a".to_owned(),
-        next: key("d", SigningKeyState::Next),
-        reason: None,
-    });
     let result = env.apply(command);
     assert_eq!((result.outcome, result.events), (Outcome::Done, vec![]));
     assert_eq!(
@@ -330,12 +335,6 @@ fn withdrawing_key_twice_is_no_op() {
         expect_rejection(env.withdraw("z", "d").outcome),
         Rejection::UnknownSigningKey
     );
-    let stale = Command::WithdrawSigningKey(WithdrawSigningKey {
-        generation: 1,
-        kid: "b".to_owned(),
-        next: key("d", SigningKeyState::Next),
-        reason: None,
-    });
     assert_eq!(
         expect_rejection(env.run(stale)),
         Rejection::KeyringChanged(2)

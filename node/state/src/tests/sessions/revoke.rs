@@ -344,4 +344,8 @@ fn limit_counts_records_and_stops_lists_first() {
     assert_eq!(env.run(list(3, 4)), full);
     let application = Selector::Application(env.start("bob", 5).client_id.clone());
     assert_eq!(env.run(revoke(application)), Outcome::Count(2));
+    env.start("bob", 6);
+    env.advance(SECOND);
+    let all = Selector::IssuedBefore(env.now);
+    assert_eq!(env.run(revoke(all)), Outcome::Count(1));
 }
