@@ -226,7 +226,7 @@ fn legacy_list_matches_the_stream_for_every_reader() {
         };
         node.apply_and_publish(Command::Start(Start {
             client_id: "shop".into(),
-            user_id: TEXT.into(),
+            user_id: Some(TEXT.into()),
             ..start
         }));
         let readers = [
