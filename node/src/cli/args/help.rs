@@ -166,6 +166,9 @@ fn decorate(command: Command, parent: &str) -> Command {
     let path = format!("{parent} {name}");
     let mut command =
         hide_unused_flags(command, &path).mut_subcommands(|subcommand| decorate(subcommand, &path));
+    if path == "curfew join" {
+        command = command.mut_args(adapt_to_join);
+    }
     if CREATING_COMMANDS.contains(&name.as_str()) {
         command = command.aliases(["create", "add"].into_iter().filter(|alias| *alias != name));
     }
@@ -195,6 +198,19 @@ fn decorate(command: Command, parent: &str) -> Command {
         command,
         format!("Examples:\n{}", matching_examples.join("\n\n")),
     )
+}
+
+/// Adjusts the help for the flags of `curfew serve` that behave differently in `curfew join`.
+fn adapt_to_join(arg: Arg) -> Arg {
+    match arg.get_id().as_str() {
+        "advertise" => arg.help(
+            "Address that other nodes use to reach this machine, such as 10.0.0.2. Overrides \
+             node.advertise [default: this machine's address, if it has only one]",
+        ),
+        // Only a node that has already joined accepts this flag.
+        "members" => arg.hide(true),
+        _ => arg,
+    }
 }
 
 /// Hides the shared connection flags that don't apply to a command or to its subcommands. They
