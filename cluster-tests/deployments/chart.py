@@ -1,5 +1,6 @@
 """Renders the Helm chart."""
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ Document = dict[str, Any]
 def render(
     values: Document, release: str = "curfew", namespace: str = "default", chart: Path = CHART
 ) -> list[Document]:
-    stdin = yaml.safe_dump(REQUIRED_VALUES | values)
+    stdin = json.dumps(REQUIRED_VALUES | values)
     text = run("helm", "template", release, chart, "--namespace", namespace, "--values", "-", stdin=stdin)
     return [resource for resource in yaml.safe_load_all(text) if resource]
 

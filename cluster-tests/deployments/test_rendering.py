@@ -91,6 +91,37 @@ def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Pa
     assert render({}, chart=tmp_path) == render({})
 
 
+def render_resources(resources: Document | None) -> Document:
+    (container,) = find(render({"resources": resources}), "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    return dict(container["resources"])
+
+
+@pytest.mark.parametrize(
+    "limit",
+    ["512Mi", "128Mi", ".5Gi", "+0.0005Ti", "1048575Ki", "1G", "1073M", "900000k", "5e8", "5E+8", 2**30 - 1, 5e8],
+)
+def test_lowers_default_requests_to_limits(limit: str | float) -> None:
+    limits = {"cpu": "50m", "memory": limit}
+    assert render_resources({"limits": limits}) == {"requests": limits, "limits": limits}
+
+
+@pytest.mark.parametrize("limit", ["1024Mi", "1.5Gi", "1074M", "2e9", "1E", "1Ei", "2000000000000m", 2**30, "${LIMIT}"])
+def test_keeps_default_requests_within_limits(limit: str | int) -> None:
+    limits = {"cpu": 0.1, "memory": limit}
+    assert render_resources({"limits": limits}) == {"requests": {"cpu": "100m", "memory": "1Gi"}, "limits": limits}
+
+
+@pytest.mark.parametrize(("limit", "expected"), [("512Mi", "256Mi"), ("200M", "200M")])
+def test_reused_request_of_earlier_release_fits_limit(limit: str, expected: str) -> None:
+    resources = render_resources({"requests": {"memory": "256Mi"}, "limits": {"memory": limit}})
+    assert resources["requests"]["memory"] == expected
+
+
+def test_null_removes_default_requests() -> None:
+    assert render_resources(None) == {}
+    assert render_resources({"requests": None, "limits": {"memory": "512Mi"}}) == {"limits": {"memory": "512Mi"}}
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [
@@ -98,6 +129,7 @@ def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Pa
         ({"commonLabels": {"app.kubernetes.io/component": "other"}}, "the chart sets the label"),
         ({"service": {"nodePort": 30443}}, "requires service.type"),
         ({"extraEnv": [{"name": "CURFEW__NODE__DATA_DIR", "value": "/tmp"}]}, "is already set"),
+        ({"resources": {"requests": {"memory": "2Gi"}, "limits": {"memory": "2G"}}}, "lower the request"),
         ({"service": {"typ": "NodePort"}}, "specifications of the schema"),
     ],
 )

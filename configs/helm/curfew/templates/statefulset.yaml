@@ -88,7 +88,7 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: api, scheme: HTTPS }
             periodSeconds: 2
-          resources: {{ .Values.resources | default dict | toJson }}
+          resources: {{ include "curfew.resources" . }}
           securityContext: {{ with .Values.securityContext }}{{ toJson . }}{{ else }}
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
