@@ -6,11 +6,9 @@
 #![forbid(unsafe_code)]
 
 pub mod codec;
-pub mod collections;
 pub mod command;
 pub mod digest;
 pub mod domain;
 pub mod hash;
 pub mod paging;
-pub mod parallel;
 pub mod serde_string;

@@ -8,10 +8,10 @@ use super::ledger::Ledger;
 use super::rows::{AuditChain, ClusterMetadata, StateTables};
 use super::table::Record as _;
 use super::{Defaults, FrozenState, State};
+use crate::parallel::{Join, Workers};
 use curfew_model::codec::DecodeError;
 use curfew_model::digest::Digest;
 use curfew_model::domain::LogIndex;
-use curfew_model::parallel::{Join, Workers};
 
 /// An error loading the state. The rows are either corrupt or from a newer release.
 #[derive(Debug, thiserror::Error)]

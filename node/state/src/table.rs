@@ -2,10 +2,10 @@
 
 use super::ledger::Ledger;
 use super::load::LoadError;
+use crate::collections::chunked_map::{ChunkedMap, RowKey};
+use crate::parallel::Workers;
 use curfew_model::codec;
-use curfew_model::collections::chunked_map::{ChunkedMap, RowKey};
 use curfew_model::domain::LogIndex;
-use curfew_model::parallel::Workers;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::RangeBounds;

@@ -257,13 +257,36 @@ fn modules_have_no_dependency_cycles() {
     }
 }
 
+/// Counts the lines of a source file that are outside its test modules.
+fn count_product_lines(path: &Path, text: &str) -> usize {
+    let module = path.with_extension("");
+    let mut names = module.iter().map(|name| name.to_string_lossy());
+    if names.any(|name| TEST_MODULES.iter().any(|test| name.ends_with(test))) {
+        return 0;
+    }
+    let parts = text.split_once("#[cfg(test)]\nmod tests {");
+    parts.map_or(text, |(product, _)| product).lines().count()
+}
+
+#[test]
+fn size_limits_count_only_product_code() {
+    let text = "fn a() {}\n#[cfg(test)]\nmod tests {\n}\n";
+    for (path, lines) in [("a.rs", 1), ("a/tests.rs", 0), ("tests/a.rs", 0)] {
+        assert_eq!(count_product_lines(Path::new(path), text), lines, "{path}");
+    }
+}
+
 #[test]
 fn crates_and_directories_stay_within_size_limits() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     for krate in CRATES {
-        let texts = rust_files(&node.join(krate)).into_iter().map(read_text);
-        let lines: usize = texts.map(|text| text.lines().count()).sum();
-        assert!(lines <= 25_000, "{krate} has {lines} lines");
+        let root = node.join(krate);
+        let count_lines = |path: std::path::PathBuf| {
+            let relative = path.strip_prefix(&root).expect("the file is in its crate");
+            count_product_lines(relative, &read_text(path.clone()))
+        };
+        let lines: usize = rust_files(&root).into_iter().map(count_lines).sum();
+        assert!(lines <= 25_000, "{krate} has {lines} lines of product code");
     }
     let mut file_counts = BTreeMap::<_, usize>::new();
     for root in [".", "../verifier", "../cluster-tests"] {

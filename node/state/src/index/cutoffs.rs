@@ -1,8 +1,8 @@
 //! Indexes the pending bulk revocations of all sessions and of entire applications.
 
 use super::Indexes;
+use crate::collections::application_sessions::SessionSets;
 use crate::rows::{Cutoff, CutoffScope};
-use curfew_model::collections::application_sessions::SessionSets;
 use curfew_model::domain::LogIndex;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -13,18 +13,18 @@ use super::outbox::OutboxIndex;
 use super::providers::ProviderIndex;
 use super::receipts::ReceiptIndex;
 use super::rows::{Cutoff, CutoffScope, OutcomeRecord, StateTables};
+use crate::collections::application_sessions::ApplicationSessions;
+use crate::collections::eviction_order::{AnonymousSessions, EvictionRank};
+use crate::collections::prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
+pub(crate) use crate::collections::random_key_map::RandomKeyMap;
+use crate::collections::session_bitmap::SessionBitmap;
+use crate::parallel::Workers;
 use crate::queries::application_stores::StoredIndex;
 use crate::table::PackedTable;
 use api_keys::ApiKeyIndex;
-use curfew_model::collections::application_sessions::ApplicationSessions;
-use curfew_model::collections::eviction_order::{AnonymousSessions, EvictionRank};
-use curfew_model::collections::prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
-pub(crate) use curfew_model::collections::random_key_map::RandomKeyMap;
-use curfew_model::collections::session_bitmap::SessionBitmap;
 use curfew_model::domain::{
     CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp,
 };
-use curfew_model::parallel::Workers;
 use cutoffs::{ApplicationCutoffs, CutoffSeries};
 use live_sessions::{UserHash, UserIndex};
 use session_totals::TotalsByApplication;

@@ -1,5 +1,6 @@
 //! General read-only queries on the state.
 
+use crate::collections::prefix_index::key_prefix;
 use crate::index::live_sessions::UserHash;
 use crate::limits::OUTCOME_RETENTION_MAX_MS;
 use crate::rows::{
@@ -10,7 +11,6 @@ use crate::{
     EXACT_COUNT_MAX, EXPIRED_API_KEY_RETENTION_MS, EXPIRED_INVITATION_RETENTION_MS, State,
     TOMBSTONE_RETENTION_MIN_MS, USER_EXACT_COUNT_MAX,
 };
-use curfew_model::collections::prefix_index::key_prefix;
 use curfew_model::command::Selector;
 use curfew_model::domain::{
     ActivePolicy, ApiKey, ApiKeyId, ApiKeyStatus, AuditEntry, Invitation, InvitationId, JwtTyp,

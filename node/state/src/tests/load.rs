@@ -78,7 +78,7 @@ fn digest_algorithm_switches_when_format_level_is_raised() {
 #[test]
 fn parallel_load_builds_the_same_state_and_checks_every_row() {
     let mut env = TestEnv::at_newest_level();
-    let sessions = curfew_model::parallel::ROWS_MIN as u64;
+    let sessions = crate::parallel::ROWS_MIN as u64;
     for i in 0..sessions {
         let mut start = start(&format!("user-{}", i % 1_500), 0);
         start.session_id.0[..8].copy_from_slice(&i.to_be_bytes());

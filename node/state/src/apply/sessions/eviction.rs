@@ -6,12 +6,12 @@
 
 use crate::State;
 use crate::apply::Entry;
+use crate::collections::eviction_order::EvictionRank;
 use crate::limits::{
     ANONYMOUS_EVICTIONS_MAX, ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START,
     TOMBSTONE_EVICTIONS_PER_START, TOMBSTONE_RETENTION_MIN_MS,
 };
 use curfew_model::codec::SEQUENCE_IDS_LEVEL;
-use curfew_model::collections::eviction_order::EvictionRank;
 use curfew_model::command::{Rejection, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
 use curfew_model::paging::page_size;

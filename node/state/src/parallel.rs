@@ -2,23 +2,23 @@
 //! depend on how they are scheduled.
 
 /// The minimum row count for parallel loading. Below it, a thread costs about as much as it saves.
-pub const ROWS_MIN: usize = 2_000;
+pub(crate) const ROWS_MIN: usize = 2_000;
 
 /// Calls both tasks once, possibly concurrently, and returns when both have finished.
 pub type Join = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
 /// Runs tasks with the caller's threads, if there are any.
 #[derive(Clone, Copy, Default)]
-pub struct Workers(pub Option<Join>);
+pub(crate) struct Workers(pub(crate) Option<Join>);
 
 impl Workers {
     /// Disables parallelism if there are too few rows to benefit.
     #[must_use]
-    pub fn for_rows(self, rows: usize) -> Self {
+    pub(crate) fn for_rows(self, rows: usize) -> Self {
         Self(self.0.filter(|_| rows >= ROWS_MIN))
     }
 
-    pub fn join<A: Send, B>(
+    pub(crate) fn join<A: Send, B>(
         self,
         first: impl FnOnce() -> A + Send,
         second: impl FnOnce() -> B,
@@ -38,7 +38,7 @@ impl Workers {
 
     /// Calls `task` for each item, on up to four threads. Returns the error for the earliest item
     /// that fails.
-    pub fn try_for_each<T: Sync, E: Send>(
+    pub(crate) fn try_for_each<T: Sync, E: Send>(
         self,
         items: &[T],
         task: impl Fn(&T) -> Result<(), E> + Sync,

@@ -1,15 +1,15 @@
 //! A hash map for keys that need no hashing.
 
-use crate::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// Maps a random ID or a hash to the index of its row.
-pub type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<PrefixHasher>>;
+pub(crate) type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<PrefixHasher>>;
 
 /// A hasher for keys that are already random. It uses their first eight bytes.
 #[derive(Default)]
-pub struct PrefixHasher(u64);
+pub(crate) struct PrefixHasher(u64);
 
 impl Hasher for PrefixHasher {
     fn write(&mut self, bytes: &[u8]) {

@@ -2,14 +2,14 @@
 //! without reading the others.
 
 use super::session_bitmap::SessionBitmap;
-use crate::domain::{LogIndex, Session};
+use curfew_model::domain::{LogIndex, Session};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// One application's sessions. Each is in exactly one of the sets. A session is *live* until its
 /// record is marked as ended.
 #[derive(Clone, Default, PartialEq)]
-pub struct SessionSets {
+pub(crate) struct SessionSets {
     with_user: SessionBitmap,
     anonymous: SessionBitmap,
     ended_with_user: SessionBitmap,
@@ -26,20 +26,20 @@ impl SessionSets {
         }
     }
 
-    pub fn is_live(&self, rev: LogIndex) -> bool {
+    pub(crate) fn is_live(&self, rev: LogIndex) -> bool {
         self.with_user.contains(rev) || self.anonymous.contains(rev)
     }
 
-    pub fn count_live(&self, revs: Range<LogIndex>) -> u64 {
+    pub(crate) fn count_live(&self, revs: Range<LogIndex>) -> u64 {
         self.with_user.count_range(revs.start, revs.end) + self.count_live_anonymous(revs)
     }
 
-    pub fn count_live_anonymous(&self, revs: Range<LogIndex>) -> u64 {
+    pub(crate) fn count_live_anonymous(&self, revs: Range<LogIndex>) -> u64 {
         self.anonymous.count_range(revs.start, revs.end)
     }
 
     /// Returns the live sessions in `revs`, oldest first.
-    pub fn live(&self, revs: Range<LogIndex>) -> impl Iterator<Item = LogIndex> {
+    pub(crate) fn live(&self, revs: Range<LogIndex>) -> impl Iterator<Item = LogIndex> {
         merge(
             self.with_user.range(revs.start, revs.end),
             self.anonymous.range(revs.start, revs.end),
@@ -47,7 +47,7 @@ impl SessionSets {
     }
 
     /// Returns the live and ended sessions in `revs`, oldest first.
-    pub fn all(
+    pub(crate) fn all(
         &self,
         revs: Range<LogIndex>,
         with_anonymous: bool,
@@ -80,21 +80,21 @@ fn merge(
 
 /// The sessions of each `client_id`.
 #[derive(Clone, Default, PartialEq)]
-pub struct ApplicationSessions {
+pub(crate) struct ApplicationSessions {
     by_name: BTreeMap<String, SessionSets>,
     empty: SessionSets,
 }
 
 impl ApplicationSessions {
-    pub fn get(&self, name: &str) -> &SessionSets {
+    pub(crate) fn get(&self, name: &str) -> &SessionSets {
         self.by_name.get(name).unwrap_or(&self.empty)
     }
 
-    pub fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(String::as_str)
     }
 
-    pub fn add(&mut self, session: &Session) {
+    pub(crate) fn add(&mut self, session: &Session) {
         let sets = match self.by_name.get_mut(&session.client_id) {
             Some(sets) => sets,
             None => self.by_name.entry(session.client_id.clone()).or_default(),
@@ -102,7 +102,7 @@ impl ApplicationSessions {
         sets.set_for(session).insert(session.rev);
     }
 
-    pub fn remove(&mut self, session: &Session) {
+    pub(crate) fn remove(&mut self, session: &Session) {
         let sets = self.by_name.get_mut(&session.client_id);
         let sets = sets.expect("every session is indexed");
         sets.set_for(session).remove(session.rev);
@@ -111,7 +111,7 @@ impl ApplicationSessions {
         }
     }
 
-    pub fn update(&mut self, old: &Session, new: &Session) {
+    pub(crate) fn update(&mut self, old: &Session, new: &Session) {
         let kind = |session: &Session| (session.ended.is_some(), session.user_id.is_some());
         if kind(old) != kind(new) {
             self.remove(old);

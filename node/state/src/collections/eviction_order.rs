@@ -1,19 +1,19 @@
 //! Indexes live anonymous sessions in eviction order.
 
 use super::session_bitmap::SessionBitmap;
-use crate::domain::{LogIndex, Session};
+use curfew_model::domain::{LogIndex, Session};
 
 /// A session's position in the eviction order. Sessions that were never modified come first, and
 /// each of the two groups is ordered by age.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EvictionRank {
+pub(crate) struct EvictionRank {
     is_modified: bool,
-    pub rev: LogIndex,
+    pub(crate) rev: LogIndex,
 }
 
 impl EvictionRank {
     /// Returns `None` if the session has a user or has ended.
-    pub fn for_session(session: &Session) -> Option<Self> {
+    pub(crate) fn for_session(session: &Session) -> Option<Self> {
         (session.user_id.is_none() && session.ended.is_none()).then_some(Self {
             is_modified: session.version > 1,
             rev: session.rev,
@@ -23,41 +23,41 @@ impl EvictionRank {
 
 /// One bitmap of unmodified sessions, and one of modified sessions.
 #[derive(Clone, Default, PartialEq)]
-pub struct AnonymousSessions([SessionBitmap; 2]);
+pub(crate) struct AnonymousSessions([SessionBitmap; 2]);
 
 impl AnonymousSessions {
-    pub fn insert(&mut self, rank: EvictionRank) {
+    pub(crate) fn insert(&mut self, rank: EvictionRank) {
         self.0[usize::from(rank.is_modified)].insert(rank.rev);
     }
 
-    pub fn remove(&mut self, rank: EvictionRank) {
+    pub(crate) fn remove(&mut self, rank: EvictionRank) {
         self.0[usize::from(rank.is_modified)].remove(rank.rev);
     }
 
-    pub fn contains(&self, rev: LogIndex) -> bool {
+    pub(crate) fn contains(&self, rev: LogIndex) -> bool {
         self.0.iter().any(|group| group.contains(rev))
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.0.iter().map(SessionBitmap::len).sum()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Counts the sessions that started before `rev`.
-    pub fn count_below(&self, rev: LogIndex) -> u64 {
+    pub(crate) fn count_below(&self, rev: LogIndex) -> u64 {
         self.0.iter().map(|group| group.count_below(rev)).sum()
     }
 
     /// Returns each session's `rev`, in eviction order.
-    pub fn revs(&self) -> impl Iterator<Item = LogIndex> {
+    pub(crate) fn revs(&self) -> impl Iterator<Item = LogIndex> {
         self.iter_from(EvictionRank::default()).map(|rank| rank.rev)
     }
 
     /// Returns the ranks from `first` onward, in eviction order.
-    pub fn iter_from(&self, first: EvictionRank) -> impl Iterator<Item = EvictionRank> {
+    pub(crate) fn iter_from(&self, first: EvictionRank) -> impl Iterator<Item = EvictionRank> {
         let next_group = (!first.is_modified).then_some(EvictionRank {
             is_modified: true,
             rev: 0,

@@ -2,7 +2,7 @@
 //! stored in chunks that copies share, and the first write to a shared chunk copies only that
 //! chunk.
 
-use crate::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 const CHUNK_CAPACITY: usize = 64;
 
 /// A key that orders rows. Its bytes must sort in the same order as the key.
-pub trait RowKey: Ord + Copy + Debug {
+pub(crate) trait RowKey: Ord + Copy + Debug {
     fn append_to(self, bytes: &mut Vec<u8>);
 
     /// Returns the number of possible keys in `first..self`.
@@ -40,7 +40,7 @@ impl RowKey for LogIndex {
 
 /// An ordered map. Values must be cheap to clone.
 #[derive(Clone)]
-pub struct ChunkedMap<K, V> {
+pub(crate) struct ChunkedMap<K, V> {
     /// Chunks are never empty. Each chunk's key is no greater than its first entry's key, and
     /// greater than every key in the previous chunk.
     chunks: BTreeMap<K, Arc<Vec<(K, V)>>>,
@@ -48,29 +48,32 @@ pub struct ChunkedMap<K, V> {
 }
 
 impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn get(&self, key: K) -> Option<&V> {
+    pub(crate) fn get(&self, key: K) -> Option<&V> {
         let (_, chunk) = self.chunks.range(..=key).next_back()?;
         search_chunk(chunk, key).ok().map(|index| &chunk[index].1)
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &(K, V)> + Clone {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &(K, V)> + Clone {
         self.chunks.values().flat_map(|chunk| chunk.iter())
     }
 
-    pub fn chunks(&self) -> impl Iterator<Item = &[(K, V)]> {
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[(K, V)]> {
         self.chunks.values().map(|chunk| chunk.as_slice())
     }
 
     /// Returns the entries in `range`, in order. An inverted range is empty.
-    pub fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = &(K, V)> {
+    pub(crate) fn range(
+        &self,
+        range: impl RangeBounds<K>,
+    ) -> impl DoubleEndedIterator<Item = &(K, V)> {
         let from = range.start_bound().cloned();
         let to = range.end_bound().cloned();
         let first = bound_key(from)
@@ -85,7 +88,7 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
     }
 
     /// Returns the previous value, if any.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         // Most keys belong in the last chunk, which can be found without a search.
         let chunk = match self.chunks.last_entry().filter(|last| *last.key() <= key) {
             Some(last) => Some(last.into_mut()),
@@ -122,7 +125,7 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
         None
     }
 
-    pub fn remove(&mut self, key: K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: K) -> Option<V> {
         let (first, chunk) = self.chunks.range_mut(..=key).next_back()?;
         let first = *first;
         let index = search_chunk(chunk, key).ok()?;

@@ -7,7 +7,7 @@
 //! The index stores the first eight bytes of each key along with the session's start index. Two
 //! keys can occasionally share those bytes, so the caller must compare the full key.
 
-use crate::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 
 /// The maximum average number of entries per bucket.
 const BUCKET_ENTRIES: usize = 16;
@@ -15,11 +15,11 @@ const BUCKET_ENTRIES: usize = 16;
 const SPARE_ENTRIES: usize = 4;
 
 /// The first eight bytes of a key, and the log index at which its session started.
-pub type PrefixEntry = (u64, LogIndex);
+pub(crate) type PrefixEntry = (u64, LogIndex);
 
 /// Maps key prefixes to session start indexes.
 #[derive(Clone)]
-pub struct PrefixIndex {
+pub(crate) struct PrefixIndex {
     /// Never empty. Each bucket is sorted.
     buckets: Vec<Vec<PrefixEntry>>,
     len: usize,
@@ -42,7 +42,7 @@ impl PartialEq for PrefixIndex {
 }
 
 impl PrefixIndex {
-    pub fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
+    pub(crate) fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
         let count = entries.len() / BUCKET_ENTRIES + 1;
         let bucket_of = |(key, _): &PrefixEntry| bucket_index(*key, count);
         // Filling the buckets in random order would miss the CPU cache for every entry.
@@ -58,7 +58,7 @@ impl PrefixIndex {
         }
     }
 
-    pub fn insert(&mut self, key: &[u8], rev: LogIndex) {
+    pub(crate) fn insert(&mut self, key: &[u8], rev: LogIndex) {
         let entry = (key_prefix(key), rev);
         let bucket = self.bucket_mut(entry.0);
         let position = bucket
@@ -74,7 +74,7 @@ impl PrefixIndex {
         }
     }
 
-    pub fn remove(&mut self, key: &[u8], rev: LogIndex) {
+    pub(crate) fn remove(&mut self, key: &[u8], rev: LogIndex) {
         let entry = (key_prefix(key), rev);
         let bucket = self.bucket_mut(entry.0);
         let position = bucket
@@ -87,16 +87,19 @@ impl PrefixIndex {
         self.len -= 1;
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Returns the sessions that may have this key, oldest first.
-    pub fn candidates(&self, key: &[u8]) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
+    pub(crate) fn candidates(
+        &self,
+        key: &[u8],
+    ) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
         let key = key_prefix(key);
         let bucket = &self.buckets[bucket_index(key, self.buckets.len())];
         let tail = &bucket[bucket.partition_point(|(other, _)| *other < key)..];
@@ -105,7 +108,7 @@ impl PrefixIndex {
     }
 
     /// Returns the sessions whose key prefix matches that of an older session.
-    pub fn collisions(&self) -> impl Iterator<Item = LogIndex> {
+    pub(crate) fn collisions(&self) -> impl Iterator<Item = LogIndex> {
         let pairs = self.buckets.iter().flat_map(|bucket| bucket.windows(2));
         pairs
             .filter(|pair| pair[0].0 == pair[1].0)
@@ -141,7 +144,7 @@ fn bucket_index(key: u64, buckets: usize) -> usize {
     }
 }
 
-pub fn key_prefix(key: &[u8]) -> u64 {
+pub(crate) fn key_prefix(key: &[u8]) -> u64 {
     u64::from_be_bytes(
         *key.first_chunk()
             .expect("ids and hashes have at least 16 bytes"),

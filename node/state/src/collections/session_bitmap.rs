@@ -1,6 +1,6 @@
 //! A compact, ordered set of sessions.
 
-use crate::domain::LogIndex;
+use curfew_model::domain::LogIndex;
 use std::collections::BTreeMap;
 
 /// Each leaf of the bitmap covers `2^LEAF_BITS` consecutive log indexes.
@@ -11,7 +11,7 @@ const COUNT_BITS: u32 = 16;
 /// A sparse set of sessions, with a fast `count_below`. Each element is a session's `rev`: the
 /// index of the log entry that created it.
 #[derive(Clone, Default, PartialEq)]
-pub struct SessionBitmap {
+pub(crate) struct SessionBitmap {
     counts: BTreeMap<u64, u64>,
     /// One bit per log index. Empty leaves are removed.
     leaves: BTreeMap<u64, [u64; 4]>,
@@ -20,7 +20,7 @@ pub struct SessionBitmap {
 
 impl SessionBitmap {
     /// Adds an index, which must not be in the set.
-    pub fn insert(&mut self, rev: LogIndex) {
+    pub(crate) fn insert(&mut self, rev: LogIndex) {
         let (word, bit) = bit_position(rev);
         let leaf = self.leaves.entry(rev >> LEAF_BITS).or_default();
         assert!(leaf[word] & bit == 0, "session {rev} is already in the set");
@@ -30,7 +30,7 @@ impl SessionBitmap {
     }
 
     /// Removes an index, which must be in the set.
-    pub fn remove(&mut self, rev: LogIndex) {
+    pub(crate) fn remove(&mut self, rev: LogIndex) {
         let (word, bit) = bit_position(rev);
         let leaf = self
             .leaves
@@ -52,7 +52,7 @@ impl SessionBitmap {
         }
     }
 
-    pub fn contains(&self, rev: LogIndex) -> bool {
+    pub(crate) fn contains(&self, rev: LogIndex) -> bool {
         let (word, bit) = bit_position(rev);
         let leaf = self.leaves.get(&(rev >> LEAF_BITS));
         leaf.is_some_and(|leaf| leaf[word] & bit != 0)
@@ -60,7 +60,7 @@ impl SessionBitmap {
 
     /// Counts the elements below `rev`. Reads one count per 65,536 log indexes, and at most 256
     /// leaves.
-    pub fn count_below(&self, rev: LogIndex) -> u64 {
+    pub(crate) fn count_below(&self, rev: LogIndex) -> u64 {
         let leaf = rev >> LEAF_BITS;
         let block = rev >> COUNT_BITS;
         let in_earlier_blocks: u64 = self.counts.range(..block).map(|(_, count)| count).sum();
@@ -79,19 +79,19 @@ impl SessionBitmap {
     }
 
     /// Counts the elements in `from..to`.
-    pub fn count_range(&self, from: LogIndex, to: LogIndex) -> u64 {
+    pub(crate) fn count_range(&self, from: LogIndex, to: LogIndex) -> u64 {
         self.count_below(to).saturating_sub(self.count_below(from))
     }
 
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn newest_first(&self) -> impl Iterator<Item = LogIndex> {
+    pub(crate) fn newest_first(&self) -> impl Iterator<Item = LogIndex> {
         self.leaves.iter().rev().flat_map(|(leaf, bits)| {
             let first = leaf << LEAF_BITS;
             (first..first + (1 << LEAF_BITS)).rev().filter(|rev| {
@@ -102,7 +102,7 @@ impl SessionBitmap {
     }
 
     /// Returns the elements in `from..to`, in order.
-    pub fn range(&self, from: LogIndex, to: LogIndex) -> impl Iterator<Item = LogIndex> {
+    pub(crate) fn range(&self, from: LogIndex, to: LogIndex) -> impl Iterator<Item = LogIndex> {
         let leaves = self.leaves.range(from >> LEAF_BITS..);
         let revs = leaves.flat_map(|(leaf, bits)| {
             let first = leaf << LEAF_BITS;
@@ -117,7 +117,7 @@ impl SessionBitmap {
             .take_while(move |rev| *rev < to)
     }
 
-    pub fn first(&self) -> Option<LogIndex> {
+    pub(crate) fn first(&self) -> Option<LogIndex> {
         self.range(0, LogIndex::MAX).next()
     }
 }
