@@ -164,7 +164,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
       - name: curfew
-        image: registry.example.org/curfew:0.4.0
+        image: registry.example.org/curfew:0.5.0
         args:
         - serve
         env:
