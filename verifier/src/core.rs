@@ -144,13 +144,22 @@ impl Core {
     /// # Errors
     /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
+        self.verify_in_mode(jwt, self.settings.stale)
+            .map(|(verified, _)| verified)
+    }
+
+    /// Like [`verify`](Self::verify), but overrides the stale mode. It also returns the time of the
+    /// check, so that the caller doesn't have to read the clocks again with [`now_ms`](Self::now_ms).
+    #[doc(hidden)]
+    #[inline]
+    pub fn verify_in_mode(&self, jwt: &str, stale: StaleMode) -> Result<(Verified, u64), Refused> {
         let now = self.clock.reading();
         let clear_count = self.memory.clear_count();
         // Load the epoch before the keys and the issuer. Otherwise a result based on old keys could
         // be cached under the new epoch.
         let epoch = self.epoch.load(Ordering::Acquire);
         let feed_time = self.feed_time.load();
-        let fresh = self.check_freshness(&feed_time, now)?;
+        let fresh = Self::check_freshness(&feed_time, now, stale)?;
         let issuer = self.issuer.load();
         let issuer = issuer.as_deref().ok_or(Refused::Stale {
             retry_after_seconds: RETRY_SOON_SECONDS,
@@ -178,14 +187,14 @@ impl Core {
                 &entry.last_lookup,
             ))?;
             self.ensure_lookup_complete(&fresh, clear_count)?;
-            return Ok(Verified(entry.clone()));
+            return Ok((Verified(entry.clone()), expected.now_ms));
         }
         let entry = self.try_each_issuer(expected, |expected| {
             self.verify_uncached(jwt, &fresh, expected, (epoch, clear_count))
         })?;
         self.ensure_lookup_complete(&fresh, clear_count)?;
         self.cache.put(entry.clone());
-        Ok(Verified(entry))
+        Ok((Verified(entry), expected.now_ms))
     }
 
     /// Rejects the JWT as stale if stored revocations were deleted during the lookup, because the
@@ -201,8 +210,12 @@ impl Core {
     }
 
     /// Returns a proof of freshness, or [`Refused::Stale`] if the lease is not valid.
-    fn check_freshness(&self, feed_time: &FeedTime, now: Reading) -> Result<Fresh, Refused> {
-        let proof = feed_time.lease.and_then(|lease| match self.settings.stale {
+    fn check_freshness(
+        feed_time: &FeedTime,
+        now: Reading,
+        stale: StaleMode,
+    ) -> Result<Fresh, Refused> {
+        let proof = feed_time.lease.and_then(|lease| match stale {
             StaleMode::AcceptUntil(grace) => {
                 lease.check_within(now, u64::try_from(grace.as_micros()).unwrap_or(u64::MAX))
             }

@@ -56,6 +56,8 @@ mod session_id;
 mod settings;
 mod state;
 mod status;
+#[doc(hidden)]
+pub mod variables;
 mod verified_jwt;
 mod verifier;
 mod watch;

@@ -99,7 +99,7 @@ function normalize(value: string | undefined): string | undefined {
 
 /** Returns `undefined` if the setting is unset or blank. */
 export function readIssuers(setting: Settings["issuer"]): string[] | undefined {
-  const entries = typeof setting === "string" ? normalize(setting)?.split(",") : setting;
+  const entries = typeof setting === "string" ? normalize(setting)?.split(/[\s,]+/) : setting;
   const issuers = entries?.map((entry) => normalize(entry)?.replace(/^["']|["']$/g, "") ?? "").filter(Boolean);
   if (issuers?.length === 0) throw new SettingsError("the list of issuers is empty; specify at least one, or remove the setting");
   return issuers;

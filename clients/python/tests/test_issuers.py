@@ -11,7 +11,7 @@ OLD = "https://old.example"
 NEW = "https://new.example"
 
 
-@pytest.mark.parametrize("text", [f"{OLD},{NEW}", f'\ufeff"{OLD} , {NEW},"\r\n', f'"{OLD}","{NEW}"'])
+@pytest.mark.parametrize("text", [f"{OLD},{NEW}", f"{OLD} {NEW}", f'\ufeff"{OLD} , {NEW},"\r\n', f'"{OLD}","{NEW}"'])
 def test_issuers_can_be_comma_separated(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     expected = Settings.load(api_key="cfk_1", issuer=[OLD, NEW])
     assert Settings.load(api_key="cfk_1", issuer=text) == expected

@@ -8,6 +8,7 @@ use curfew_server::sidecar::SidecarSettings;
 use curfew_telemetry::{LogFormat, LogSettings, validate_log_level};
 use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
+use curfew_verifier::variables::parse_list;
 use std::time::Duration;
 
 pub(super) fn build_settings(
@@ -60,15 +61,25 @@ fn resolve_issuers(
     sources: TargetResolver<'_>,
 ) -> Result<Vec<String>, CliError> {
     if !args.issuer.is_empty() {
-        return Ok(args.issuer.clone());
+        return parse_issuers("--issuer", &args.issuer.join(","));
     }
-    if let Some(issuer) = read_variable("CURFEW_ISSUER")? {
-        return Ok(vec![issuer]);
+    if let Some(list) = read_variable("CURFEW_ISSUER")? {
+        return parse_issuers("CURFEW_ISSUER", &list);
     }
     let default = || Config::default().initial_issuer();
     Ok(vec![
         sources.local_issuer(&args.node)?.unwrap_or_else(default),
     ])
+}
+
+fn parse_issuers(source: &str, list: &str) -> Result<Vec<String>, CliError> {
+    let issuers: Vec<_> = parse_list(list).map(str::to_owned).collect();
+    if issuers.is_empty() {
+        return Err(CliError::Usage(format!(
+            "{source} must list at least one issuer"
+        )));
+    }
+    Ok(issuers)
 }
 
 fn resolve_audience(args: &VerifierArgs) -> Result<String, CliError> {
@@ -183,12 +194,19 @@ mod tests {
     }
 
     #[test]
+    fn issuers_can_be_listed_or_repeated() {
+        let settings = parse_settings(&["--issuer", "old, new", "--issuer", "next"]).unwrap();
+        assert_eq!(settings.issuers, ["old", "new", "next"]);
+    }
+
+    #[test]
     fn invalid_argument_error_mentions_the_flag() {
         for (args, expected) in [
             (&["--listen", "0.0.0.0:7404"][..], "--off-loopback"),
             (&["--stale", "accept"], "--accept-seconds"),
             (&["--accept-seconds", "5"], "--stale accept"),
             (&["--stale", "open"], "fail_closed, ask, accept"),
+            (&["--issuer", ","], "--issuer"),
             (&["--cookie", "a b"], "--cookie"),
             (&["--node", "localhost:7400"], "--node"),
             (

@@ -1,6 +1,7 @@
 //! Reads a verifier's settings from the environment.
 
 use super::Builder;
+use crate::variables::{parse_list, parse_value};
 use crate::{BuildError, StaleMode};
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ impl Builder {
     }
 
     fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, BuildError> {
-        let variable = |name: &str| normalize(&lookup(name)?);
+        let variable = |name: &str| parse_value(&lookup(name)?).map(str::to_owned);
         let file = |name: &str| {
             variable(name)
                 .map(|path| read_file(name, &path))
@@ -40,11 +41,11 @@ impl Builder {
         let urls = variable("CURFEW_URL").unwrap_or_else(|| "http://127.0.0.1:7400".to_owned());
         let stale = parse_stale_mode(variable("CURFEW_STALE"), variable("CURFEW_ACCEPT_SECONDS"))?;
         let mut builder = Self::default()
-            .nodes(urls.split([',', ' ']).filter_map(normalize))
+            .nodes(parse_list(&urls))
             .api_key(api_key)
             .stale(stale);
         if let Some(issuers) = variable("CURFEW_ISSUER") {
-            let mut issuers = issuers.split(',').filter_map(normalize);
+            let mut issuers = parse_list(&issuers).map(str::to_owned);
             builder.settings.issuer = issuers.next();
             builder.other_issuers = issuers.collect();
         } else {
@@ -86,13 +87,9 @@ fn parse_stale_mode(
 fn read_file(variable: &str, path: &str) -> Result<String, BuildError> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| invalid(&format!("cannot read the file in {variable}: {error}")))?;
-    normalize(&text).ok_or_else(|| invalid(&format!("the file in {variable} is empty")))
-}
-
-/// Strips the byte order mark, whitespace, and quotes that editors and shells add.
-fn normalize(text: &str) -> Option<String> {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\"'".contains(c));
-    (!text.is_empty()).then(|| text.to_owned())
+    parse_value(&text)
+        .map(str::to_owned)
+        .ok_or_else(|| invalid(&format!("the file in {variable} is empty")))
 }
 
 fn invalid(message: &str) -> BuildError {

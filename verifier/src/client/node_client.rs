@@ -29,6 +29,8 @@ pub struct NodeRequest<'a> {
     pub bearer: Option<&'a str>,
     /// An additional header.
     pub header: Option<(&'static str, String)>,
+    /// The version that the session must have, for a conditional write.
+    pub if_match: Option<u64>,
     /// The JSON body, or `Null` for none.
     pub body: serde_json::Value,
 }
@@ -61,6 +63,9 @@ impl NodeClient {
         let mut builder = self.http.request(method, url, request.bearer);
         if let Some((name, value)) = &request.header {
             builder = builder.header(*name, value);
+        }
+        if let Some(version) = request.if_match {
+            builder = builder.header("if-match", format!("\"{version}\""));
         }
         if !request.body.is_null() {
             builder = builder

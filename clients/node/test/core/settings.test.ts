@@ -82,7 +82,7 @@ test("errors for invalid settings include a hint and omit secrets", () => {
 
 test("issuers are an array or a comma-separated string", () => {
   const issuers = ["https://old.example", "https://new.example/"];
-  for (const text of [issuers.join(), `\uFEFF"${issuers.join(" , ")},"\r\n`, `"${issuers.join('","')}"`]) {
+  for (const text of [issuers.join(), issuers.join(" "), `\uFEFF"${issuers.join(" , ")},"\r\n`, `"${issuers.join('","')}"`]) {
     assert.deepEqual(resolveSettings({ apiKey }, { CURFEW_ISSUER: text }).issuers, issuers);
     assert.deepEqual(resolveSettings({ apiKey, issuer: text }, {}).issuers, issuers);
   }

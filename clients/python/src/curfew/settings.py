@@ -163,7 +163,7 @@ def _parse_issuers(setting: object) -> tuple[str, ...]:
     """Returns an empty tuple if the setting is unset or blank."""
     if setting is None or (isinstance(setting, str) and not _clean(setting)):
         return ()
-    entries = _clean(setting).split(",") if isinstance(setting, str) else setting
+    entries = _clean(setting).replace(",", " ").split() if isinstance(setting, str) else setting
     if not isinstance(entries, Sequence) or not all(isinstance(entry, str) for entry in entries):
         raise wrong_setting("issuer must be a string or a list of strings")
     issuers = tuple(filter(None, (_clean(entry).strip("\"'") for entry in entries)))

@@ -10,6 +10,7 @@ use curfew_platform::clock::wait::{self, Deadline};
 use curfew_server::config::{
     ClusterMetadata, LocalListener, LocalNode, clean_value, decode, parse_api_key,
 };
+use curfew_verifier::variables::{parse_list, parse_value};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::fs::File;
@@ -161,13 +162,11 @@ impl TargetResolver<'_> {
                 .collect::<Result<_, _>>()
                 .map(Some);
         }
-        let Some(value) = non_empty_variable(variable) else {
+        let Some(list) = read_variable(variable)? else {
             return Ok(None);
         };
-        let text = decode_text(value.as_bytes(), variable)?;
         let trust = self.trusted_cas()?;
-        let urls = text.split([',', ' ']).filter(|url| !url.is_empty());
-        let servers: Vec<_> = urls
+        let servers: Vec<_> = parse_list(&list)
             .map(|url| ListenerUrl::new(url, variable, &trust))
             .collect::<Result<_, _>>()?;
         Ok(Some(servers).filter(|servers| !servers.is_empty()))
@@ -329,9 +328,8 @@ impl TargetArgs {
 
 /// Reads an environment variable, treating an empty value as unset.
 pub(crate) fn read_variable(variable: &str) -> Result<Option<String>, CliError> {
-    non_empty_variable(variable)
-        .map(|value| decode_text(value.as_bytes(), variable))
-        .transpose()
+    let value = std::env::var_os(variable).unwrap_or_default();
+    Ok(parse_value(&decode_text(value.as_bytes(), variable)?).map(str::to_owned))
 }
 
 fn non_empty_variable(variable: &str) -> Option<OsString> {

@@ -9,6 +9,7 @@ use curfew_model::domain::Timestamp;
 use curfew_platform::clock::STEP_MS;
 use curfew_service::scope::ApiScope;
 use curfew_verifier::TlsFault;
+use curfew_verifier::variables::parse_list;
 
 /// Warn 14 days before an API key expires.
 const KEY_EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
@@ -438,11 +439,7 @@ fn check_jwt_claims(key: &ApiKeyDetails, application: &ApplicationEnvironment) -
     // During an issuer change, CURFEW_ISSUER lists both the old and the new issuer.
     let listed = application.issuer.as_deref();
     let actual = key.issuer.as_deref();
-    let matching = listed.and_then(|list| {
-        list.split(',')
-            .map(str::trim)
-            .find(|issuer| Some(*issuer) == actual)
-    });
+    let matching = listed.and_then(|list| parse_list(list).find(|issuer| Some(*issuer) == actual));
     let issuers = (matching.or(listed), actual);
     let comparisons = [
         (

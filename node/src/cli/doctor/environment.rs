@@ -7,6 +7,7 @@ use crate::cli::client::trust::ServerTrust;
 use crate::cli::terminal::env_file::find_variable;
 use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_server::config::parse_api_key;
+use curfew_verifier::variables::{parse_list, parse_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -110,8 +111,8 @@ impl Variables {
         example: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<Vec<T>, SettingError> {
-        let items = self.get(name).unwrap_or_default().split([',', ' ']);
-        let items: Option<Vec<T>> = items.filter(|item| !item.is_empty()).map(parse).collect();
+        let items = parse_list(self.get(name).unwrap_or_default());
+        let items: Option<Vec<T>> = items.map(parse).collect();
         items
             .filter(|items| {
                 items.len() <= ADDRESSES_MAX && (!items.is_empty() || self.get(name).is_none())
@@ -183,8 +184,14 @@ impl ApplicationEnvironment {
             redis: RedisSettings::read(variables, key.as_ref(), has_https, trust)?,
             urls,
             key,
-            audience: variables.get(AUDIENCE).map(str::to_owned),
-            issuer: variables.get(ISSUER).map(str::to_owned),
+            audience: variables
+                .get(AUDIENCE)
+                .and_then(parse_value)
+                .map(str::to_owned),
+            issuer: variables
+                .get(ISSUER)
+                .and_then(parse_value)
+                .map(str::to_owned),
         })
     }
 
