@@ -29,6 +29,14 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get -qq update
           apt-get -qq install --no-install-recommends python3-pip python3-venv
+      - uses: actions/cache@v4
+        with:
+          # The scripts decide which contents are still valid, so the latest cache is always usable.
+          key: checks-${{ github.sha }}
+          restore-keys: checks-
+          path: |
+            ~/.cache/curfew-checks
+            ~/.cache/go-build
       - run: .ci/run
       - run: scripts/interop console browser applications suite providers aspnet go-guide java-guide issuer pack helm leases rustdoc
         env:

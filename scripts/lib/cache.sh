@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The cache that all of a user's checkouts share. It contains only third-party code, so it can't affect which version of
-# Curfew a check tests. An entry is a directory that is named after its inputs and never changes once it is complete.
+# Curfew a check tests. An entry is a directory that is named after its inputs.
 
 cache="$(realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}")/curfew-checks"
 readonly cache cache_unused_days_max=14
@@ -26,14 +26,8 @@ fill_cache_entry() {
     touch "$1"
 }
 
-remove_cache_entry() {
-    # If the removal is interrupted, the entry must not look complete.
-    rm -f "$1/installed"
-    rm -rf "$1"
-}
-
 remove_if_unused() {
-    [[ ! -d "$1" || -z "$(find "$1" -maxdepth 0 -mtime "+$cache_unused_days_max")" ]] || remove_cache_entry "$1"
+    [[ ! -d "$1" || -z "$(find "$1" -maxdepth 0 -mtime "+$cache_unused_days_max")" ]] || uninstall "$1"
 }
 
 prune_cache() {

@@ -36,10 +36,16 @@ pip_install() {
 # contents of the list, the directory, and the command.
 once() {
     [[ ! -f "$2/installed" || "$(<"$2/installed")" != "$1" ]] || return 0
-    rm -rf "$2"
+    uninstall "$2"
     mkdir -p "$2"
     "${@:3}"
     printf '%s\n' "$1" >"$2/installed"
+}
+
+# Removes a directory that `once` populated. If the removal is interrupted, the rest must not look complete.
+uninstall() {
+    [[ -L "$1" ]] || rm -f "$1/installed"
+    rm -rf "$1"
 }
 
 # Makes `cargo zigbuild` work: installs it and zig from PyPI into target/zig, and puts both on the PATH.
@@ -51,7 +57,7 @@ use_zig() {
 
 # `--all-targets` alone omits the tests that scripts/interop runs.
 clippy() {
-    cargo clippy --quiet --workspace --lib --bins --examples --benches --test '*' -- -D warnings
+    cargo clippy --quiet --workspace --lib --bins --examples --benches --test '*' "$@" -- -D warnings
 }
 
 steps_folder=""
@@ -89,14 +95,15 @@ start() {
     started_steps[step_count]=$!
 }
 
-# Waits for all started steps.
+# Waits for the started step with the given name, or for all of them.
 finish() {
     local number
     for number in "${!started_steps[@]}"; do
+        [[ $# == 0 || "$1" == "$(<"$steps_folder/$number.name")" ]] || continue
         wait "${started_steps[number]}" || true
         cat "$steps_folder/$number.log"
+        unset 'started_steps[number]'
     done
-    started_steps=()
 }
 
 add_step() {
