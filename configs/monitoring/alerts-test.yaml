@@ -42,6 +42,7 @@ tests:
       - {series: 'curfew_keys_signer_age_seconds{job="curfew", instance="node-1"}', values: "2700000x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="withdrawn_key"}', values: "1x100 2x19"}
       - {series: 'curfew_sessions_almost_full{job="curfew", instance="node-1"}', values: "1x120"}
+      - {series: 'curfew_capacity_used_ratio{job="curfew", instance="node-1", limit="revocations_max"}', values: "0.8x120"}
       - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
       - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "0x120"}
       - {series: 'curfew_provider_failing{job="curfew", instance="node-1", provider="keycloak"}', values: "1x120"}
@@ -232,6 +233,14 @@ tests:
               summary: "A client is still sending node-1 JWTs that were signed with a withdrawn key."
               description: "Identify the client, because it may be an attacker. Run `curfew keys list` to see when the key was withdrawn."
               runbook: docs/run/secrets.md#a-signing-key-has-leaked
+      - alertname: CurfewCapacityLow
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, limit: revocations_max}
+            exp_annotations:
+              summary: "Cluster curfew has used 80% of revocations_max."
+              description: "Run `curfew doctor` to see the largest consumer and the remedy."
+              runbook: docs/reference/policy.md#capacity
       - alertname: CurfewSessionsAlmostFull
         eval_time: 10m
         exp_alerts:
@@ -337,6 +346,7 @@ tests:
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="expired"}', values: "0+1x120"}
       - {series: 'curfew_jwt_rejected_total{job="curfew", instance="node-1", reason="withdrawn_key"}', values: "7x120"}
       - {series: 'curfew_sessions_almost_full{job="curfew", instance="node-1"}', values: "0x120"}
+      - {series: 'curfew_capacity_used_ratio{job="curfew", instance="node-1", limit="revocations_max"}', values: "0.79x120"}
       - {series: 'curfew_stored_sessions{job="curfew", instance="node-1", application="shop"}', values: "4100x120"}
       - {series: 'curfew_stored_sessions_with_user{job="curfew", instance="node-1", application="shop"}', values: "1x120"}
       - {series: 'curfew_provider_failing{job="curfew", instance="node-1", provider="keycloak"}', values: "0x120"}

@@ -221,6 +221,14 @@ groups:
           description: "Identify the client, because it may be an attacker. Run `curfew keys list` to see when the key was withdrawn."
           runbook: docs/run/secrets.md#a-signing-key-has-leaked
 
+      - alert: CurfewCapacityLow
+        expr: max by (job, limit) (curfew_capacity_used_ratio) >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of {{ $labels.limit }}."
+          description: "Run `curfew doctor` to see the largest consumer and the remedy."
+          runbook: docs/reference/policy.md#capacity
+
       - alert: CurfewSessionsAlmostFull
         expr: max by (job) (curfew_sessions_almost_full) == 1
         for: 1m

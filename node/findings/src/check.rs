@@ -147,6 +147,9 @@ checks! {
         /// A member's disk is [filling up](../run/troubleshooting.md#the-disk-is-filling). The
         /// finding estimates when it will be full.
         DiskFilling "disk_filling" Warning;
+        /// At least 80% of a [capacity limit](policy.md#capacity) is in use. The finding names the
+        /// largest consumer, and becomes a failure at 99%.
+        CapacityLow "capacity_low" Warning;
         /// Less than 10% of `sessions_max` remains available for logins.
         SessionsAlmostFull "sessions_almost_full" Warning;
         /// A member is ignoring its wall clock, or its wall clock is behind cluster time.

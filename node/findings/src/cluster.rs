@@ -1,12 +1,14 @@
 //! Findings about the cluster's health, as seen by one node.
 
 use super::backups::BackupChecker;
+use super::capacity::check_capacity;
 use super::certificates::check_certificates;
 use super::check::{Check, Finding};
 use super::formatting::{SEE_STATUS, format_nodes, format_since, pluralize};
 use super::rejections::{check_missing_passwords, check_rejections};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
 use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
+use curfew_state::Capacity;
 
 /// The minimum needed to tolerate a node failure.
 const VOTERS_MIN: usize = 3;
@@ -32,6 +34,7 @@ pub struct ClusterChecker<'a> {
     pub logout_findings: Vec<Finding>,
     /// Whether any application uses the Redis-compatible endpoint for sessions.
     pub has_stored_sessions: bool,
+    pub capacity: Vec<Capacity>,
     /// The number of logins left before `sessions_max`. Set only near the limit.
     pub remaining_login_capacity: Option<u64>,
 }
@@ -55,7 +58,15 @@ impl ClusterChecker<'_> {
             .filter(|_| findings.is_empty());
         findings.extend(self.check_availability().into_iter().flatten());
         findings.extend(self.check_all_disks_full());
-        findings.extend(self.remaining_login_capacity.map(session_limit_finding));
+        let is_shown =
+            |application: &str| self.has_details || self.application == Some(application);
+        for capacity in &self.capacity {
+            findings.extend(check_capacity(
+                capacity,
+                self.remaining_login_capacity,
+                is_shown,
+            ));
+        }
         for member in &self.status.members {
             if let Some(health) = &member.health {
                 let id = member.node_id;
@@ -75,8 +86,6 @@ impl ClusterChecker<'_> {
         findings.extend(self.backups().check_health(self.has_details));
         findings.extend(self.check_upgrade());
         findings.extend(self.check_failover_time());
-        let is_shown =
-            |application: &str| self.has_details || self.application == Some(application);
         findings.extend(check_rejections(&self.status.members, is_shown));
         findings.extend(self.logout_findings.iter().cloned());
         if findings.is_empty() {
@@ -585,27 +594,6 @@ fn disk_filling_finding(id: NodeId, seconds: u64) -> Finding {
         .finding(title, "Logins will stop if the disks on the other nodes also fill up.")
         .with_summary("Disk is filling up")
         .step("Use `du` to find what is growing on the file system that holds the data directory. Free some space, or expand the disk.")
-}
-
-fn session_limit_finding(remaining: u64) -> Finding {
-    let finding = match usize::try_from(remaining).unwrap_or(usize::MAX) {
-        0 => Check::SessionsFull.finding(
-            "The cluster has reached `sessions_max`",
-            "New logins fail. Existing sessions and logouts work until the disk reserve is used up.",
-        ),
-        remaining => Check::SessionsAlmostFull.finding(
-            format!(
-                "`sessions_max` leaves room for only {}",
-                pluralize(remaining, "more login")
-            ),
-            "Once the limit is reached, new logins will fail.",
-        ),
-    };
-    finding.with_summary("Too many sessions").step(
-        "Raise the limit with `curfew policy set sessions_max=N`. An ended session counts toward \
-         the limit for one more minute, or for an hour if it was stored through the \
-         Redis-compatible endpoint.",
-    )
 }
 
 fn condition_failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'a String> {

@@ -8,6 +8,7 @@
 
 pub mod application;
 mod backups;
+mod capacity;
 pub mod certificates;
 pub mod check;
 pub mod cluster;

@@ -87,6 +87,7 @@ fn cluster_checker(status: &ClusterStatus) -> ClusterChecker<'_> {
         application: None,
         logout_findings: Vec::new(),
         has_stored_sessions: true,
+        capacity: Vec::new(),
         remaining_login_capacity: None,
     }
 }

@@ -1,7 +1,7 @@
 //! Authenticates a connection, whose password is an API key.
 
 use super::error::{CommandError, CommandResult};
-use super::limits::{RequestLimits, value_max_bytes};
+use super::limits::{RequestLimits, VALUE_MAX_BYTES, value_max_bytes};
 use curfew_crypto::tokens;
 use curfew_model::domain::SecretHash;
 use curfew_service::auth::is_api_key;
@@ -52,7 +52,7 @@ impl RedisLogin {
     }
 
     pub(crate) fn limits(&self) -> RequestLimits {
-        RequestLimits::for_value_size(self.value_max_bytes)
+        RequestLimits::for_value_size(VALUE_MAX_BYTES)
     }
 
     fn new(node: &Service, key: SecretHash, caller: Caller) -> Self {

@@ -14,6 +14,9 @@ pub(crate) struct RequestLimits {
 /// The space allowed in a request in addition to one value. It must fit the keys of all sessions
 /// when an application counts or deletes them.
 const KEYS_MAX_BYTES: usize = 8 * 1024 * 1024;
+/// The largest value that is read. It exceeds every policy's limit, which the session service
+/// enforces, because an oversized value may be a logout.
+pub(crate) const VALUE_MAX_BYTES: usize = (1024 + 64) * 1024;
 
 impl RequestLimits {
     pub(crate) const UNAUTHENTICATED: Self = Self {

@@ -28,5 +28,6 @@ pub(crate) fn session() -> Session {
         actor: None,
         rotation: None,
         replaced_tokens: Vec::new(),
+        max_age_at: None,
     }
 }

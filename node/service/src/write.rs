@@ -7,6 +7,7 @@ use super::lookup::SessionWithStatus;
 use crate::error::{Kind, Problem, problems};
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
+use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{Command, Outcome, ReplayedWrite, Revoke, Selector};
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, SessionStatus, Timestamp};
 use curfew_platform::random;
@@ -165,7 +166,14 @@ impl ServiceCall<'_> {
                 .secrets
                 .seal(&scope, &body, secret, random::bytes())
         };
+        let has_level = self.state().has_level(FAIR_CAPACITY_LEVEL);
+        let application = if has_level {
+            self.caller.application()
+        } else {
+            ""
+        };
         Some(Idempotency {
+            application: application.to_owned(),
             scope,
             body,
             sealed: secret.map(seal),

@@ -8,6 +8,7 @@
 
 mod activity;
 mod apply;
+mod capacity;
 mod changes;
 mod collections;
 mod early_expiry;
@@ -34,6 +35,8 @@ mod tests;
 
 pub use activity::{ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS, ActivityPoint, Logout, LogoutScope};
 pub use apply::{INDEX_GAP, IdempotencyMatch, NewCluster, SessionRestoreMode};
+pub use capacity::Resource;
+pub use capacity::report::{Capacity, Consumer};
 pub use changes::{ChangeSet, ChangeTracker};
 pub use index::session_totals::SessionTotals;
 pub use ledger::Row;

@@ -1,10 +1,10 @@
 //! Limits on the state and on individual log entries, and size accounting for sessions. Unless
 //! noted otherwise, a command that would exceed a limit is rejected.
 
-use super::State;
+use super::{Resource, State};
+use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::COMMAND_ID_TTL_MS;
-use curfew_model::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Session};
-use std::collections::BTreeMap;
+use curfew_model::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS};
 
 /// The maximum number of factors per session. At the limit, a new factor replaces the oldest one
 /// with the same method, or is rejected if there is none.
@@ -31,10 +31,13 @@ pub(crate) const REVOCATION_HEADROOM_PER_SESSION: usize = 1_000;
 /// The number of replaced tokens that can still revoke a session.
 pub(crate) const REPLACED_TOKENS_MAX: usize = 16;
 pub(crate) const RETIRED_NODES_MAX: usize = 10_000;
-/// The maximum number of stored idempotent writes. At the limit, a new one evicts the oldest, even
-/// within its retention period. If the oldest is newer than [`IDEMPOTENCY_RETENTION_MIN_MS`], the
-/// new write is rejected instead.
+/// The maximum number of idempotent writes, unless `sessions_max` is higher. Beyond this number,
+/// writes are retained only for [`IDEMPOTENCY_RETENTION_MIN_MS`].
 pub(crate) const IDEMPOTENT_WRITES_MAX: usize = if cfg!(test) { 20 } else { 2_000_000 };
+/// Logouts may exceed the limit on idempotent writes by this much.
+pub(crate) const IDEMPOTENCY_RESERVE_PERCENT: u64 = 5;
+/// The number of console sessions, including ended ones, that may exceed the capacity limits.
+pub(crate) const CONSOLE_SESSIONS_RESERVED: u64 = 1_000;
 /// Idempotent writes are retained for at least this long, regardless of policy and load.
 pub const IDEMPOTENCY_RETENTION_MIN_MS: u64 = 600_000;
 /// The assumed maximum delay between timestamping an entry and committing it.
@@ -138,53 +141,20 @@ pub(crate) const OUTCOMES_PRUNED_PER_ENTRY: usize = 4;
 pub(crate) const IDEMPOTENT_WRITES_PRUNED_PER_ENTRY: usize = 4;
 /// How many tombstones may be evicted to free capacity for a new session.
 pub(crate) const TOMBSTONE_EVICTIONS_PER_START: usize = 2;
+/// How many tombstones may be evicted to keep an application within its share. At this limit, the
+/// write is accepted, because it has freed far more than it adds.
+pub(crate) const TOMBSTONE_EVICTIONS_MAX: usize = 1_000;
 /// A command's outcome is retained at most this much longer if the proposing node's clock is fast.
 pub(crate) const PROPOSER_CLOCK_SKEW_MAX_MS: u64 = 60_000;
 /// The maximum retention of a command's outcome. If an outcome has more time remaining, it was
 /// stored before cluster time was set back.
 pub(crate) const OUTCOME_RETENTION_MAX_MS: u64 = PROPOSER_CLOCK_SKEW_MAX_MS + COMMAND_ID_TTL_MS;
 
-/// The size of the session records. It is derived from the rows, so all nodes agree on it.
-#[derive(Clone, Default, PartialEq)]
-pub(crate) struct SessionBytes {
-    total: u64,
-    /// The size of the sessions not yet marked as ended, by application.
-    live: BTreeMap<String, u64>,
-}
-
-impl SessionBytes {
-    pub(crate) fn add(&mut self, session: &Session, bytes: usize) {
-        self.total += bytes as u64;
-        if session.ended.is_some() {
-            return;
-        }
-        match self.live.get_mut(&session.client_id) {
-            Some(live) => *live += bytes as u64,
-            None => drop(self.live.insert(session.client_id.clone(), bytes as u64)),
-        }
-    }
-
-    pub(crate) fn remove(&mut self, session: &Session, bytes: usize) {
-        self.total = self.total.strict_sub(bytes as u64);
-        if session.ended.is_some() {
-            return;
-        }
-        let live = self
-            .live
-            .get_mut(&session.client_id)
-            .expect("a live session is counted");
-        *live = live.strict_sub(bytes as u64);
-        if *live == 0 {
-            self.live.remove(&session.client_id);
-        }
-    }
-}
-
 impl State {
     /// Returns the total size of all session records, including tombstones.
     #[must_use]
     pub(crate) fn session_bytes(&self) -> u64 {
-        self.indexes.bytes.total
+        self.indexes.usage.total(Resource::SessionBytes).all()
     }
 
     /// Whether the sessions have grown large enough to start enforcing a size limit.
@@ -209,15 +179,13 @@ impl State {
     }
 
     /// Whether an application's live sessions would still be at their size limit after freeing
-    /// `freed` bytes.
+    /// `freed` bytes. From [`FAIR_CAPACITY_LEVEL`] on, [`Self::ensure_share`] applies instead.
     pub(crate) fn is_at_application_byte_limit(&self, application: &str, freed: u64) -> bool {
-        let live = self
-            .indexes
-            .bytes
-            .live
-            .get(application)
-            .copied()
-            .unwrap_or(0);
+        if self.has_level(FAIR_CAPACITY_LEVEL) {
+            return false;
+        }
+        let bytes = self.indexes.usage.of(application, Resource::SessionBytes);
+        let live = bytes.live + bytes.evictable;
         self.session_byte_limit()
             .is_some_and(|max| live.strict_sub(freed) >= max / 100 * APPLICATION_SHARE_PERCENT)
     }
@@ -234,14 +202,14 @@ impl State {
             .min(total(budget).max(SESSION_CAPACITY_MIN_BYTES))
     }
 
-    fn session_byte_limit(&self) -> Option<u64> {
+    pub(crate) fn session_byte_limit(&self) -> Option<u64> {
         self.tables
             .session_byte_limit
             .singleton()
             .map(|limit| self.session_bytes_max(limit.average))
     }
 
-    fn session_bytes_max(&self, average: u64) -> u64 {
+    pub(crate) fn session_bytes_max(&self, average: u64) -> u64 {
         self.policy()
             .sessions_max
             .saturating_mul(average)

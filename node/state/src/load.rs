@@ -95,7 +95,7 @@ impl Loader {
             workers,
         } = self;
         let workers = workers.for_rows(tables.sessions.len());
-        let sessions = SessionIndexEntries::collect(&tables.sessions, workers)?;
+        let sessions = SessionIndexEntries::collect(&tables, workers)?;
         tables.data.validate(workers, |_| {})?;
         tables.links.validate(workers, |_| {})?;
         let newest = [

@@ -331,11 +331,6 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         })
     }
 
-    /// Returns the total size of all rows. Takes linear time.
-    pub(crate) fn total_bytes(&self) -> u64 {
-        self.rows.iter().map(|(_, row)| row.len() as u64).sum()
-    }
-
     /// Reuses the allocation from `previous` if both tables have the same row for `key`.
     pub(crate) fn share_row(&mut self, key: &[u8], previous: &Self) {
         if let Some(index) = decode_key(key)

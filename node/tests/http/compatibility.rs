@@ -404,3 +404,23 @@ fn upgrade_finds_the_users_that_level_23_missed() {
     }
     stopper.stop().expect("a clean stop");
 }
+
+#[test]
+fn aal3_cluster_gains_a_maximum_age_and_keeps_its_logins() {
+    const ACTIVE: &str = "cft_i0BcMUQK8mnlJUEPfYzObmsXP4nr3gW8JZRRpM4lKMg";
+    const REVOKED: &str = "cft_oWDDVR5jj4p9XXPYtfFl3d8xGGFfkYQvgWEZy0_u8R8";
+    let (node, root_key, _stopper) = open_fixture("level-24");
+    let authenticate = |token| {
+        let body = json!({"session_token": token});
+        node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body))
+    };
+    assert_revoked("level-24", REVOKED, &authenticate(REVOKED));
+    wait_until("the session's ten-year lifetime is shortened", || {
+        let response = authenticate(ACTIVE).expect(200, "");
+        !response
+            .json_string("/session/expires_at")
+            .starts_with("2036-12-30")
+    });
+    let policy = node.request_as(&root_key, "GET", "/admin/v1/policy", None);
+    assert_eq!(policy.body["policy"]["session_max_age_seconds"], 43_200);
+}

@@ -99,6 +99,7 @@ fn session(ended: Option<SessionEnd>) -> Session {
         actor: None,
         rotation: None,
         replaced_tokens: Vec::new(),
+        max_age_at: None,
     }
 }
 
@@ -505,6 +506,7 @@ fn commands_match_golden_bytes() {
         sequence_id: None,
     };
     let idempotency = Idempotency {
+        application: String::new(),
         scope: [1; 32],
         body: [2; 32],
         sealed: Some(sealed_secret()),
@@ -1049,6 +1051,8 @@ fn stored_session_commands() -> Vec<Command> {
                 expires_at: Some(Timestamp(6)),
             }),
             is_remembered: false,
+            is_login_lock: false,
+            continues: None,
             value_digest: None,
         },
     };
@@ -1200,6 +1204,7 @@ fn level_22_commands() -> Vec<Command> {
         NonSessionChange::DeleteImported,
         NonSessionChange::Delete,
         NonSessionChange::Set(SetValue {
+            is_login_lock: false,
             value: value(),
             lifetime: RequestedLifetime::Ms(9_000),
             must_exist: Some(false),
@@ -1499,13 +1504,72 @@ fn level_24_counters_and_evidence_match_golden_bytes() {
     assert_golden("level-24-stores.txt", &lines);
 }
 
+#[test]
+fn level_25_shares_and_maximum_age_match_golden_bytes() {
+    let mut state = populated_state();
+    let set_policy = Command::SetPolicy(SetPolicy {
+        expected_version: state.active_policy().version,
+        policy: Policy {
+            session_max_age_ms: Some(60_000),
+            ..Policy::clone(state.policy())
+        },
+        next: None,
+    });
+    let commands = vec![
+        Command::Start(start(24, "ada")),
+        set_policy,
+        Command::Start(start(25, "ada")),
+        Command::RaiseLevel(25),
+    ];
+    let mut lines = apply_and_encode(&mut state, commands);
+    let now = state.last_applied_at();
+    let request = Request {
+        id: CommandId([25; 16]),
+        created_at: now,
+        command: Command::Note(1),
+        idempotency: Some(Idempotency {
+            scope: [25; 32],
+            body: [2; 32],
+            sealed: None,
+            application: "shop".to_owned(),
+        }),
+        sequence_id: None,
+    };
+    lines.push(golden_line("idempotent request", &request));
+    let rows = state.apply(state.last_applied() + 1, now, request).rows;
+    let record = rows.last().and_then(|row| row.value.clone()).unwrap();
+    let write = WriteMetadata {
+        is_login_lock: true,
+        continues: Some(7),
+        ..WriteMetadata::default()
+    };
+    let key = KeyMetadata {
+        is_login_lock: true,
+        ..KeyMetadata::default()
+    };
+    let lock = SetValue {
+        value: Blob([5][..].into()),
+        lifetime: RequestedLifetime::Keep,
+        must_exist: Some(false),
+        is_login_lock: true,
+    };
+    lines.extend([
+        ("idempotency record".to_owned(), record.to_vec()),
+        golden_line("write metadata", &write),
+        golden_line("key metadata", &key),
+        golden_line("non-session lock", &lock),
+        golden_line("rejection", &Rejection::ShareExceeded(StateLimit::Sessions)),
+    ]);
+    assert_golden("level-25.txt", &lines);
+}
+
 /// Level 19 has no test here, because it changes only the directory layout, which
 /// `released/format-4` covers.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        24,
+        25,
         "a new level needs its own golden test"
     );
 }
@@ -1686,6 +1750,7 @@ fn populated_state() -> State {
         );
     }
     let idempotency = Idempotency {
+        application: String::new(),
         scope: [1; 32],
         body: [2; 32],
         sealed: Some(sealed_secret()),

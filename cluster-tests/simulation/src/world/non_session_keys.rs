@@ -165,6 +165,7 @@ pub(super) fn record_ttl_reads(node: &Node, state: &State, now: Timestamp) {
 fn set_random_value(lifetime: RequestedLifetime, must_exist: Option<bool>) -> NonSessionChange {
     let value = Blob(random::bytes::<8>().into());
     NonSessionChange::Set(SetValue {
+        is_login_lock: false,
         value,
         lifetime,
         must_exist,

@@ -90,6 +90,7 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
             recorder.starts.push((call, params));
         });
         idempotency = params.first_attempt.map(|first| Idempotency {
+            application: String::new(),
             scope: token_hash(first).0,
             body: [0; 32],
             sealed: None,

@@ -9,6 +9,7 @@
 //! - [`columns`] fails if a listener, route type, or caller of the session service has no column.
 
 mod access;
+mod capacity;
 mod cells;
 mod columns;
 mod consistency;
@@ -16,6 +17,7 @@ mod entry_points;
 mod fixture;
 mod isolation;
 mod late_attempts;
+mod max_age;
 mod non_session_keys;
 mod outcomes;
 mod procedures;
@@ -101,6 +103,12 @@ table! {
         [Runs Runs Runs Runs Runs Runs Runs Runs]
     g10_new_sessions_are_visible_on_every_node => consistency::check_read_your_writes,
         "G10" "A node that lags finds a new session, and can end it."
+        [Runs Runs Runs Runs Runs Runs Runs Runs]
+    g11_logouts_succeed_at_every_limit => capacity::check_logouts,
+        "G11" "A logout succeeds at each limit that the policy can lower, while logins fail."
+        [Runs Runs READ_ONLY Runs Runs Runs Runs Runs]
+    sessions_expire_at_their_maximum_age => max_age::check_expiry,
+        "maximum age" "A session that is used, saved, and extended still expires at its maximum age."
         [Runs Runs Runs Runs Runs Runs Runs Runs]
     each_call_requires_its_scope => access::check_permissions,
         "rights" "A call needs its scope, and no other. A revoked API key ends at once. A user reaches no other user."

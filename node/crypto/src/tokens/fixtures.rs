@@ -81,6 +81,7 @@ pub(super) fn session() -> Session {
         actor: None,
         rotation: None,
         replaced_tokens: Vec::new(),
+        max_age_at: None,
     }
 }
 

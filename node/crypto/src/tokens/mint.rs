@@ -363,7 +363,7 @@ fn build_payload(params: &MintParams<'_>, iat: u64, exp: u64) -> Result<Vec<u8>,
         jti: URL_SAFE_NO_PAD.encode(params.jti),
         sid: session.id.to_string(),
         rev: session.rev,
-        auth_time: auth_time(session).unix_seconds(),
+        auth_time: session.authenticated_at().unix_seconds(),
         acr: params.policy.acr.level(&session.factors),
         amr: auth_methods(session),
         curfew_change: (session.changed_at > 0).then_some(session.changed_at),
@@ -383,17 +383,6 @@ fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
         [audience] => Ok(AudienceClaim::Single(audience)),
         audiences => Ok(AudienceClaim::Multiple(audiences)),
     }
-}
-
-/// Returns the time of the most recent authentication factor, or the session's creation time if it
-/// has no factors.
-fn auth_time(session: &Session) -> Timestamp {
-    session
-        .factors
-        .iter()
-        .map(|factor| factor.at)
-        .max()
-        .unwrap_or(session.started_at)
 }
 
 /// Returns the distinct authentication methods, in order of first appearance.

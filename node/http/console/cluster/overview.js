@@ -8,7 +8,7 @@ import { h } from '../parts/dom.js';
 import { ago, clock, number } from '../parts/format.js';
 import { firstCheck, health } from '../requests/health.js';
 import { icon } from '../parts/icons.js';
-import { code, empty, heading, named, quiet, section, sessionCount, tile, userLink } from '../parts/parts.js';
+import { code, empty, heading, named, quiet, section, sessionCount, table, tile, userLink } from '../parts/parts.js';
 import { counts, levels } from '../parts/plot.js';
 import { loadReceipt, receiptLink } from '../sessions/receipt.js';
 import { verdictCard } from '../frame/status.js';
@@ -54,8 +54,18 @@ export const overview = {
     activity &&
       can('sessions:read') &&
       h('div', { class: 'halves', 'data-key': 'newest' }, newestLogins(activity), newestLogouts(activity)),
+    health.cluster?.capacity && section('Capacity', {}, capacity(health.cluster.capacity)),
   ],
 };
+
+function capacity(limits) {
+  const row = ({ limit, used, max, largest_consumer: largest }) => {
+    const size = (value) => (limit.includes('bytes') ? `${number(+(value / 2 ** 20).toFixed(1))} MiB` : number(value));
+    const percent = quiet(`(${Math.floor((100 * used) / max)}%)`);
+    return [limit, code(limit), [size(used), ' ', percent], size(max), largest ? named(largest) : quiet('None')];
+  };
+  return table('Capacity', ['Limit', 'Used', 'Maximum', 'Largest consumer'], limits.map(row));
+}
 
 const ofVisitors = ({ visitors }) => visitors;
 const ofUsers = ({ active, visitors }) => active - visitors;

@@ -21,6 +21,12 @@ const GROUPS = [
         about: 'Applications cannot request a longer lifetime.',
         effect: 'Applies to new sessions, and to existing sessions when they are extended.',
       },
+      session_max_age_seconds: {
+        label: 'Maximum session age',
+        about: 'Users must authenticate again after this long, even if the application keeps extending the session.',
+        none: 'No limit',
+        effect: 'A lower value also applies to existing sessions, after a grace period. A higher value does not.',
+      },
       idle_timeout_seconds: {
         label: 'Idle timeout',
         about: 'A session expires if it is not used for this long.',

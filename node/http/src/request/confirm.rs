@@ -85,15 +85,12 @@ impl ConfirmLevel {
         let shared = call.shared.clone();
         let (permit, target) = write.take_pending_confirmation();
         let permit = match permit {
-            Some(permit) => Some(permit),
-            // A retry has no permit yet, although its revocation is already applied.
-            None => call.service().acquire_confirm_permit(true).await.map_err(|_| {
+            Some(permit) => permit,
+            // Logouts and retries have no permit yet, although the revocation is already applied.
+            None => shared.cluster.acquire_confirm_permit().await.ok_or_else(|| {
                 let detail = "the revocation was applied, but this node cannot confirm it now. Retry later with the same Idempotency-Key";
                 Problem::new(Kind::OutcomeUnknown, detail)
             })?,
-        };
-        let Some(permit) = permit else {
-            return Ok(None);
         };
         let target = target.unwrap_or_else(|| shared.cluster.confirm_target(write.index));
         Ok(Some(PendingConfirmation {

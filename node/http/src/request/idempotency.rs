@@ -162,6 +162,7 @@ impl WriteIdentity<'_> {
             scope,
             body: hash(&[self.query.as_bytes(), self.body]),
             sealed: None,
+            application: String::new(),
         }
     }
 }

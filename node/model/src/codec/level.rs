@@ -61,6 +61,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
          floating-point counters, Rust sessions, compressed fields, times of returned logins, \
          timelines, history that a restore discarded, application cutoffs, replaced tokens",
     ),
+    (
+        FAIR_CAPACITY_LEVEL,
+        "application shares of the capacity limits, logouts at those limits, maximum session age",
+    ),
 ];
 
 /// The newest format level that predates level tracking. Only higher levels are written to the
@@ -113,6 +117,10 @@ pub const IGNORED_SETTINGS_LEVEL: u32 = 24;
 /// From this level on, one entry revokes an application, the limit on revocations counts records
 /// instead of entries, and a replaced token can revoke its session.
 pub const APPLICATION_CUTOFF_LEVEL: u32 = 24;
+/// From this level on, applications share the capacity limits fairly, and logouts succeed at them.
+pub const FAIR_CAPACITY_LEVEL: u32 = 25;
+/// From this level on, a session can have a maximum age.
+pub const MAX_AGE_LEVEL: u32 = 25;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

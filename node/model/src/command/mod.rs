@@ -75,7 +75,7 @@ tagged! {
         2 => Start(Start),
         /// Updates a session's attributes, claims, or factors.
         3 => Patch(Patch),
-        /// Extends a session's absolute expiry.
+        /// Extends a session's lifetime.
         4 => Extend(Extend),
         /// Records when sessions were last seen.
         5 => Touch(Touch),
@@ -869,6 +869,8 @@ tagged! {
         43 => SequenceIdClosed,
         /// The update is not valid for the non-session key's current value.
         44 => BadValue(ValueError),
+        /// The rest of this limit is reserved for applications that use less of it.
+        45 => ShareExceeded(StateLimit),
     }
 }
 
@@ -892,4 +894,27 @@ pub enum Event {
     ApiKeyRevoked(ApiKeyId),
     /// Cluster time was set back to this timestamp.
     ClockRecovered(Timestamp),
+    /// A logout was applied, but something that came with it did not fit.
+    DroppedAtLogout(DroppedItem),
+}
+
+/// What a logout can do without if the cluster is full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DroppedItem {
+    /// The value that the application saved in place of the login.
+    SessionData,
+    IdempotencyRecord,
+}
+
+impl DroppedItem {
+    pub const ALL: [Self; 2] = [Self::SessionData, Self::IdempotencyRecord];
+
+    /// Returns the name used in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::SessionData => "session_data",
+            Self::IdempotencyRecord => "idempotency_record",
+        }
+    }
 }

@@ -4,6 +4,7 @@ use super::counter::{CounterIncrement, ValueError};
 use super::float::Float;
 use super::hash::HashUpdate;
 use super::lifetime::RequestedLifetime;
+use crate::codec::Since;
 use crate::domain::{
     Blob, ImportOrigin, LogIndex, NonSessionContent, SealedSecret, SessionId, Timestamp, TokenHash,
 };
@@ -56,6 +57,9 @@ pub struct SetValue {
     /// Requires the key to exist (`true`) or to be absent (`false`). `None` makes the write
     /// unconditional.
     pub must_exist: Option<bool>,
+    /// Whether the key locks a login. A logout needs that lock, so no capacity limit applies.
+    #[serde(with = "Since::<25>")]
+    pub is_login_lock: bool,
 }
 
 impl NonSessionChange {

@@ -10,10 +10,13 @@ use crate::domain::{
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
+/// The outcome of a save that ended the key's login, but whose new value did not fit.
+pub const ENDED_WITHOUT_SAVING: u64 = u64::MAX;
+
 /// Writes a stored session's data, starting a session if the key has none. If the data belongs to a
 /// different user, the existing session ends and a new one starts.
 ///
-/// The outcome is the new data version, or 0 if nothing was stored.
+/// The outcome is the new data version, [`ENDED_WITHOUT_SAVING`], or 0 if nothing changed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoreSession {
     /// The ID to use if this write starts a session. It also identifies the write.
@@ -71,6 +74,12 @@ pub struct WriteMetadata {
     /// Whether the application restored the login from a remember-me cookie.
     #[serde(with = "Since::<23>")]
     pub is_remembered: bool,
+    /// Whether the key locks a login. A logout needs that lock, so no capacity limit applies.
+    #[serde(with = "Since::<25>")]
+    pub is_login_lock: bool,
+    /// The start index of the login that this value continues under a new key, if any.
+    #[serde(with = "Since::<25>")]
+    pub continues: Option<LogIndex>,
 }
 
 tagged! {

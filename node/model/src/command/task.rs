@@ -45,7 +45,8 @@ tasks! {
     /// Sessions covered by a bulk revocation are still rejected, but their records accumulate and
     /// count toward `sessions_max`.
     FinalizeEndings "finalize_endings" [FinalizeEndings],
-    /// Old session records and revocations accumulate and count toward their limits.
+    /// Old session records and revocations accumulate and count toward their limits. A lower
+    /// `session_max_age_seconds` applies only to new sessions.
     DeleteExpired "delete_expired" [DeleteExpired],
     /// **If an identity provider logout is interrupted, some of its sessions stay active** until
     /// the next logout arrives.

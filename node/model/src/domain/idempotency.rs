@@ -2,6 +2,7 @@
 //! replayed response must include.
 
 use super::SealedSecret;
+use crate::codec::Since;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a write that the caller may retry.
@@ -13,4 +14,7 @@ pub struct Idempotency {
     pub body: [u8; 32],
     /// The secret in the original response, stored so that a retry can return it too.
     pub sealed: Option<SealedSecret>,
+    /// The application whose share of the capacity the record uses. Empty if it is unknown.
+    #[serde(with = "Since::<25>")]
+    pub application: String,
 }

@@ -63,6 +63,9 @@ pub struct Session {
     /// the session, so that a logout works even if the browser never received the new token.
     #[serde(with = "Since::<24>")]
     pub replaced_tokens: Vec<TokenHash>,
+    /// When the session reaches its maximum age. `expires_at` is never later.
+    #[serde(with = "Since::<25>")]
+    pub max_age_at: Option<Timestamp>,
 }
 
 /// Describes when and why a session ended.
@@ -152,6 +155,20 @@ impl Session {
             .filter(|json| *json != "{}")
             .map(|json| json.len() as u64)
             .sum()
+    }
+
+    /// Returns the time of the most recent factor, or the start time if there are no factors.
+    #[must_use]
+    pub fn authenticated_at(&self) -> Timestamp {
+        let times = self.factors.iter().map(|factor| factor.at);
+        times.max().unwrap_or(self.started_at)
+    }
+
+    /// Returns whether the session is marked as ended because it reached its maximum age.
+    #[must_use]
+    pub fn has_reached_max_age(&self) -> bool {
+        let is_expiry = |end: &SessionEnd| matches!(end.cause, EndCause::Expired(_));
+        self.max_age_at == Some(self.deadline().at) && self.ended.as_ref().is_some_and(is_expiry)
     }
 
     /// Returns when the session reaches its idle timeout, if it has one.

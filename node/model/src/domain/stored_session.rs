@@ -65,6 +65,9 @@ pub struct KeyMetadata {
     /// Whether the application restored this login from a remember-me cookie.
     #[serde(with = "Since::<23>")]
     pub is_remembered: bool,
+    /// Whether the key locks a login. A logout needs that lock, so it is never evicted.
+    #[serde(with = "Since::<25>")]
+    pub is_login_lock: bool,
 }
 
 /// The paths to the user and device fields in an application's session data. In each list, the

@@ -52,6 +52,12 @@ impl Listener for EventListener {
         {
             actors.on_events(events);
         }
+        for event in events {
+            if let Event::DroppedAtLogout(item) = event {
+                let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
+                metrics::counter!(name, "item" => item.name()).increment(1);
+            }
+        }
     }
 
     fn on_snapshot_installed(&self, applied: LogIndex) {

@@ -2,6 +2,7 @@
 
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{Cluster, OldCluster, Role};
+use curfew_model::command::DroppedItem;
 use curfew_model::domain::{Alg, Keyring, NodeId, Timestamp};
 use curfew_service::actors::Actors;
 use curfew_store::{Health, Stats};
@@ -53,6 +54,9 @@ pub(crate) fn register(
         names::REVOCATION_ACKNOWLEDGED_SECONDS,
     ] {
         let _ = histogram!(name);
+    }
+    for item in DroppedItem::ALL {
+        counter!(names::LOGOUT_ITEMS_DROPPED_TOTAL, "item" => item.name()).increment(0);
     }
     for alg in Alg::ALL {
         counter!(names::JWT_ISSUED_TOTAL, "alg" => alg.name()).increment(0);
@@ -213,6 +217,10 @@ fn record_cluster_metrics(cluster: &Cluster) {
         gauge!(names::OTHER_CLUSTER_SEEN, "old" => label).set(flag(old_cluster == Some(old)));
     }
     let state = cluster.view().read();
+    for capacity in state.capacity(now) {
+        gauge!(names::CAPACITY_USED_RATIO, "limit" => capacity.resource.limit_name())
+            .set(float(capacity.used) / float(capacity.max));
+    }
     let is_almost_full = state.login_capacity_if_low(now).is_some();
     gauge!(names::SESSIONS_ALMOST_FULL).set(flag(is_almost_full));
     gauge!(names::SESSIONS_ACTIVE).set(float(state.active_session_count()));

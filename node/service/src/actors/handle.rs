@@ -316,7 +316,9 @@ impl Actors {
                 Event::Changed(rev) => slots.invalidate(*rev),
                 Event::Ended(rev) => slots.stop(*rev),
                 Event::SigningKeys | Event::Policy { .. } => slots.invalidate_all(),
-                Event::SigningKeysRewrapped | Event::ApiKeyRevoked(_) => {}
+                Event::SigningKeysRewrapped
+                | Event::ApiKeyRevoked(_)
+                | Event::DroppedAtLogout(_) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps
                     // that the actors hold. The sweep catches any actor that is just starting.

@@ -313,13 +313,22 @@ pub fn not_formed() -> Problem {
 /// Converts a rejection from `apply` into an error.
 pub fn from_rejection(rejection: Rejection) -> Problem {
     let cause = match rejection {
-        Rejection::Overloaded(_) => Some(RejectionCause::Capacity),
+        Rejection::Overloaded(_) | Rejection::ShareExceeded(_) => Some(RejectionCause::Capacity),
         Rejection::AlreadyInUse => Some(RejectionCause::TokenInUse),
         _ => return describe_rejection(rejection),
     };
     Problem {
         cause,
         ..describe_rejection(rejection)
+    }
+}
+
+/// The error for a save that changed the user of a stored session while the cluster was full.
+pub(crate) fn ended_without_saving() -> Problem {
+    let detail = "the previous user was logged out, but the new login exceeds session_data_max_bytes or a capacity limit; run `curfew doctor`";
+    Problem {
+        cause: Some(RejectionCause::Capacity),
+        ..Problem::new(Kind::Overloaded, detail)
     }
 }
 
@@ -414,6 +423,12 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             Kind::Overloaded,
             format!("the limit {limit} has been reached; no changes were made. Retry later"),
         ),
+        Rejection::ShareExceeded(limit) => Problem::new(
+            Kind::Overloaded,
+            format!(
+                "this application has used its share of {limit}, and the rest is reserved for other applications; no changes were made. Run `curfew doctor` for the remedy"
+            ),
+        ),
         Rejection::CommandTooOld => write_too_old(),
         Rejection::SequenceIdClosed => ProposeError::Unknown.into(),
         Rejection::UnknownApplication => Problem::new(
@@ -497,7 +512,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         Rejection::BodyMismatch => idempotency_key_reused(),
         Rejection::TooManyIdempotentWrites => Problem::new(
             Kind::TooManyIdempotentWrites,
-            "the cluster cannot record more writes with an Idempotency-Key; no changes were made. Retry later",
+            "the cluster cannot record more writes with an Idempotency-Key from this application (idempotency_records_max); no changes were made. Retry later, or raise sessions_max",
         ),
         Rejection::UnknownInvitation => {
             Problem::new(Kind::UnknownInvitation, "there is no such invitation")

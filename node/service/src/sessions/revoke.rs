@@ -63,8 +63,8 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// Revokes sessions. If `confirm` is set, the result holds a confirmation permit, even if no
-    /// session matched, because the session may have just been revoked.
+    /// Revokes sessions. A caller that wants a confirmation acquires its permit afterward, so that
+    /// the limit on confirmations never prevents a logout.
     ///
     /// # Errors
     /// If nothing was revoked, or the outcome is unknown.
@@ -72,7 +72,6 @@ impl ServiceCall<'_> {
         self,
         target: &RevokeTarget,
         reason: Option<&str>,
-        confirm: bool,
     ) -> Result<AppliedWrite, Problem> {
         if !self.audit.is_audited() {
             self.audit.begin(AuditKind::Revocation, self.caller);
@@ -81,12 +80,10 @@ impl ServiceCall<'_> {
         }
         self.authorize_revocation(target)?;
         self.ensure_within_deadline()?;
-        let permit = self.acquire_confirm_permit(confirm).await?;
-        let applied = match self.plan_revocation(target).await? {
-            RevokePlan::Entry(selector) => self.revoke(selector, reason).await?,
-            RevokePlan::Search(search) => search.revoke(self, reason).await?,
-        };
-        Ok(applied.with_confirm_permit(permit))
+        match self.plan_revocation(target).await? {
+            RevokePlan::Entry(selector) => self.revoke(selector, reason).await,
+            RevokePlan::Search(search) => search.revoke(self, reason).await,
+        }
     }
 
     /// Counts the sessions that [`Self::revoke_sessions`] would revoke.

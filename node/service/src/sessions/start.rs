@@ -66,6 +66,14 @@ impl ServiceCall<'_> {
         context: &StartContext,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
+        let authenticated_at = request.factors.iter().map(|factor| factor.at).max();
+        if let Some((at, age_ms)) = authenticated_at.zip(context.policy.session_max_age_ms)
+            && context.now.ms_since(at) >= age_ms
+        {
+            return Err(Problem::invalid_field(
+                "factors: the newest factor is older than session_max_age_seconds; authenticate the user again",
+            ));
+        }
         if request.rotation {
             self.require_format_level(ROTATION_LEVEL, "rotation")
                 .await?;
@@ -328,5 +336,6 @@ fn preview_session(start: &Start, context: &StartContext) -> Session {
         actor: None,
         rotation: None,
         replaced_tokens: Vec::new(),
+        max_age_at: None,
     }
 }

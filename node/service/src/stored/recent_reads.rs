@@ -26,6 +26,14 @@ impl RecentReads {
         self.0.retain(|(key, _)| !predicate(key));
     }
 
+    /// Returns the most recent read of a different key.
+    pub(super) fn latest_except(&self, key: &TokenHash) -> Option<(TokenHash, LogIndex)> {
+        self.0
+            .iter()
+            .rfind(|(entry_key, _)| entry_key != key)
+            .copied()
+    }
+
     /// Returns the index recorded for `key`, or 0 if there is none.
     pub(super) fn get(&self, key: &TokenHash) -> LogIndex {
         let entry = self.0.iter().find(|(entry_key, _)| entry_key == key);

@@ -50,6 +50,7 @@ impl StoredSessions<'_> {
                 let renamed = key.retained_session().map(|current| RenamedSession {
                     user_id: current.session.user_id.clone(),
                     link: store.call.state().link(current.session.rev),
+                    continues: current.session.max_age_at.and(Some(current.session.rev)),
                 });
                 key.remove();
                 renamed.unwrap_or_default()

@@ -304,6 +304,7 @@ impl StoredSessions<'_> {
             .await?;
         if let Some(renamed) = &pending.renamed_from {
             put.condition = PutCondition::Moved;
+            put.metadata.continues = renamed.continues;
             if put.metadata.is_unreadable {
                 put.user_id.clone_from(&renamed.user_id);
             }

@@ -4,7 +4,7 @@ use crate::error::Problem;
 use bytes::Bytes;
 use curfew_model::command::{NonSessionWrite, RequestedLifetime, StoredVersion};
 use curfew_model::domain::{
-    ImportOrigin, NonSessionContent, ProviderLink, Session, Timestamp, TokenHash,
+    ImportOrigin, LogIndex, NonSessionContent, ProviderLink, Session, Timestamp, TokenHash,
 };
 use curfew_state::{NonSessionValue, SessionData};
 use std::sync::Arc;
@@ -111,6 +111,8 @@ pub(super) struct PendingValue {
 pub(super) struct RenamedSession {
     pub(super) user_id: Option<String>,
     pub(super) link: Option<ProviderLink>,
+    /// The start index of the old session, if it has a maximum age.
+    pub(super) continues: Option<LogIndex>,
 }
 
 impl TransactionDraft {

@@ -8,13 +8,13 @@ use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use curfew_model::codec::{APPLICATIONS_LEVEL, QUARANTINE_LEVEL};
+use curfew_model::codec::{APPLICATIONS_LEVEL, FAIR_CAPACITY_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{
-    Command, NonSessionChange, PutCondition, Rejection, RequestedLifetime, SetValue, StoreSession,
-    ValueError, WriteMetadata,
+    Command, ENDED_WITHOUT_SAVING, NonSessionChange, PutCondition, Rejection, RequestedLifetime,
+    SetValue, StoreSession, ValueError, WriteMetadata,
 };
 use curfew_model::domain::{
-    Blob, DropReason, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
+    Blob, DropReason, LogIndex, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
 };
 use curfew_platform::random;
 use curfew_telemetry::names;
@@ -22,6 +22,9 @@ use curfew_values::{ParseStatus, StoredHash, Writer, has_database_fallback};
 
 /// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
+/// Frameworks name a session's lock by appending one of these to its key.
+const LOCK_SUFFIXES: [&[u8]; 3] = [b"_LOCK", b":lock", b".lock"];
+const LOCK_MAX_BYTES: usize = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
@@ -68,12 +71,17 @@ impl StoredSessions<'_> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         let token = hash_key(key)?;
         let lifetime = self.resolve_lifetime(lifetime);
-        self.check_value_size(value)?;
+        if let Err(problem) = self.check_value_size(value)
+            && !Box::pin(self.would_end_login(token, key, value)).await?
+        {
+            return Err(problem);
+        }
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
             let set = SetValue {
                 value: Blob(value.into()),
                 lifetime,
                 must_exist: (condition != Condition::Always).then(|| condition.is_met(true)),
+                is_login_lock: self.is_login_lock(key, value),
             };
             return Ok(Box::pin(
                 self.update_non_session(non_session_key, NonSessionChange::Set(set)),
@@ -128,11 +136,16 @@ impl StoredSessions<'_> {
                 };
                 let session = current.take().map(|current| current.session);
                 let login = session.filter(|session| session.user_id.is_some());
-                let is_stored = self.store(build_command).await? > 0;
-                // Passport and others log out by saving without the user, which starts a new session.
+                let result = self.store(build_command).await;
+                // Passport and others log out by saving without the user.
+                let may_have_ended = match &result {
+                    Ok(version) => *version > 0,
+                    Err(problem) => problem.is_storage_full(),
+                };
                 let replaced =
-                    login.filter(|old| is_stored && active().is_some_and(|new| new.rev != old.rev));
+                    login.filter(|old| may_have_ended && self.call.state().was_replaced(old.rev));
                 self.audit_revocations(replaced.iter());
+                let is_stored = result? > 0;
                 // A logout that keeps the key still meets the condition of a late `SET XX`.
                 is_blocked = !is_stored
                     && condition == Condition::IfPresent
@@ -153,6 +166,52 @@ impl StoredSessions<'_> {
             self.report_late_write(key, last_dropped_save());
         }
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
+    }
+
+    /// Whether saving this value would end a login, which succeeds even if the value is too large.
+    async fn would_end_login(
+        self,
+        token: TokenHash,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<bool, Problem> {
+        self.catch_up().await?;
+        if self.is_non_session_key(key) || !self.call.state().has_level(FAIR_CAPACITY_LEVEL) {
+            return Ok(false);
+        }
+        let put = self
+            .store_command(
+                token,
+                key,
+                value,
+                RequestedLifetime::Keep,
+                PutCondition::Always,
+            )
+            .await?;
+        let now = self.call.now();
+        Ok(self.call.state().ends_login(&put, now))
+    }
+
+    /// Whether the write locks an active login, as some frameworks must do before they can end it.
+    fn is_login_lock(self, key: &[u8], value: &[u8]) -> bool {
+        let locked = LOCK_SUFFIXES
+            .iter()
+            .find_map(|suffix| key.strip_suffix(*suffix));
+        let locked = locked.and_then(|key| self.find_active(&hash_key(key).ok()?).ok()?);
+        locked.is_some_and(|active| active.session.user_id.is_some())
+            && value.len() <= LOCK_MAX_BYTES
+            && self.call.state().has_level(FAIR_CAPACITY_LEVEL)
+    }
+
+    /// Returns the login that PHP's `session_regenerate_id()` is moving to this key. A PHP connection
+    /// serves one request at a time, so that is the session that it read before the new key.
+    fn regenerated_login(self, token: &TokenHash) -> Option<LogIndex> {
+        let (old_token, rev) = self.recent_reads?.borrow().latest_except(token)?;
+        let state = self.call.state();
+        state.policy().session_max_age_ms?;
+        let login = state.session_by_rev(rev)?;
+        let is_new_key = !state.has_session_history(token, self.application());
+        (login.token == old_token && is_new_key).then_some(rev)
     }
 
     /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.
@@ -265,10 +324,12 @@ impl StoredSessions<'_> {
         build_command: impl AsyncFn() -> Result<StoreSession, Problem>,
     ) -> Result<u64, Problem> {
         loop {
-            match self
-                .write(Command::StoreSession(build_command().await?))
-                .await
-            {
+            let put = build_command().await?;
+            let is_login = put.user_id.is_some();
+            match self.write(Command::StoreSession(put)).await {
+                Ok(ENDED_WITHOUT_SAVING) if is_login => {
+                    return Err(problems::ended_without_saving());
+                }
                 Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
                 result => return result.map_err(map_key_conflict),
             }
@@ -309,6 +370,11 @@ impl StoredSessions<'_> {
                 .then(|| digest(key, value)),
             is_remembered: inspection.is_remembered
                 && self.call.state().has_level(QUARANTINE_LEVEL),
+            is_login_lock: user_id.is_none() && self.is_login_lock(key, value),
+            continues: match inspection.writer {
+                Writer::ReadsBeforeWrite => self.regenerated_login(&token),
+                _ => None,
+            },
             ..WriteMetadata::default()
         };
         let supports_metadata = self.call.state().has_level(APPLICATIONS_LEVEL);

@@ -5,7 +5,7 @@ use super::deduplication::CommandResult;
 use super::signing_keys::init_keyring;
 use crate::rows::{ClusterMetadata, RetiredNode, RootKey, SessionByteLimit, StoredOutcome};
 use crate::{RETIRED_NODES_MAX, State};
-use curfew_model::codec::{APPLICATIONS_LEVEL, NESTED_VALUES_LEVEL};
+use curfew_model::codec::{APPLICATIONS_LEVEL, MAX_AGE_LEVEL, NESTED_VALUES_LEVEL};
 use curfew_model::command::{Event, Init, Outcome, Rejection, ResetRoot, RetireNode};
 use curfew_model::domain::{ActivePolicy, StateLimit};
 
@@ -91,6 +91,9 @@ impl State {
             };
             self.tables.cluster.put(cluster, &mut self.ledger);
             self.ledger.digest.raise_level(level);
+            if added.contains(&MAX_AGE_LEVEL) {
+                self.adopt_preset_max_age();
+            }
         }
         Outcome::Done
     }

@@ -2,13 +2,16 @@
 //! `Idempotency-Key`.
 
 use super::Entry;
-use crate::State;
 use crate::limits::{
-    IDEMPOTENCY_RETENTION_MIN_MS, IDEMPOTENT_WRITES_MAX, PROPOSER_CLOCK_SKEW_MAX_MS,
+    IDEMPOTENCY_RESERVE_PERCENT, IDEMPOTENCY_RETENTION_MIN_MS, IDEMPOTENT_WRITES_MAX,
+    PROPOSER_CLOCK_SKEW_MAX_MS,
 };
 use crate::rows::{IdempotentWrite, OutcomeRecord, StoredOutcome};
+use crate::{Resource, State};
+use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, Outcome, Rejection, ReplayedWrite, Request,
+    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, DroppedItem, Event, Outcome, Rejection,
+    ReplayedWrite, Request,
 };
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
 use std::sync::Arc;
@@ -170,17 +173,42 @@ impl State {
             }
             return self.replay_write(entry, &original, &idempotency);
         }
-        if let Err(rejection) = self.ensure_idempotency_capacity(entry, &idempotency) {
-            return (entry.index, Outcome::Rejected(rejection));
+        let has_room = self.ensure_idempotency_capacity(entry, &idempotency, &command);
+        if !(has_room || self.may_skip_idempotency_record(entry, &command)) {
+            return (
+                entry.index,
+                Outcome::Rejected(Rejection::TooManyIdempotentWrites),
+            );
         }
         let (index, outcome) = self.dispatch(entry, meta, command);
         // If an earlier entry applied the command, it also stored the result.
         if index == entry.index
             && let Some(stored_outcome) = to_stored_outcome(&outcome)
         {
-            self.store_idempotent_write(entry, meta, idempotency, stored_outcome);
+            if has_room {
+                self.store_idempotent_write(entry, meta, idempotency, stored_outcome);
+            } else {
+                self.ledger
+                    .emit(Event::DroppedAtLogout(DroppedItem::IdempotencyRecord));
+            }
         }
         (index, outcome)
+    }
+
+    /// Whether the command revokes something, so that applying it twice is safer than rejecting it.
+    fn may_skip_idempotency_record(&self, entry: Entry, command: &Command) -> bool {
+        let may_revoke = matches!(
+            command,
+            Command::Revoke(_)
+                | Command::Refresh(_)
+                | Command::Exclude(_)
+                | Command::LogOut(_)
+                | Command::Note(_)
+                | Command::RevokeApiKey(_)
+                | Command::RevokeExposed(_)
+                | Command::WithdrawSigningKey(_)
+        );
+        may_revoke && self.may_use_reserve(command, entry.at) && self.has_level(FAIR_CAPACITY_LEVEL)
     }
 
     fn replay_write(
@@ -208,7 +236,11 @@ impl State {
             scope,
             body: body_hash,
             sealed,
+            application,
         } = idempotency;
+        self.indexes
+            .usage
+            .count_idempotency_records(&application, 1);
         let previous = self.indexes.by_scope.insert(scope, entry.index);
         assert_eq!(previous, None, "an idempotent write is recorded twice (G7)");
         let row = IdempotentWrite {
@@ -219,20 +251,31 @@ impl State {
             body_hash,
             outcome,
             sealed,
+            application: application.into(),
         };
         self.tables.idempotent_writes.put(row, &mut self.ledger);
     }
 
-    /// Frees space to record an idempotent write. Deletes any expired record with the same
-    /// idempotency key, then evicts old records if the table is still full.
+    /// Frees space to record an idempotent write, and returns whether there is enough. Deletes any
+    /// expired record with the same idempotency key.
     fn ensure_idempotency_capacity(
         &mut self,
         entry: Entry,
         idempotency: &Idempotency,
-    ) -> Result<(), Rejection> {
+        command: &Command,
+    ) -> bool {
         if let Some(index) = self.indexes.by_scope.get(&idempotency.scope).copied() {
             self.remove_idempotent_write(index);
         }
+        if !self.has_level(FAIR_CAPACITY_LEVEL) {
+            return self.ensure_idempotency_capacity_legacy(entry);
+        }
+        let reserve = self.limit(Resource::IdempotencyRecords) * IDEMPOTENCY_RESERVE_PERCENT / 100;
+        let has_room = |reserve| self.has_idempotency_capacity(&idempotency.application, reserve);
+        has_room(0) || has_room(reserve) && self.may_use_reserve(command, entry.at)
+    }
+
+    fn ensure_idempotency_capacity_legacy(&mut self, entry: Entry) -> bool {
         for _ in 0..EVICTIONS_PER_WRITE {
             if self.tables.idempotent_writes.len() < IDEMPOTENT_WRITES_MAX {
                 break;
@@ -247,11 +290,7 @@ impl State {
                 self.remove_idempotent_write(index);
             }
         }
-        if self.tables.idempotent_writes.len() < IDEMPOTENT_WRITES_MAX {
-            Ok(())
-        } else {
-            Err(Rejection::TooManyIdempotentWrites)
-        }
+        self.tables.idempotent_writes.len() < IDEMPOTENT_WRITES_MAX
     }
 
     /// Deletes at most `max` idempotent writes whose retention period has passed, in log order.
@@ -274,6 +313,9 @@ impl State {
             .idempotent_writes
             .remove(index, &mut self.ledger)
         {
+            self.indexes
+                .usage
+                .count_idempotency_records(&row.application, -1);
             let indexed = self.indexes.by_scope.remove(&row.scope);
             assert_eq!(
                 indexed,
@@ -364,7 +406,15 @@ impl State {
     /// Returns the oldest idempotent write if it has expired, or if a clock recovery left its
     /// timestamp in the future.
     pub(crate) fn prunable_idempotent_write(&self, now: Timestamp) -> Option<LogIndex> {
-        let retention_ms = self.idempotency_retention_ms();
+        // Pruning starts well below the limit, so a table near its limit holds only needed records.
+        let threshold =
+            (self.limit(Resource::IdempotencyRecords) / 4 * 3).min(IDEMPOTENT_WRITES_MAX as u64);
+        let is_large = self.idempotent_write_count() > threshold;
+        let retention_ms = if is_large && self.has_level(FAIR_CAPACITY_LEVEL) {
+            IDEMPOTENCY_RETENTION_MIN_MS
+        } else {
+            self.idempotency_retention_ms()
+        };
         self.tables
             .idempotent_writes
             .first()

@@ -77,6 +77,7 @@ impl State {
             return Ok(CommandResult::applied(StoredOutcome::Done));
         }
         self.adapt_keyring_to_policy(entry, &current.policy, &policy, next)?;
+        self.adapt_sessions_to_policy(&current.policy, &policy);
         self.policy_history.add(entry.index, current.policy.clone());
         let longest_jwt_seconds = self.longest_jwt_ttl_seconds();
         let max_staleness_ms = policy.max_staleness_ms;

@@ -42,11 +42,15 @@ impl State {
 
     fn reseal_session_key(&mut self, value: ResealedValue) -> Option<()> {
         let data = self.session_data(value.slot)?;
+        let session = self.session_by_rev(data.rev)?;
         matches_old_nonce(data.name.as_ref(), &value).then(|| {
-            self.write_data(SessionData {
-                name: Some(value.sealed),
-                ..data
-            });
+            self.write_data(
+                &session,
+                SessionData {
+                    name: Some(value.sealed),
+                    ..data
+                },
+            );
         })
     }
 

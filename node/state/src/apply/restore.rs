@@ -239,14 +239,12 @@ impl State {
             },
             // A session that looks anonymous may be a login whose user ID Curfew could not find.
             // Apply its new data, in case the change was a logout.
-            (SessionData::TAG, Some(value))
-                if self.indexes.live.contains(index)
-                    && self
-                        .session_by_rev(index)
-                        .is_some_and(|session| session.user_id.is_none()) =>
-            {
-                self.write_data(codec::decode(value)?);
-                self.ledger.take();
+            (SessionData::TAG, Some(value)) if self.indexes.live.contains(index) => {
+                let session = self.session_by_rev(index);
+                if let Some(session) = session.filter(|session| session.user_id.is_none()) {
+                    self.write_data(&session, codec::decode(value)?);
+                    self.ledger.take();
+                }
             }
             (Cutoff::TAG, Some(value)) => {
                 let cutoff: Cutoff = codec::decode(value)?;
@@ -353,7 +351,7 @@ impl State {
             self.update_session(&old, new);
             if let Some(data) = self.session_data(old.rev) {
                 let ttl_ms = Some(expires_at.ms_since(until));
-                self.write_data(SessionData { ttl_ms, ..data });
+                self.write_data(&old, SessionData { ttl_ms, ..data });
             }
             self.ledger.take();
         }

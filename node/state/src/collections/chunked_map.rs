@@ -52,10 +52,6 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     pub(crate) fn get(&self, key: K) -> Option<&V> {
         let (_, chunk) = self.chunks.range(..=key).next_back()?;
         search_chunk(chunk, key).ok().map(|index| &chunk[index].1)

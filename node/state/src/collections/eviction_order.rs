@@ -42,10 +42,6 @@ impl AnonymousSessions {
         self.0.iter().map(SessionBitmap::len).sum()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Counts the sessions that started before `rev`.
     pub(crate) fn count_below(&self, rev: LogIndex) -> u64 {
         self.0.iter().map(|group| group.count_below(rev)).sum()

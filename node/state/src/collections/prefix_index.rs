@@ -91,10 +91,6 @@ impl PrefixIndex {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Returns the sessions that may have this key, oldest first.
     pub(crate) fn candidates(
         &self,

@@ -87,10 +87,6 @@ impl SessionBitmap {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = LogIndex> {
         self.leaves.iter().rev().flat_map(|(leaf, bits)| {
             let first = leaf << LEAF_BITS;

@@ -6,13 +6,13 @@ mod cutoffs;
 pub(crate) mod live_sessions;
 pub(crate) mod session_totals;
 
-use super::limits::SessionBytes;
 use super::load::LoadError;
 use super::non_session::NonSessionIndex;
 use super::outbox::OutboxIndex;
 use super::providers::ProviderIndex;
 use super::receipts::ReceiptIndex;
 use super::rows::{Cutoff, CutoffScope, OutcomeRecord, StateTables};
+use crate::capacity::usage::Usage;
 use crate::collections::application_sessions::ApplicationSessions;
 use crate::collections::eviction_order::{AnonymousSessions, EvictionRank};
 use crate::collections::prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
@@ -20,7 +20,6 @@ pub(crate) use crate::collections::random_key_map::RandomKeyMap;
 use crate::collections::session_bitmap::SessionBitmap;
 use crate::parallel::Workers;
 use crate::queries::application_stores::StoredIndex;
-use crate::table::PackedTable;
 use api_keys::ApiKeyIndex;
 use curfew_model::domain::{
     CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp,
@@ -41,7 +40,7 @@ pub(crate) struct Indexes {
     pub(crate) by_command: RandomKeyMap<CommandId>,
     /// Idempotent writes by the hash that identifies them.
     pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
-    pub(crate) bytes: SessionBytes,
+    pub(crate) usage: Usage,
     pub(crate) users: UserIndex,
     pub(crate) live: SessionBitmap,
     pub(crate) global_cutoffs: CutoffSeries,
@@ -49,8 +48,6 @@ pub(crate) struct Indexes {
     pub(crate) by_application: ApplicationSessions,
     /// Sessions by each of their [`Session::replaced_tokens`].
     pub(crate) by_replaced_token: BTreeSet<PrefixEntry>,
-    /// The number of records that a verifier needs for the retained revocations.
-    pub(crate) revocation_records: usize,
     pub(crate) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(crate) applications: HashMap<String, LogIndex>,
@@ -75,8 +72,6 @@ pub(crate) struct Indexes {
     pub(crate) providers: ProviderIndex,
     pub(crate) outbox: OutboxIndex,
     pub(crate) non_session: NonSessionIndex,
-    /// The total size of the data attached to sessions.
-    pub(crate) data_bytes: u64,
 }
 
 /// Returns the session's key if its tombstone is protected from early eviction when the state is
@@ -120,11 +115,6 @@ impl Indexes {
             providers: ProviderIndex::build(tables),
             outbox: OutboxIndex::build(tables),
             non_session: NonSessionIndex::build(tables),
-            revocation_records: tables
-                .revocations
-                .values()
-                .map(|row| row.record_count())
-                .sum(),
             ..Self::default()
         };
         for cutoff in tables.cutoffs.values() {
@@ -137,7 +127,13 @@ impl Indexes {
         for outcome in tables.outcomes.values() {
             indexes.index_outcome(outcome)?;
         }
+        for entry in tables.revocations.values() {
+            indexes.usage.count_revocations(entry, 1);
+        }
         for write in tables.idempotent_writes.values() {
+            indexes
+                .usage
+                .count_idempotency_records(&write.application, 1);
             if indexes.by_scope.insert(write.scope, write.index).is_some() {
                 return Err(LoadError::Inconsistent(
                     "two idempotent writes have the same name",
@@ -200,7 +196,7 @@ impl Indexes {
             anonymous,
             impersonations,
             console_sessions,
-            bytes,
+            usage,
             stored,
             records,
             by_application,
@@ -226,10 +222,9 @@ impl Indexes {
                 .for_each(|rank| self.anonymous.insert(rank));
         };
         workers.join(index_by_user, || workers.join(index_by_key, index_by_time));
-        self.bytes = bytes;
+        self.usage = usage;
         self.impersonations = impersonations.into_iter().collect();
         self.console_sessions = console_sessions.into_iter().collect();
-        self.data_bytes = tables.data.total_bytes();
         self.stored = stored;
         let duplicates = |rev: LogIndex, index: &PrefixIndex, key: fn(&Session) -> &[u8]| {
             let Some(session) = tables.sessions.get(rev) else {
@@ -470,7 +465,7 @@ pub(crate) struct SessionIndexEntries {
     anonymous: Vec<EvictionRank>,
     impersonations: Vec<(LogIndex, LogIndex)>,
     console_sessions: Vec<(UserHash, LogIndex)>,
-    bytes: SessionBytes,
+    usage: Usage,
     stored: StoredIndex,
     by_application: ApplicationSessions,
     replaced_tokens: Vec<PrefixEntry>,
@@ -479,21 +474,22 @@ pub(crate) struct SessionIndexEntries {
 
 impl SessionIndexEntries {
     /// Validates the rows of all sessions, and collects their index entries.
-    pub(crate) fn collect(
-        sessions: &PackedTable<Session>,
-        workers: Workers,
-    ) -> Result<Self, LoadError> {
+    pub(crate) fn collect(tables: &StateTables, workers: Workers) -> Result<Self, LoadError> {
+        let sessions = &tables.sessions;
         let entries = Mutex::new(Self {
             ids: Vec::with_capacity(sessions.len()),
             tokens: Vec::with_capacity(sessions.len()),
             ..Self::default()
         });
         sessions.validate(workers, |batch| {
-            // Hashing is the slow part, so it happens outside the lock.
+            // Hashing and lookups are the slow part, so they happen outside the lock.
             let users = batch.iter().map(|(session, _)| session.user_id.as_deref());
             let users: Vec<_> = users.map(UserHash::for_user).collect();
+            let revs = batch.iter().map(|(session, _)| session.rev);
+            let data_sizes: Vec<_> = revs.map(|rev| tables.data.row_size(rev)).collect();
             let mut entries = entries.lock().expect("no loader thread has panicked");
-            for ((session, bytes), user) in batch.iter().zip(users) {
+            for (((session, bytes), user), data_bytes) in batch.iter().zip(users).zip(data_sizes) {
+                entries.usage.resize_data(session, 0, data_bytes);
                 entries.add(session, user, *bytes);
             }
         })?;
@@ -521,7 +517,7 @@ impl SessionIndexEntries {
             self.live.push((user, rev));
             self.deadlines.push((session.deadline().at, rev));
         }
-        self.bytes.add(session, bytes);
+        self.usage.add_session(session, bytes);
         self.records.add(session);
         self.by_application.add(session);
         self.stored.add(session);

@@ -8,13 +8,15 @@ use crate::State;
 use curfew_model::codec::{APPLICATIONS_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
-    DropReason, EndCause, KeyMetadata, Session, SessionEnd, SessionStatus, SessionWriter,
+    DropReason, EndCause, KeyMetadata, LogIndex, Session, SessionEnd, SessionStatus, SessionWriter,
     StoredSessionKey, Timestamp, TokenHash, has_condition,
 };
 use std::sync::Arc;
 
 /// The revocation reason for a login that a save replaced with a different user, or with none.
 pub(crate) const REASON_REPLACED: &str = "the application has ended the login";
+/// The assumed maximum time between a request's read of a session and its save.
+const REQUEST_DURATION_MAX_MS: u64 = 300_000;
 
 impl State {
     /// If the save may be an old copy of an ended session, returns that session's tombstone and the
@@ -72,6 +74,14 @@ impl State {
         {
             return Some(DropReason::OldKey);
         }
+        // A session reaches its maximum age while it is in use, so late saves are likely then. For a
+        // while, trust the connection's last read even though the connection may be pooled.
+        if tombstone.has_reached_max_age()
+            && (1..=tombstone.rev).contains(&put.last_read)
+            && self.last_applied_at().ms_since(tombstone.expires_at) < REQUEST_DURATION_MAX_MS
+        {
+            return Some(DropReason::StaleRead);
+        }
         if key.metadata.was_deleted && !has_read {
             return None;
         }
@@ -89,6 +99,15 @@ impl State {
         // connection.
         let was_read = has_read || key.was_read && (has_quarantine || !is_php);
         (!was_read).then_some(DropReason::NotRead)
+    }
+
+    /// Returns whether a save has ended this login by changing or removing its user.
+    #[must_use]
+    pub fn was_replaced(&self, rev: LogIndex) -> bool {
+        !self.indexes.live.contains(rev)
+            && self
+                .session_by_rev(rev)
+                .is_some_and(|session| session.ended.as_ref().is_some_and(is_replacement))
     }
 
     /// Returns whether the write looks like a lock acquisition (`SET NX` with an opaque value).
@@ -139,6 +158,9 @@ impl State {
         let is_quarantine_over = match self.session_status(tombstone, now) {
             // After a clock recovery, the end time can be in the future.
             SessionStatus::Ended(end) => now.0.abs_diff(end.at.0) >= quarantine_ms,
+            SessionStatus::Expired(deadline) if tombstone.max_age_at == Some(deadline.at) => {
+                now.ms_since(deadline.at) >= quarantine_ms
+            }
             SessionStatus::Expired(_) | SessionStatus::Active => false,
         };
         let mut new = old;
@@ -172,7 +194,8 @@ fn is_exempt_from_quarantine(tombstone: &Session, put: &StoreSession, may_restor
         && (digest.is_none() || digest != key_record(tombstone).metadata.value_digest);
     is_new_anonymous_value
         || tombstone.ended.as_ref().is_some_and(|end| {
-            matches!(end.cause, EndCause::Expired(_)) || may_restore && is_replacement(end)
+            matches!(end.cause, EndCause::Expired(_)) && !tombstone.has_reached_max_age()
+                || may_restore && is_replacement(end)
         })
 }
 

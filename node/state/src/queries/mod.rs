@@ -2,7 +2,6 @@
 
 pub(crate) mod application_stores;
 mod applications;
-mod capacity;
 pub(crate) mod disk_use;
 mod dropped_commands;
 pub(crate) mod encrypted_values;

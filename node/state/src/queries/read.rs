@@ -594,7 +594,7 @@ impl State {
         self.indexes.live.len() - self.active_session_count()
     }
 
-    /// Whether `DeleteExpired` would delete anything at `now`.
+    /// Whether `DeleteExpired` has any work to do at `now`.
     #[must_use]
     pub fn has_expired_records(&self, now: Timestamp) -> bool {
         let has_session_records =
@@ -608,6 +608,7 @@ impl State {
         has_session_records
             || has_caller_records
             || has_compromised_data
+            || self.watermarks().max_age_cursor.is_some()
             || self.prunable_invitation(now).is_some()
             || self.has_prunable_audit_entries(now)
             || self.find_idle_import(now).is_some()

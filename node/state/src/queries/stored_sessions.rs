@@ -1,8 +1,8 @@
 //! Queries about stored sessions and session data.
 
 use super::late_saves::was_deleted;
-use crate::State;
 use crate::rows::SessionData;
+use crate::{Resource, State};
 use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::StoredVersion;
 use curfew_model::domain::{
@@ -149,7 +149,7 @@ impl State {
     /// The total size of the data attached to all sessions.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        self.indexes.data_bytes
+        self.indexes.usage.total(Resource::DataBytes).all()
     }
 
     #[must_use]

@@ -1,6 +1,7 @@
 //! The rows that store the results of writes, so that a retried write is applied only once.
 
 use crate::table::Record;
+use curfew_model::codec::Since;
 use curfew_model::domain::{CommandId, LogIndex, SealedSecret, Timestamp};
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,8 @@ pub(crate) struct IdempotentWrite {
     pub(crate) outcome: StoredOutcome,
     /// The secret returned in the original response.
     pub(crate) sealed: Option<SealedSecret>,
+    #[serde(with = "Since::<25>")]
+    pub(crate) application: Box<str>,
 }
 
 impl IdempotentWrite {

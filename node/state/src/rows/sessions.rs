@@ -53,6 +53,9 @@ pub(crate) struct Watermarks {
     /// TTL expires once its copy is outdated, so incrementing this expires all such values at once.
     #[serde(with = "Since::<22>")]
     pub(crate) non_session_era: u64,
+    /// The first session that a stricter maximum age has yet to be applied to.
+    #[serde(with = "Since::<25>")]
+    pub(crate) max_age_cursor: Option<LogIndex>,
 }
 
 impl Record for Watermarks {

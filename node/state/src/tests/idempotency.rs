@@ -17,6 +17,7 @@ fn sealed_secret(n: u8) -> SealedSecret {
 /// Builds an idempotency key for a write that returns secret `n`.
 fn key_with_secret(scope: u8, body: u8, n: u8) -> Idempotency {
     Idempotency {
+        application: String::new(),
         scope: [scope; 32],
         body: [body; 32],
         sealed: Some(sealed_secret(n)),
@@ -27,6 +28,7 @@ fn idempotency_key(n: u64) -> Idempotency {
     let mut scope = [9; 32];
     scope[..8].copy_from_slice(&n.to_be_bytes());
     Idempotency {
+        application: String::new(),
         scope,
         body: [0; 32],
         sealed: None,

@@ -60,7 +60,7 @@ fn detects_missing_index_entry() {
 #[should_panic(expected = "an index misses a change")]
 fn detects_incorrect_counter() {
     let mut env = TestEnv::new();
-    env.state.indexes.data_bytes += 1;
+    env.state.indexes.usage.count_idempotency_records("shop", 1);
     env.state.assert_consistent();
 }
 

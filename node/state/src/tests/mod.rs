@@ -2,6 +2,7 @@
 //! `tests/offline/replay.rs`.
 
 mod audit;
+mod capacity;
 mod clock_recovery;
 mod deduplication;
 mod idempotency;
@@ -26,7 +27,7 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{
     ClusterId, CommandId, Keyring, LogIndex, Policy, Revocation, SecretHash, Session, SessionEnd,
-    SessionId, SessionStatus, StateLimit, Timestamp, TokenHash,
+    SessionId, SessionStatus, StateLimit, Timestamp, TokenHash, UserGroup,
 };
 use std::sync::Arc;
 

@@ -122,7 +122,7 @@ fn dropped_messages_are_tracked_until_reported() {
     }
 }
 
-fn add_application(name: &str, key: u8, shares_users_with: Option<&str>) -> Command {
+pub(super) fn add_application(name: &str, key: u8, shares_users_with: Option<&str>) -> Command {
     Command::AddApplication(AddApplication {
         api_key: CreateApiKey {
             id: ApiKeyId([key; 12]),

@@ -20,10 +20,12 @@ fn status_warns_when_session_capacity_is_low() {
         node.get("/admin/v1/cluster")
             .json_string("/findings/0/name")
     };
-    for user in 1..=9 {
+    for user in 1..=8 {
         node.create_session(&format!("user-{user}"));
     }
     assert_eq!(verdict(), "healthy");
+    node.create_session("user-9");
+    assert_eq!(verdict(), "capacity_low");
     node.create_session("user-10");
     assert_eq!(verdict(), "sessions_almost_full");
     wait_until("the metric is updated", || {

@@ -4,6 +4,7 @@ mod atomic;
 
 mod findings;
 mod hashes;
+mod limits;
 mod non_session;
 mod scripts;
 mod stored_sessions;

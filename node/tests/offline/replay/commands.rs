@@ -385,6 +385,7 @@ impl Generator<'_> {
                     NonSessionChange::UpdateHash(HashUpdate::Set(vec![(self.blob(), self.blob())]))
                 }
                 _ => NonSessionChange::Set(SetValue {
+                    is_login_lock: false,
                     value: self.blob(),
                     lifetime: self.lifetime(),
                     must_exist: self.one_in(4).then(|| self.one_in(2)),

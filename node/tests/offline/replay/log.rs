@@ -289,6 +289,7 @@ pub(crate) fn idempotency_key(scope: u8, body: u8, secret: u64) -> Idempotency {
         ciphertext: secret.to_be_bytes().to_vec(),
     };
     Idempotency {
+        application: String::new(),
         scope: [scope; 32],
         body: [body; 32],
         sealed: Some(sealed),

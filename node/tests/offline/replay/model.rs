@@ -497,6 +497,7 @@ impl Model {
             actor,
             rotation: None,
             replaced_tokens: Vec::new(),
+            max_age_at: None,
         };
         self.sessions.insert(
             index,

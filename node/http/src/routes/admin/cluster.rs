@@ -19,6 +19,7 @@ use curfew_model::serde_string::AsText;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
 use curfew_service::write::AppliedWrite;
+use curfew_state::Capacity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -436,6 +437,9 @@ pub struct ClusterView {
     /// none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
+    /// The use of each capacity limit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capacity: Vec<CapacityView>,
     /// The cluster's problems, most severe first, or the single finding `healthy`.
     #[serde(default)]
     #[schemars(!default)]
@@ -446,8 +450,10 @@ impl ClusterView {
     async fn current(call: &Call) -> Self {
         let cluster = &call.shared.cluster;
         let status = cluster.status().await;
+        let checker = health::cluster_checker(&call.shared, &status, true, None);
         Self {
-            findings: health::cluster_checker(&call.shared, &status, true, None).check_health(),
+            findings: checker.check_health(),
+            capacity: checker.capacity.into_iter().map(Into::into).collect(),
             ..Self::from_status(&status)
         }
     }
@@ -485,7 +491,33 @@ impl ClusterView {
             node: NodeStatusView::from_status(&status.node),
             waiting_for: status.waiting_for.clone(),
             stored_sessions: Vec::new(),
+            capacity: Vec::new(),
             findings: Vec::new(),
+        }
+    }
+}
+
+/// The use of one capacity limit.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Capacity")]
+pub struct CapacityView {
+    /// The name of the limit, such as `sessions_max`.
+    pub limit: String,
+    /// The amount in use. Anything that a login can evict counts as free.
+    pub used: u64,
+    /// The value of the limit.
+    pub max: u64,
+    /// The application that uses the most, or `null` if none is known.
+    pub largest_consumer: Option<String>,
+}
+
+impl From<Capacity> for CapacityView {
+    fn from(capacity: Capacity) -> Self {
+        Self {
+            limit: capacity.resource.limit_name().to_owned(),
+            used: capacity.used,
+            max: capacity.max,
+            largest_consumer: capacity.largest_consumer.map(|largest| largest.application),
         }
     }
 }

@@ -249,8 +249,12 @@ fn lowest_ttl_max_ms(policies: &[Arc<Policy>], longest_jwt_seconds: u64) -> u64 
         }
     };
     let limits = policies.iter().enumerate().map(|(index, policy)| {
+        // A lower maximum age leaves existing sessions as little as half of that age.
+        let age_ms = |policy: &Policy| policy.session_max_age_ms.unwrap_or(u64::MAX);
+        let is_lowered = age_ms(policy) < age_ms(&policies[index.saturating_sub(1)]);
         policy
             .session_ttl_max_ms
+            .min(age_ms(policy) / if is_lowered { 2 } else { 1 })
             .max(jwt_seconds(index, policy).saturating_mul(1_000))
     });
     limits.min().unwrap_or(0)
@@ -287,6 +291,18 @@ fn existing_api_key(key: &curfew_model::domain::ApiKey) -> ExistingApiKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lower_maximum_age_limits_restored_sessions() {
+        let policies = [None, Some(3_600_000)].map(|session_max_age_ms| {
+            Arc::new(Policy {
+                session_max_age_ms,
+                ..Policy::default()
+            })
+        });
+        assert_eq!(lowest_ttl_max_ms(&policies, 300), 1_800_000);
+        assert_eq!(lowest_ttl_max_ms(&policies[1..], 300), 3_600_000);
+    }
 
     #[test]
     fn longer_jwt_ttl_does_not_raise_earlier_policy_limit() {

@@ -175,7 +175,7 @@ impl WriteRequest for RevokeDevices {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         Ok(call
             .service()
-            .revoke_sessions(&self.target, Some(REVOCATION_REASON), false)
+            .revoke_sessions(&self.target, Some(REVOCATION_REASON))
             .await?)
     }
 

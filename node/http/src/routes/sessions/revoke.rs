@@ -108,9 +108,7 @@ impl RevokeParams {
         let service = call.service();
         let reason = self.reason.as_deref();
         if !self.dry_run {
-            return Ok(service
-                .revoke_sessions(&self.target, reason, self.confirm.is_everywhere())
-                .await?);
+            return Ok(service.revoke_sessions(&self.target, reason).await?);
         }
         call.wait_for_position().await?;
         let consistency =

@@ -1,6 +1,6 @@
 //! The replicated settings: lifetimes, limits, and which JWTs may be exchanged.
 
-use crate::codec::SinceOr;
+use crate::codec::{Since, SinceOr};
 use crate::domain::{Alg, Factor};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -17,9 +17,9 @@ pub enum Preset {
     /// 30 days, with no idle timeout.
     #[default]
     Aal1,
-    /// 24 hours, with an idle timeout of one hour.
+    /// At most 24 hours, with an idle timeout of one hour.
     Aal2,
-    /// 12 hours, with an idle timeout of 15 minutes.
+    /// At most 12 hours, with an idle timeout of 15 minutes.
     Aal3,
 }
 
@@ -55,9 +55,9 @@ pub struct SessionLimit {
 /// The settings that all nodes share. They are part of the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Policy {
-    /// The default absolute lifetime of a session.
+    /// The default lifetime of a session.
     pub session_ttl_ms: u64,
-    /// The maximum absolute lifetime that can be requested.
+    /// The maximum lifetime that can be requested.
     pub session_ttl_max_ms: u64,
     pub idle_timeout_ms: Option<u64>,
     /// The maximum idle timeout that can be requested, in milliseconds. `None` means no limit.
@@ -98,6 +98,9 @@ pub struct Policy {
     /// The maximum total size of the data attached to all sessions.
     #[serde(with = "SinceOr::<16, DATA_TOTAL_MAX_BYTES>")]
     pub data_total_max_bytes: u64,
+    /// How long a login can last after its last authentication, however often it is extended.
+    #[serde(with = "Since::<25>")]
+    pub session_max_age_ms: Option<u64>,
 }
 
 /// The default for policies stored before `session_data_max_bytes` existed.
@@ -139,6 +142,7 @@ impl Policy {
             visitor_ttl_ms: ANONYMOUS_TTL_MS,
             visitors_max: ANONYMOUS_SESSIONS_MAX,
             data_total_max_bytes: DATA_TOTAL_MAX_BYTES,
+            session_max_age_ms: (preset != Preset::Aal1).then_some(session_ttl_ms),
         }
     }
 

@@ -92,13 +92,13 @@ macro_rules! number {
 
 /// Defines an optional duration in seconds, which the policy stores in milliseconds.
 macro_rules! seconds_or_none {
-    ($name:literal, $field:ident, $help:literal) => {
+    ($name:literal, $field:ident, $range:expr, $help:literal) => {
         Setting {
             name: $name,
             help: $help,
             number: Some(NumberSetting {
                 unit: SettingUnit::Seconds,
-                range: UNBOUNDED,
+                range: $range,
                 is_nullable: true,
                 get: |policy| policy.$field.map(|ms| ms / 1000),
                 set: |policy, value| {
@@ -122,8 +122,9 @@ const fn non_numeric(name: &'static str, help: &'static str) -> Setting {
 pub static SETTINGS: &[Setting] = &[
     number!("session_ttl_seconds", session_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Default session lifetime"),
     number!("session_ttl_max_seconds", session_ttl_max_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime that can be requested for a session"),
-    seconds_or_none!("idle_timeout_seconds", idle_timeout_ms, "Default idle timeout of a session"),
-    seconds_or_none!("idle_timeout_max_seconds", idle_timeout_max_ms, "Maximum idle timeout that can be requested for a session"),
+    seconds_or_none!("session_max_age_seconds", session_max_age_ms, 60..=TEN_YEARS_SECONDS, "Time after its last authentication at which a session expires, even if it is extended"),
+    seconds_or_none!("idle_timeout_seconds", idle_timeout_ms, UNBOUNDED, "Default idle timeout of a session"),
+    seconds_or_none!("idle_timeout_max_seconds", idle_timeout_max_ms, UNBOUNDED, "Maximum idle timeout that can be requested for a session"),
     number!("jwt_ttl_seconds", jwt_ttl_seconds, Seconds, 10..=JWT_TTL_MAX_SECONDS, "Lifetime of a JWT"),
     number!("leeway_seconds", leeway_seconds, Seconds, 0..=30, "Maximum allowed clock skew between nodes and verifiers"),
     number!("max_staleness_ms", max_staleness_ms, Milliseconds, 500..=60_000, "Maximum time that a revoked session may still be accepted during a failure"),

@@ -154,6 +154,10 @@ impl PolicyValidator<'_> {
                 "session_ttl_max_seconds",
             );
             self.reject(setting, format!("preset aal3 allows at most {AAL3_TTL_MAX_SECONDS} (12 hours, NIST SP 800-63B-4 section 2.3.3)"));
+        } else if (self.policy.session_max_age_ms).is_none_or(|ms| ms > AAL3_TTL_MAX_SECONDS * 1000)
+        {
+            let message = format!("preset aal3 requires a value of at most {AAL3_TTL_MAX_SECONDS}");
+            self.reject("session_max_age_seconds", message);
         }
         if self
             .policy

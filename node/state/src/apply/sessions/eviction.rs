@@ -4,14 +4,13 @@
 //! Below [`EVICTION_PLAN_LEVEL`], sessions are evicted one at a time, even for a write that is then
 //! rejected. Old logs and members on older releases depend on that behavior (G9).
 
-use crate::State;
 use crate::apply::Entry;
-use crate::collections::eviction_order::EvictionRank;
 use crate::limits::{
     ANONYMOUS_EVICTIONS_MAX, ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START,
     TOMBSTONE_EVICTIONS_PER_START, TOMBSTONE_RETENTION_MIN_MS,
 };
-use curfew_model::codec::SEQUENCE_IDS_LEVEL;
+use crate::{Resource, State};
+use curfew_model::codec::{FAIR_CAPACITY_LEVEL, SEQUENCE_IDS_LEVEL};
 use curfew_model::command::{Rejection, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
 use curfew_model::paging::page_size;
@@ -35,8 +34,6 @@ pub(crate) struct AddedData {
 struct EvictionPlan {
     sessions: Vec<Arc<Session>>,
     revs: BTreeSet<LogIndex>,
-    /// All sessions below this rank are already in the plan.
-    resume_at: EvictionRank,
     session_bytes: u64,
     data_bytes: u64,
 }
@@ -64,13 +61,10 @@ impl EvictionPlan {
 
     /// Adds the next session in eviction order. Returns false if there is none.
     fn add_oldest(&mut self, state: &State) -> bool {
-        let mut candidates = state.indexes.anonymous.iter_from(self.resume_at);
-        let Some(rank) = candidates.find(|rank| !self.revs.contains(&rank.rev)) else {
-            return false;
-        };
-        self.resume_at = rank;
-        self.add(state, rank.rev);
-        true
+        let next = state
+            .eviction_order(Resource::Sessions)
+            .find(|rev| !self.revs.contains(rev));
+        next.inspect(|rev| self.add(state, *rev)).is_some()
     }
 }
 
@@ -83,6 +77,13 @@ impl State {
         start: &Start,
         data: AddedData,
     ) -> Result<(), Rejection> {
+        for (resource, added) in [
+            (Resource::DataBytes, data.bytes as u64),
+            (Resource::Sessions, 1),
+            (Resource::SessionBytes, 1),
+        ] {
+            self.ensure_share(entry, &start.client_id, resource, added)?;
+        }
         let mut plan = self.plan_for_data_limit(data)?;
         if start.user_id.is_none() {
             self.plan_for_anonymous_limit(&mut plan)?;
@@ -103,14 +104,28 @@ impl State {
     pub(crate) fn ensure_data_capacity(
         &mut self,
         entry: Entry,
+        application: &str,
         data: AddedData,
     ) -> Result<(), Rejection> {
         if !self.has_level(EVICTION_PLAN_LEVEL) {
             return self.ensure_data_capacity_legacy(entry, data);
         }
+        self.ensure_share(entry, application, Resource::DataBytes, data.bytes as u64)?;
         let plan = self.plan_for_data_limit(data)?;
         self.execute_eviction_plan(entry, &plan);
         Ok(())
+    }
+
+    /// Lists the anonymous sessions in the order in which they are evicted to free `resource`.
+    pub(crate) fn eviction_order(
+        &self,
+        resource: Resource,
+    ) -> Box<dyn Iterator<Item = LogIndex> + '_> {
+        if self.has_level(FAIR_CAPACITY_LEVEL) {
+            Box::new(self.indexes.usage.eviction_order(resource))
+        } else {
+            Box::new(self.indexes.anonymous.revs())
+        }
     }
 
     /// Selects anonymous sessions to evict so that `data` fits within the total data limit. A write

@@ -67,12 +67,15 @@ impl State {
         }
     }
 
-    /// Returns the latest expiry allowed by the session's identity provider and by the
+    /// Returns the latest expiry allowed by the session's maximum age, its identity provider, and the
     /// impersonation limits.
     #[must_use]
     pub fn latest_expiry(&self, session: &Session) -> Timestamp {
-        let limit = self
-            .provider_deadline(session)
+        let deadlines = [session.max_age_at, self.provider_deadline(session)];
+        let limit = deadlines
+            .into_iter()
+            .flatten()
+            .min()
             .unwrap_or(Timestamp(u64::MAX));
         let Some(actor) = &session.actor else {
             return limit;

@@ -2,6 +2,7 @@
 
 pub(crate) mod eviction;
 pub(crate) mod impersonation;
+mod max_age;
 mod refresh;
 mod revoke;
 pub(crate) mod session;

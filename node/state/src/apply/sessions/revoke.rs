@@ -5,6 +5,7 @@ use super::session::session_revocation;
 use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
+use crate::capacity::share::Share;
 use crate::limits::{EMERGENCY_REVOCATIONS_MAX, REVOCATION_HEADROOM_PER_SESSION, REVOCATIONS_MAX};
 use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
 use curfew_model::command::{
@@ -70,7 +71,7 @@ impl State {
             // The session is unknown or has already ended, so there is no outcome to store.
             return Ok(CommandResult::no_op());
         };
-        self.check_revocation_capacity()?;
+        self.check_revocation_share(&session.client_id, Share::Logout)?;
         self.publish_revocations(
             entry,
             session_revocation(&session, revoked.reason.clone())
@@ -106,6 +107,7 @@ impl State {
         }
         let headroom = (active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION;
         self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
+        self.check_revocation_share(&active[0].client_id, Share::Logout)?;
         self.publish_revocations(
             entry,
             active

@@ -4,11 +4,12 @@
 use super::eviction::{AddedData, EVICTION_PLAN_LEVEL};
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
+use crate::capacity::share::Share;
 use crate::index::live_sessions::UserHash;
 use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
 use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::StoredOutcome;
-use crate::{EVICTIONS_MAX, FACTORS_MAX, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
+use crate::{EVICTIONS_MAX, FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
 use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
@@ -58,7 +59,7 @@ impl State {
             self.create_session(entry, start, replaced.as_ref(), stored_key, added, true)?;
         self.activity.record_start(&session);
         if let Some(data) = data {
-            self.add_data(session.rev, data);
+            self.add_data(&session, data);
         }
         if let Some(link) = link {
             self.link_session(entry, session.rev, link);
@@ -88,15 +89,22 @@ impl State {
             false => Vec::new(),
         };
         if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
-            self.check_revocation_capacity()?;
+            let share = if start.user_id.is_some() {
+                Share::Normal
+            } else {
+                Share::Logout
+            };
+            self.check_revocation_share(&start.client_id, share)?;
         }
         match self.has_level(EVICTION_PLAN_LEVEL) {
+            _ if self.is_exempt_from_limits(&start, stored_key) => {}
             true => self.ensure_session_capacity(entry, &start, data)?,
             false => self.ensure_session_capacity_legacy(entry, &start)?,
         }
         self.end_displaced_sessions(entry, &evicted, replaced, &start);
-        let session =
-            Arc::new(self.with_actor(self.build_session(entry, start, stored_key), actor));
+        let mut session = self.build_session(entry, start, stored_key);
+        session.max_age_at = self.max_age_deadline(entry, &session);
+        let session = Arc::new(self.with_actor(session, actor));
         self.indexes.insert_session(&session);
         self.write_session_row(&session);
         Ok(session)
@@ -194,6 +202,7 @@ impl State {
             actor: None,
             rotation: start.rotation.then(Rotation::default),
             replaced_tokens: Vec::new(),
+            max_age_at: None,
         }
     }
 
@@ -245,7 +254,7 @@ impl State {
             _ if excess == 0 => Ok(Vec::new()),
             LimitMode::Reject => Err(Rejection::SessionLimit(max)),
             LimitMode::EvictOldest => {
-                self.check_revocation_capacity()?;
+                self.check_revocation_share(&start.client_id, Share::Normal)?;
                 let excess = usize::try_from(excess)
                     .unwrap_or(EVICTIONS_MAX)
                     .min(page_size(EVICTIONS_MAX));
@@ -422,7 +431,7 @@ impl State {
         // Anonymous sessions have no JWTs.
         let revokes_jwts = patch.revoke_old_jwts && old.user_id.is_some();
         if revokes_jwts {
-            self.check_revocation_capacity()?;
+            self.check_revocation_share(&old.client_id, Share::Normal)?;
         }
         // Adding a factor counts as activity.
         let last_seen_at = if patch.add_factor.is_some() {
@@ -441,11 +450,15 @@ impl State {
             changed_at,
             ..apply_patch(&old, patch)
         };
+        if new.factors != old.factors {
+            self.restart_max_age(entry, &mut new);
+        }
         if new.token != old.token && self.has_level(APPLICATION_CUTOFF_LEVEL) {
             new.replaced_tokens.insert(0, old.token);
             new.replaced_tokens.truncate(REPLACED_TOKENS_MAX);
         }
         if patchable_bytes(&new) > patchable_bytes(&old) {
+            self.ensure_share(entry, &old.client_id, Resource::SessionBytes, 1)?;
             self.check_session_byte_limits(&old.client_id)?;
         }
         if revokes_jwts {

@@ -80,6 +80,7 @@ impl State {
                 + outcomes
                 + idempotent_writes
                 + keys_and_invitations
+                + self.limit_existing_sessions(entry, max)
                 + self.prune_tombstones(entry.at, max)
                 + self.prune_exclusions(entry.at, max)
                 + self.prune_non_session_values(entry.at, max)
@@ -104,7 +105,7 @@ impl State {
         let bytes = self.tables.sessions.row_size(rev);
         if let Some(session) = self.tables.sessions.remove(rev, &mut self.ledger) {
             self.indexes.remove_tombstone(&session);
-            self.indexes.bytes.remove(&session, bytes);
+            self.indexes.usage.remove_session(&session, bytes);
         }
     }
 
@@ -116,8 +117,9 @@ impl State {
         while pruned < max as u64
             && let Some(index) = self.prunable_revocation(now)
         {
-            let row = self.tables.revocations.remove(index, &mut self.ledger);
-            self.indexes.revocation_records -= row.map_or(0, |row| row.record_count());
+            if let Some(row) = self.tables.revocations.remove(index, &mut self.ledger) {
+                self.indexes.usage.count_revocations(&row, -1);
+            }
             floor = floor.max(index);
             pruned += 1;
         }

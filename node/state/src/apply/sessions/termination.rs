@@ -5,7 +5,7 @@ use crate::apply::Entry;
 use crate::apply::signing_keys::{as_withdrawn, init_keyring};
 use crate::index::live_sessions::UserHash;
 use crate::rows::CutoffScope;
-use crate::{REVOCATIONS_MAX, State};
+use crate::{REVOCATIONS_MAX, Resource, State};
 use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{Event, LISTED_SESSIONS_MAX, Rejection};
 use curfew_model::domain::{
@@ -75,11 +75,11 @@ impl State {
         );
         let obsolete_cutoffs = self.indexes.update_session(old, &new);
         self.indexes
-            .bytes
-            .remove(old, self.tables.sessions.row_size(old.rev));
+            .usage
+            .remove_session(old, self.tables.sessions.row_size(old.rev));
         self.write_session_row(&new);
         if new.ended.is_some() {
-            self.remove_data(new.rev);
+            self.remove_data(old);
             self.remove_link(new.rev);
         }
         for cutoff in obsolete_cutoffs {
@@ -96,7 +96,7 @@ impl State {
             session.rev
         );
         let bytes = self.tables.sessions.put(session, &mut self.ledger);
-        self.indexes.bytes.add(session, bytes);
+        self.indexes.usage.add_session(session, bytes);
     }
 
     /// Marks a session as ended, along with any impersonation sessions started from it. Expired
@@ -160,7 +160,7 @@ impl State {
 
     pub(crate) fn check_revocation_limit(&self, limit: usize) -> Result<(), Rejection> {
         let has_room = if self.has_level(APPLICATION_CUTOFF_LEVEL) {
-            self.indexes.revocation_records < limit
+            self.indexes.usage.total(Resource::Revocations).live < limit as u64
         } else {
             self.tables.revocations.len() < REVOCATIONS_MAX
         };
@@ -230,9 +230,10 @@ impl State {
     }
 
     fn put_revocations(&mut self, row: Arc<RevocationEntry>) {
-        let replaced = self.tables.revocations.get(row.index);
-        self.indexes.revocation_records -= replaced.map_or(0, |row| row.record_count());
-        self.indexes.revocation_records += row.record_count();
+        if let Some(replaced) = self.tables.revocations.get(row.index) {
+            self.indexes.usage.count_revocations(replaced, -1);
+        }
+        self.indexes.usage.count_revocations(&row, 1);
         self.tables.revocations.put(row, &mut self.ledger);
     }
 

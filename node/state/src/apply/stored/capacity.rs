@@ -2,19 +2,48 @@
 //! because they are numerous and a crawler can create a million of them.
 
 use super::session::eviction_record;
-use crate::State;
 use crate::apply::Entry;
 use crate::apply::sessions::eviction::AddedData;
 use crate::limits::{
     ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START, TOMBSTONES_PER_KEY_MAX,
 };
+use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::SessionData;
-use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
-use curfew_model::command::{Outcome, Rejection, SWEEP_ENTRY_MAX};
-use curfew_model::domain::{Blob, LogIndex, Session, StateLimit};
+use crate::{Resource, State};
+use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, FAIR_CAPACITY_LEVEL};
+use curfew_model::command::{
+    DroppedItem, ENDED_WITHOUT_SAVING, Event, Outcome, Rejection, SWEEP_ENTRY_MAX,
+};
+use curfew_model::domain::{Blob, LogIndex, RevocationDetails, Session, StateLimit};
 use std::sync::Arc;
 
 impl State {
+    /// Handles a rejected save that would have replaced the key's session. If that session is a
+    /// login and the new value merely does not fit, the login ends anyway.
+    pub(super) fn end_login_without_saving(
+        &mut self,
+        entry: Entry,
+        replaced: Option<Arc<Session>>,
+        rejection: Rejection,
+    ) -> Result<u64, Rejection> {
+        let lacks_room = matches!(
+            rejection,
+            Rejection::Overloaded(_) | Rejection::ShareExceeded(_) | Rejection::BadValue(_)
+        );
+        let login = replaced
+            .filter(|session| session.user_id.is_some())
+            .filter(|_| lacks_room && self.has_level(FAIR_CAPACITY_LEVEL))
+            .ok_or(rejection)?;
+        let details = RevocationDetails {
+            by: login.client_id.clone(),
+            reason: Some(REASON_REPLACED.to_owned()),
+        };
+        self.revoke_one(entry, Some(login), details)?;
+        self.ledger
+            .emit(Event::DroppedAtLogout(DroppedItem::SessionData));
+        Ok(ENDED_WITHOUT_SAVING)
+    }
+
     /// Ends an anonymous session and deletes its record. The feed does not report this, because the
     /// session had no JWT.
     pub(crate) fn evict_anonymous_session(&mut self, entry: Entry, session: &Session) {
@@ -71,7 +100,7 @@ impl State {
     pub(crate) fn eviction_candidates(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
         let owner = data.owner;
         let actor = owner.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
-        let revs = self.indexes.anonymous.revs();
+        let revs = self.eviction_order(Resource::DataBytes);
         revs.filter(move |rev| ![owner, actor].contains(&Some(*rev)))
     }
 
@@ -104,35 +133,38 @@ impl State {
         }
     }
 
-    pub(crate) fn add_data(&mut self, rev: LogIndex, data: Blob) {
-        self.write_data(SessionData {
-            rev,
-            version: 1,
-            ttl_ms: None,
-            name: None,
-            is_imported: false,
-            recent_write_ids: Vec::new(),
-            data,
-            origin: None,
-        });
+    pub(crate) fn add_data(&mut self, session: &Session, data: Blob) {
+        self.write_data(
+            session,
+            SessionData {
+                rev: session.rev,
+                version: 1,
+                ttl_ms: None,
+                name: None,
+                is_imported: false,
+                recent_write_ids: Vec::new(),
+                data,
+                origin: None,
+            },
+        );
     }
 
-    pub(crate) fn write_data(&mut self, data: SessionData) {
+    pub(crate) fn write_data(&mut self, session: &Session, data: SessionData) {
         assert!(
             self.indexes.live.contains(data.rev),
             "cannot write data for ended session {}",
             data.rev
         );
-        let old = self.tables.data.row_size(data.rev) as u64;
-        let new = self.tables.data.put(&data, &mut self.ledger) as u64;
-        self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old) + new;
+        let old = self.tables.data.row_size(data.rev);
+        let new = self.tables.data.put(&data, &mut self.ledger);
+        self.indexes.usage.resize_data(session, old, new);
     }
 
-    pub(crate) fn remove_data(&mut self, rev: LogIndex) {
-        let old = self.tables.data.row_size(rev) as u64;
+    pub(crate) fn remove_data(&mut self, session: &Session) {
+        let old = self.tables.data.row_size(session.rev);
         if old > 0 {
-            self.tables.data.remove(rev, &mut self.ledger);
-            self.indexes.data_bytes = self.indexes.data_bytes.strict_sub(old);
+            self.tables.data.remove(session.rev, &mut self.ledger);
+            self.indexes.usage.resize_data(session, old, 0);
         }
     }
 

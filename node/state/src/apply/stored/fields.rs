@@ -181,6 +181,7 @@ impl State {
         }
         let changed_at = self.revoke_existing_jwts(entry, old);
         self.update_session_user(old, &Session { changed_at, ..new });
+        self.limit_existing_session(entry, old.rev);
     }
 
     /// Revokes the JWTs issued so far for a session, and returns the new value for
@@ -231,7 +232,10 @@ impl State {
         self.indexes.update_session(old, new);
         self.indexes.users.reassign_session(old, new);
         let bytes = self.tables.sessions.row_size(old.rev);
-        self.indexes.bytes.remove(old, bytes);
+        self.indexes.usage.remove_session(old, bytes);
+        let data_bytes = self.tables.data.row_size(old.rev);
+        self.indexes.usage.resize_data(old, data_bytes, 0);
+        self.indexes.usage.resize_data(new, 0, data_bytes);
         self.write_session_row(new);
         let floor = Watermarks {
             last_user_change: self.last_applied,

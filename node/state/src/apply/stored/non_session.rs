@@ -59,7 +59,9 @@ impl State {
         if matches!(write.change, NonSessionChange::UpdateHash(_)) && added > 0 && bytes > max {
             return Err(Rejection::BadValue(ValueError::TooLarge((bytes, max))));
         }
-        self.ensure_within_quota(entry, application, added)?;
+        if !matches!(&write.change, NonSessionChange::Set(set) if set.is_login_lock) {
+            self.ensure_within_quota(entry, application, added)?;
+        }
         self.put_non_session_value(NonSessionValue {
             id: old.map_or(0, |old| old.id),
             version: entry.index,

@@ -11,10 +11,12 @@ use crate::limits::RECENT_WRITE_IDS_MAX;
 use crate::queries::late_saves::key_record;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
-use curfew_model::codec::{APPLICATIONS_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
+use curfew_model::codec::{
+    APPLICATIONS_LEVEL, FAIR_CAPACITY_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL,
+};
 use curfew_model::command::{
     CACHED_OUTCOMES_MAX, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
-    RemoveCondition, RenewStoredSession, RequestedLifetime, Start, StoreSession,
+    RemoveCondition, RenewStoredSession, RequestedLifetime, Start, StoreSession, ValueError,
 };
 use curfew_model::domain::{
     EndCause, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails, Session,
@@ -133,10 +135,14 @@ impl State {
                 self.update_stored_session(entry, &existing, put)?,
             ),
             _ if !may_create => return Ok(0),
-            existing => (
-                entry.index,
-                self.create_stored_session(entry, existing.as_ref(), put, is_new_login)?,
-            ),
+            existing => {
+                match self.create_stored_session(entry, existing.as_ref(), put, is_new_login) {
+                    Ok(version) => (entry.index, version),
+                    Err(rejection) => {
+                        return self.end_login_without_saving(entry, existing, rejection);
+                    }
+                }
+            }
         };
         if let Some(link) = link {
             self.link_session(entry, rev, link);
@@ -311,14 +317,21 @@ impl State {
     ) -> Result<u64, Rejection> {
         let requested_ms = put.lifetime.ms();
         let lifetime = self.stored_lifetime(requested_ms, put.user_id.is_some());
+        self.check_value_size(&put)?;
+        // A logout frees the data of its login.
+        let freed_bytes = replaced
+            .filter(|session| session.user_id.is_some() && self.has_level(FAIR_CAPACITY_LEVEL))
+            .and_then(|session| self.session_data(session.rev))
+            .map_or(0, |old| old.data.0.len());
         let added = AddedData {
-            bytes: put.data.0.len(),
+            bytes: put.data.0.len().saturating_sub(freed_bytes),
             owner: replaced.map(|session| session.rev),
         };
         if !self.has_level(EVICTION_PLAN_LEVEL) {
             self.ensure_data_capacity_legacy(entry, added)?;
         }
         let revoked = self.find_revoked_login(entry, &put);
+        let inherited_max_age = self.inherited_max_age(&put);
         let has_new_key = self.is_login_with_new_key(entry, &put);
         let old_data = replaced.and_then(|session| self.session_data(session.rev));
         let audience = match self.application(&put.client_id) {
@@ -360,6 +373,7 @@ impl State {
                 has_new_key,
                 value_digest: put.metadata.value_digest,
                 is_remembered: put.metadata.is_remembered,
+                is_login_lock: put.metadata.is_login_lock,
                 ..KeyMetadata::default()
             },
         };
@@ -368,18 +382,21 @@ impl State {
         if !matches!(put.condition, PutCondition::Import) {
             self.activity.record_start(&session);
         }
-        self.write_data(SessionData {
-            rev: session.rev,
-            version: 1,
-            ttl_ms: requested_ms.map(|_| lifetime.requested_ms),
-            name: put
-                .encrypted_key
-                .or_else(|| old_data.and_then(|data| data.name)),
-            is_imported: matches!(put.condition, PutCondition::Import),
-            recent_write_ids: Vec::new(),
-            data: put.data,
-            origin: put.metadata.origin,
-        });
+        self.write_data(
+            &session,
+            SessionData {
+                rev: session.rev,
+                version: 1,
+                ttl_ms: requested_ms.map(|_| lifetime.requested_ms),
+                name: put
+                    .encrypted_key
+                    .or_else(|| old_data.and_then(|data| data.name)),
+                is_imported: matches!(put.condition, PutCondition::Import),
+                recent_write_ids: Vec::new(),
+                data: put.data,
+                origin: put.metadata.origin,
+            },
+        );
         if is_new_login {
             self.observe_start(
                 &session,
@@ -390,8 +407,24 @@ impl State {
         if let Some(revoked) = revoked {
             self.audit_relogin(entry, &revoked, &session);
         }
+        if let Some(deadline) = inherited_max_age {
+            self.lower_max_age(&session, deadline);
+        }
         self.prune_key_tombstones(&session);
         Ok(1)
+    }
+
+    /// Rejects an oversized value. A node proposes one only if the save appears to end a login.
+    fn check_value_size(&self, put: &StoreSession) -> Result<(), Rejection> {
+        let bytes = put.data.0.len() as u64;
+        let max = self.policy().session_data_max_bytes;
+        if bytes > max
+            && put.condition != PutCondition::Moved
+            && self.has_level(FAIR_CAPACITY_LEVEL)
+        {
+            return Err(Rejection::BadValue(ValueError::TooLarge((bytes, max))));
+        }
+        Ok(())
     }
 
     fn is_missing_ttl(&self, requested_ms: Option<u64>) -> bool {
@@ -409,13 +442,14 @@ impl State {
         if self.pending_recovery_for_session(existing.rev).is_some() {
             return Err(Rejection::Overloaded(StateLimit::PendingCompromise));
         }
+        self.check_value_size(&put)?;
         let old = self.session_data(existing.rev);
         let old_bytes = old.as_ref().map_or(0, |old| old.data.0.len());
         let added = AddedData {
             bytes: put.data.0.len().saturating_sub(old_bytes),
             owner: Some(existing.rev),
         };
-        self.ensure_data_capacity(entry, added)?;
+        self.ensure_data_capacity(entry, &existing.client_id, added)?;
         // Keep `origin`, so that a logout in the store we imported from still ends this session.
         let origin = put
             .metadata
@@ -450,16 +484,19 @@ impl State {
         if new != *existing {
             self.update_session(existing, new);
         }
-        self.write_data(SessionData {
-            rev: existing.rev,
-            version: version.saturating_add(1),
-            ttl_ms,
-            name: name.or(put.encrypted_key),
-            is_imported: matches!(put.condition, PutCondition::Import),
-            recent_write_ids,
-            data: put.data,
-            origin,
-        });
+        self.write_data(
+            existing,
+            SessionData {
+                rev: existing.rev,
+                version: version.saturating_add(1),
+                ttl_ms,
+                name: name.or(put.encrypted_key),
+                is_imported: matches!(put.condition, PutCondition::Import),
+                recent_write_ids,
+                data: put.data,
+                origin,
+            },
+        );
         Ok(version.saturating_add(1))
     }
 
@@ -504,7 +541,7 @@ impl State {
             self.update_session(&session, new);
         }
         if let Some(data) = data.filter(|data| data.ttl_ms != ttl_ms) {
-            self.write_data(SessionData { ttl_ms, ..data });
+            self.write_data(&session, SessionData { ttl_ms, ..data });
         }
         Outcome::Count(1)
     }
@@ -643,7 +680,7 @@ impl State {
             bytes: put.data.0.len().saturating_sub(old_bytes),
             owner: Some(session.rev),
         };
-        self.ensure_data_capacity(entry, added)?;
+        self.ensure_data_capacity(entry, &session.client_id, added)?;
         if version_after_data_write(&session) != session.version {
             self.update_session(
                 &session,
@@ -654,13 +691,16 @@ impl State {
             );
         }
         match old {
-            Some(old) => self.write_data(SessionData {
-                version: version.saturating_add(1),
-                is_imported: false,
-                data: put.data,
-                ..old
-            }),
-            None => self.add_data(session.rev, put.data),
+            Some(old) => self.write_data(
+                &session,
+                SessionData {
+                    version: version.saturating_add(1),
+                    is_imported: false,
+                    data: put.data,
+                    ..old
+                },
+            ),
+            None => self.add_data(&session, put.data),
         }
         Ok(CommandResult::applied(StoredOutcome::Count(
             version.saturating_add(1),

@@ -4,11 +4,12 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::rows::StoredOutcome;
-use curfew_model::command::{Rejection, StoredWrite, Transaction};
+use curfew_model::codec::FAIR_CAPACITY_LEVEL;
+use curfew_model::command::{ENDED_WITHOUT_SAVING, Rejection, StoredWrite, Transaction};
 
 impl State {
     /// Returns the number of writes applied. As in Redis, a failed write does not roll back earlier
-    /// ones.
+    /// ones. Of the later writes, only logouts are applied.
     pub(crate) fn apply_transaction(
         &mut self,
         entry: Entry,
@@ -40,12 +41,23 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let total = writes.len();
         let mut applied = 0;
-        for write in writes {
+        let mut failure = None;
+        for (position, write) in writes.into_iter().enumerate() {
+            if failure.is_some()
+                && !(self.has_level(FAIR_CAPACITY_LEVEL) && self.is_logout(&write, entry.at))
+            {
+                continue;
+            }
             let result = match write {
-                // An entry's index can identify just one new session. Only the last write gets it.
-                StoredWrite::Store(put) => self
-                    .save_session(entry, put, applied + 1 == total)
-                    .map(drop),
+                StoredWrite::Store(put) => {
+                    let is_login = put.user_id.is_some();
+                    // An entry's index can identify just one new session. Only the last write gets it.
+                    let result = self.save_session(entry, put, position + 1 == total);
+                    if is_login && result == Ok(ENDED_WITHOUT_SAVING) {
+                        return Ok(CommandResult::applied(StoredOutcome::Count(applied)));
+                    }
+                    result.map(drop)
+                }
                 StoredWrite::End(end) => self.delete_stored_session(entry, end).map(drop),
                 StoredWrite::NonSession(write) => {
                     self.apply_non_session_write(entry, write).map(drop)
@@ -57,10 +69,12 @@ impl State {
             };
             match result {
                 Ok(()) => applied += 1,
-                Err(rejection) if applied == 0 => return Err(rejection),
-                Err(_) => break,
+                Err(rejection) => failure = failure.or(Some(rejection)),
             }
         }
-        Ok(CommandResult::applied(StoredOutcome::Count(applied as u64)))
+        match failure {
+            Some(rejection) if applied == 0 => Err(rejection),
+            _ => Ok(CommandResult::applied(StoredOutcome::Count(applied))),
+        }
     }
 }

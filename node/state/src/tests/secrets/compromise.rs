@@ -38,6 +38,7 @@ pub(crate) fn request_with_secret(env: &TestEnv, command: Command, n: u8) -> Req
     };
     Request {
         idempotency: Some(Idempotency {
+            application: String::new(),
             scope: [n; 32],
             body: [n; 32],
             sealed: Some(sealed),
@@ -101,6 +102,7 @@ fn compromised_cluster() -> TestEnv {
 
 fn replayed_secret(env: &TestEnv, n: u8) -> Option<SealedSecret> {
     let idempotency = Idempotency {
+        application: String::new(),
         scope: [n; 32],
         body: [n; 32],
         sealed: None,

@@ -308,7 +308,10 @@ fn withdrawn_verifying_key_is_not_replaced() {
 fn withdrawal_can_use_the_revocation_reserve() {
     let mut env = setup(|_| ());
     env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
-    env.state.indexes.revocation_records = crate::limits::EMERGENCY_REVOCATIONS_MAX - 1;
+    env.state.indexes.usage.simulate_revocations(
+        UserGroup::COMMON,
+        crate::limits::EMERGENCY_REVOCATIONS_MAX - 1,
+    );
     assert_eq!(env.withdraw("a", "c").outcome, Outcome::Done);
     let rejection = expect_rejection(env.withdraw("b", "d").outcome);
     assert_eq!(rejection, Rejection::Overloaded(StateLimit::Revocations));

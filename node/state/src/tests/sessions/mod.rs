@@ -5,6 +5,7 @@ mod byte_limit;
 mod dropped_commands;
 mod global_revocation;
 pub(crate) mod impersonation;
+mod max_age;
 mod refresh;
 mod revoke;
 pub(crate) mod search;

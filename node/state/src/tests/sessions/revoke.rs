@@ -337,7 +337,10 @@ fn limit_counts_records_and_stops_lists_first() {
     let revs: Vec<_> = (1..=4).map(|n| env.start("ann", n).rev).collect();
     let list = |from: usize, to: usize| revoke(Selector::Listed(revs[from..to].to_vec()));
     env.run(list(0, 2));
-    env.state.indexes.revocation_records += crate::REVOCATIONS_MAX - 3;
+    env.state
+        .indexes
+        .usage
+        .simulate_revocations(UserGroup::COMMON, crate::REVOCATIONS_MAX - 3);
     let full = Outcome::Rejected(Rejection::Overloaded(StateLimit::Revocations));
     assert_eq!(env.run(list(2, 4)), full);
     assert_eq!(env.run(list(2, 3)), Outcome::Count(1));

@@ -23,6 +23,7 @@ fn non_session(key: u8, change: NonSessionChange) -> StoredWrite {
 
 fn set(value: &str) -> NonSessionChange {
     NonSessionChange::Set(SetValue {
+        is_login_lock: false,
         value: Blob(value.as_bytes().into()),
         lifetime: RequestedLifetime::Unspecified,
         must_exist: None,

@@ -7,6 +7,7 @@ use curfew_model::domain::{Blob, EncryptedKind, SealedSecret, non_session_slot};
 impl TestEnv {
     pub(crate) fn set_value(&mut self, key: u8, lifetime: RequestedLifetime) {
         let set = SetValue {
+            is_login_lock: false,
             value: Blob([key].into()),
             lifetime,
             must_exist: None,

@@ -16,7 +16,11 @@ impl TestEnv {
         env
     }
 
-    fn set_key_rules(&mut self, quarantine_ms: Option<u64>, new_key_at_login: Option<bool>) {
+    pub(crate) fn set_key_rules(
+        &mut self,
+        quarantine_ms: Option<u64>,
+        new_key_at_login: Option<bool>,
+    ) {
         self.run(Command::SetFields(SetFields {
             application: "shop".to_owned(),
             user: None,

@@ -98,7 +98,10 @@ impl Writes {
             idempotency,
             sequence_id: pending.as_ref().map(|pending| pending.sequence_id),
         };
-        let likely_level = request.sequence_id.map(|_| codec::SEQUENCE_IDS_LEVEL);
+        let likely_level = match request.idempotency {
+            Some(_) => Some(codec::FAIR_CAPACITY_LEVEL),
+            None => request.sequence_id.map(|_| codec::SEQUENCE_IDS_LEVEL),
+        };
         let (mut body, required_protocol) =
             codec::with_encoded(&request, likely_level, |bytes, level| {
                 (Bytes::copy_from_slice(bytes), level)
@@ -307,13 +310,23 @@ impl Writes {
             }
             Some(_) => &self.queues.forward,
         };
-        let Some(result) = queue.push(body) else {
+        let Some(result) = queue.push(body, &|body| self.may_use_reserve(body)) else {
             return ProposalResult::NotApplied(NOT_APPLIED_OVERLOADED).into();
         };
         if is_urgent {
             queue.flush();
         }
         result.await
+    }
+
+    fn may_use_reserve(&self, body: &[u8]) -> bool {
+        let now = self.local.time.now();
+        codec::decode::<Request>(body).is_ok_and(|request| {
+            self.local
+                .view
+                .read()
+                .may_use_reserve(&request.command, now)
+        })
     }
 
     /// Waits for a leader change, or until `max_wait` has elapsed.
@@ -365,7 +378,11 @@ impl Writes {
     async fn propose_locally(&self, requests: Vec<Bytes>) -> Vec<ProposalResult> {
         let queued: Vec<_> = requests
             .into_iter()
-            .map(|body| self.queues.propose.push(body))
+            .map(|body| {
+                self.queues
+                    .propose
+                    .push(body, &|body| self.may_use_reserve(body))
+            })
             .collect();
         // The sender has already batched these writes, and they may include revocations.
         self.queues.propose.flush();

@@ -34,6 +34,9 @@ pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
 const WRITES_WAITING_MAX: usize = 8_192;
 /// The maximum total size of a queue's unfinished writes. Additional writes are rejected.
 const WRITES_WAITING_KIB_MAX: usize = 64 << 10;
+/// Additional capacity that only logouts may use. Each write takes at least 1 KiB of it, so this also
+/// limits their number.
+const RESERVED_KIB: usize = 16 << 10;
 /// The maximum number of writes per batch. [`BATCH_BYTES_MAX`] also applies.
 const BATCH_MAX: usize = 512;
 /// The leader proposes a batch as soon as this many writes are waiting. With larger batches, all
@@ -84,6 +87,7 @@ impl From<ProposalResult> for AttemptResult {
 pub(crate) struct WriteQueue {
     sender: mpsc::Sender<QueuedWrite>,
     capacity_kib: Arc<Semaphore>,
+    reserved_kib: Arc<Semaphore>,
     flush_threshold: usize,
     flush: Arc<Notify>,
 }
@@ -100,7 +104,7 @@ pub(crate) struct WriteReceiver {
 impl WriteQueue {
     /// Creates a queue that flushes as soon as it holds `flush_threshold` writes.
     pub(crate) fn new(flush_threshold: usize) -> (Self, WriteReceiver) {
-        let (sender, channel) = mpsc::channel(WRITES_WAITING_MAX);
+        let (sender, channel) = mpsc::channel(WRITES_WAITING_MAX + RESERVED_KIB);
         let capacity_kib = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
         let flush = Arc::new(Notify::new());
         let receiver = WriteReceiver {
@@ -113,6 +117,7 @@ impl WriteQueue {
             Self {
                 sender,
                 capacity_kib,
+                reserved_kib: Arc::new(Semaphore::new(RESERVED_KIB)),
                 flush_threshold,
                 flush,
             },
@@ -121,9 +126,16 @@ impl WriteQueue {
     }
 
     /// Queues an encoded request. Returns a future for its result, or `None` if the queue is full.
-    pub(crate) fn push(&self, body: Bytes) -> Option<impl Future<Output = AttemptResult> + use<>> {
+    pub(crate) fn push(
+        &self,
+        body: Bytes,
+        may_use_reserve: &dyn Fn(&[u8]) -> bool,
+    ) -> Option<impl Future<Output = AttemptResult> + use<>> {
         let kib = u32::try_from(body.len() / 1024 + 1).ok()?;
-        let permit = self.capacity_kib.clone().try_acquire_many_owned(kib).ok()?;
+        let acquire = |capacity: &Arc<Semaphore>| capacity.clone().try_acquire_many_owned(kib).ok();
+        let permit = acquire(&self.capacity_kib)
+            .filter(|_| self.sender.capacity() > RESERVED_KIB)
+            .or_else(|| may_use_reserve(&body).then(|| acquire(&self.reserved_kib))?)?;
         let (sender, receiver) = oneshot::channel();
         let reply = WriteReply {
             sender,
@@ -434,7 +446,7 @@ mod tests {
         let _in_flight = receiver.take_batch(&mut writes);
         let mut next = std::pin::pin!(receiver.receive(&mut writes));
         for expected in [None, Some(true)] {
-            assert!(queue.push(Bytes::new()).is_some());
+            assert!(queue.push(Bytes::new(), &|_| false).is_some());
             assert_eq!(next.as_mut().now_or_never(), expected);
         }
     }
@@ -443,7 +455,11 @@ mod tests {
     fn batch_size_is_limited_in_bytes() {
         let (queue, mut receiver) = WriteQueue::new(PROPOSE_THRESHOLD);
         for bytes in [10, BATCH_BYTES_MAX / 2, BATCH_BYTES_MAX, 10, 10] {
-            assert!(queue.push(Bytes::from(vec![0; bytes])).is_some());
+            assert!(
+                queue
+                    .push(Bytes::from(vec![0; bytes]), &|_| false)
+                    .is_some()
+            );
         }
         let mut writes: Vec<_> = std::iter::from_fn(|| receiver.channel.try_recv().ok()).collect();
         assert_eq!(batch_length(&writes), 3);
@@ -468,21 +484,39 @@ mod tests {
     }
 
     #[test]
+    fn full_queue_has_limited_room_for_logouts() {
+        for (bytes, capacity) in [(0, WRITES_WAITING_MAX), ((1 << 20) - 1, 64)] {
+            let (queue, _receiver) = WriteQueue::new(PROPOSE_THRESHOLD);
+            let fill = |body: Bytes, is_logout| {
+                std::iter::from_fn(|| queue.push(body.clone(), &|_| is_logout)).count()
+            };
+            assert_eq!(fill(vec![0; bytes].into(), false), capacity);
+            assert_eq!(fill(Bytes::new(), true), RESERVED_KIB);
+        }
+    }
+
+    #[test]
     fn queue_size_is_limited_in_bytes() {
         let (queue, mut receiver) = WriteQueue::new(PROPOSE_THRESHOLD);
         let megabyte = Bytes::from(vec![0; (1 << 20) - 1]);
-        let results: Vec<_> = (0..65).map(|_| queue.push(megabyte.clone())).collect();
+        let results: Vec<_> = (0..65)
+            .map(|_| queue.push(megabyte.clone(), &|_| false))
+            .collect();
         assert_eq!(results.iter().flatten().count(), 64);
-        assert!(queue.push(Bytes::from_static(b"small")).is_none());
+        assert!(
+            queue
+                .push(Bytes::from_static(b"small"), &|_| false)
+                .is_none()
+        );
         // Completing a write releases its capacity.
         drop(receiver.channel.try_recv().expect("the first write"));
-        assert!(queue.push(megabyte).is_some());
+        assert!(queue.push(megabyte, &|_| false).is_some());
     }
 
     #[tokio::test]
     async fn writes_have_unknown_outcomes_if_raft_stops_during_their_batch() {
         let (queue, mut waiting) = WriteQueue::new(PROPOSE_THRESHOLD);
-        let outcomes = [(); 2].map(|()| queue.push(Bytes::new()).unwrap());
+        let outcomes = [(); 2].map(|()| queue.push(Bytes::new(), &|_| false).unwrap());
         let mut writes = Vec::new();
         waiting.receive(&mut writes).await;
         // Like openraft's stream, this one panics if it is polled after its end.

@@ -170,7 +170,9 @@ impl JsonSchema for PolicyView<'_> {
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut properties = setting_schemas(generator);
         properties.append(&mut extra_schemas(generator));
-        let names: Vec<_> = properties.keys().cloned().collect();
+        let mut names: Vec<_> = properties.keys().cloned().collect();
+        // Nodes of earlier releases omit this setting.
+        names.retain(|name| name != "session_max_age_seconds");
         json_schema!({"type": "object", "properties": properties, "required": names})
     }
 }

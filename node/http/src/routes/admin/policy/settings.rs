@@ -115,7 +115,8 @@ impl PolicyOverrides {
         }
     }
 
-    /// Applies the preset's lifetimes, raising its maximums to fit any explicit lifetimes.
+    /// Applies the preset's lifetimes, raising its maximums to fit any explicit lifetimes. If the
+    /// preset has a maximum age, that age is the maximum lifetime.
     fn apply_preset(&self, preset: Preset, current: &Policy) -> Policy {
         let override_ms = |name| {
             self.number(name)
@@ -123,11 +124,16 @@ impl PolicyOverrides {
                 .map_or(0, |seconds| seconds.saturating_mul(1000))
         };
         let preset = Policy::from_preset(preset);
-        Policy {
-            session_ttl_ms: preset.session_ttl_ms,
-            session_ttl_max_ms: preset
+        let session_ttl_max_ms = match override_ms("session_ttl_max_seconds") {
+            0 => preset
                 .session_ttl_max_ms
                 .max(override_ms("session_ttl_seconds")),
+            explicit => explicit,
+        };
+        Policy {
+            session_ttl_ms: preset.session_ttl_ms,
+            session_ttl_max_ms,
+            session_max_age_ms: preset.session_max_age_ms.and(Some(session_ttl_max_ms)),
             idle_timeout_ms: preset.idle_timeout_ms,
             idle_timeout_max_ms: preset
                 .idle_timeout_max_ms

@@ -1,0 +1,76 @@
+//! The table of used and maximum values behind the metrics, the findings, and the console.
+
+use super::Resource;
+use super::share::Share;
+use super::usage::Amount;
+use crate::State;
+use curfew_model::domain::{CONSOLE_CLIENT_ID, Timestamp};
+use std::cmp::Reverse;
+
+/// How much of one limit is in use. Anything that a login can evict counts as free.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Capacity {
+    pub resource: Resource,
+    pub used: u64,
+    pub max: u64,
+    pub largest_consumer: Option<Consumer>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Consumer {
+    pub application: String,
+    pub used: u64,
+    /// Whether the rest of the limit is, or is about to be, reserved for other applications.
+    pub has_reached_share: bool,
+}
+
+impl State {
+    /// Returns the use of each limit.
+    #[must_use]
+    pub fn capacity(&self, now: Timestamp) -> [Capacity; Resource::ALL.len()] {
+        let usage = &self.indexes.usage;
+        let tombstones = u128::from(usage.total(Resource::Sessions).ended.max(1));
+        let protected = u128::from(self.count_protected_tombstones(now));
+        // Only the total number of protected tombstones is known, so assume that they are typical.
+        let used_by = |amount: Amount| {
+            amount.live + (u128::from(amount.ended) * protected / tombstones) as u64
+        };
+        Resource::ALL.map(|resource| {
+            let used = used_by(usage.total(resource));
+            let max = self.limit(resource);
+            let largest = if resource == Resource::Revocations {
+                find_largest(self.applications().map(|application| {
+                    (
+                        application.name.as_str(),
+                        usage.revocations_of(application.users),
+                    )
+                }))
+            } else {
+                find_largest(
+                    usage
+                        .applications(resource)
+                        .map(|(name, amount)| (name, used_by(amount))),
+                )
+            };
+            // Writes have different sizes, so an application stops slightly short of its share.
+            let free = max.saturating_sub(used + max.div_ceil(100));
+            let largest_consumer = largest.map(|(name, own)| Consumer {
+                application: name.to_owned(),
+                used: own,
+                has_reached_share: self.exceeds_share(name, Share::Normal, own, free),
+            });
+            Capacity {
+                resource,
+                used,
+                max,
+                largest_consumer,
+            }
+        })
+    }
+}
+
+fn find_largest<'a>(consumers: impl Iterator<Item = (&'a str, u64)>) -> Option<(&'a str, u64)> {
+    consumers
+        .filter(|(name, used)| *used > 0 && !["", CONSOLE_CLIENT_ID].contains(name))
+        .min_by_key(|(_, used)| Reverse(*used))
+}

@@ -1,0 +1,145 @@
+//! Stored sessions at the capacity limits and under a maximum age.
+
+use crate::node::{HttpNode, ROOT_KEY, start_node_with};
+use crate::redis::{new_key, with_redis};
+use serde_json::{Value, json};
+use test_support::redis::bulk;
+use test_support::wait_until;
+
+const OK: &str = "+OK\r\n";
+const NIL: &str = "$-1\r\n";
+
+fn set_policy(node: &HttpNode, change: &Value) -> Value {
+    node.request("PATCH", "/admin/v1/policy", Some(change))
+        .expect(200, "")
+        .body["policy"]
+        .clone()
+}
+
+fn passport(user: Option<&str>, bytes: usize) -> String {
+    json!({"cookie": {}, "passport": {"user": user}, "cart": "x".repeat(bytes)}).to_string()
+}
+
+#[test]
+fn data_limit_warns_before_logins_fail() {
+    let (node, _stopper) = start_node_with("redis-data-warning", with_redis);
+    set_policy(&node, &json!({"data_total_max_bytes": 1 << 20}));
+    let mut redis = node.redis_as(ROOT_KEY);
+    for number in 1..=17 {
+        assert_eq!(
+            node.get("/admin/v1/cluster")
+                .json_string("/findings/0/name"),
+            "healthy",
+            "before login {number}"
+        );
+        assert_eq!(
+            redis.call(&["SET", &new_key(), &passport(Some("ada"), 50_000)]),
+            OK
+        );
+    }
+    let status = node.get("/admin/v1/cluster").body;
+    let finding = status["findings"][0].to_string();
+    for part in ["capacity_low", "81%", "`root`", "data_total_max_bytes=N"] {
+        assert!(finding.contains(part), "{finding}");
+    }
+    assert_eq!(status["capacity"][2]["largest_consumer"], "root");
+    let gauge = r#"curfew_capacity_used_ratio{limit="data_total_max_bytes"} 0.81"#;
+    wait_until("the gauge is updated", || {
+        node.get("/metrics").text.contains(gauge)
+    });
+}
+
+#[test]
+fn full_cluster_ends_a_login_however_it_is_overwritten() {
+    let (node, _stopper) = start_node_with("redis-full-logouts", with_redis);
+    let mut redis = node.redis_as(ROOT_KEY);
+    let cases = [
+        (passport(None, 10), None, OK),
+        (passport(None, 10), Some("XX"), OK),
+        (passport(None, 10), Some("GET"), "$"),
+        (passport(None, 70_000), None, OK),
+        (
+            passport(Some("eve"), 10),
+            None,
+            "-OOM the previous user was logged out",
+        ),
+    ];
+    let keys = cases.each_ref().map(|_| new_key());
+    for key in &keys {
+        assert_eq!(redis.call(&["SET", key, &passport(Some("ada"), 10)]), OK);
+    }
+    set_policy(&node, &json!({"sessions_max": keys.len()}));
+    assert!(redis.run("SET nobody_LOCK 1 NX").starts_with("-OOM"));
+    for (key, (value, option, expected)) in keys.iter().zip(&cases) {
+        assert_eq!(redis.run(&format!("SET {key}_LOCK 1 NX EX 300")), OK);
+        let login = redis.call(&["SET", &new_key(), &passport(Some("bob"), 10)]);
+        assert!(login.starts_with("-OOM"), "a login evicted the lock");
+        assert_eq!(redis.run(&format!("GET {key}_LOCK")), bulk("1"));
+        let reply = redis.call(&[&["SET", key, value], option.as_slice()].concat());
+        assert!(reply.starts_with(expected), "{reply}");
+        assert_eq!(redis.call(&["GET", key]), NIL);
+    }
+}
+
+#[test]
+fn new_key_does_not_restart_the_maximum_age() {
+    const LOGIN: &str = r#"user_id|s:3:"ada";"#;
+    let (node, _stopper) = start_node_with("redis-max-age", with_redis);
+    set_policy(&node, &json!({"session_max_age_seconds": 600}));
+    let mut redis = node.redis_as(ROOT_KEY);
+    assert_eq!(redis.run(&format!("SETEX first 86400 {LOGIN}")), OK);
+    // Only a new authentication gets the higher value.
+    set_policy(&node, &json!({"session_max_age_seconds": 7_200}));
+    let ttl = |key| -> u64 {
+        let reply = node.redis_as(ROOT_KEY).call(&["TTL", key]);
+        reply[1..].trim().parse().expect("the key exists")
+    };
+    // This is what `session_regenerate_id(true)` sends.
+    for command in [
+        "GET first",
+        "DEL first",
+        "GET second",
+        &format!("SETEX second 86400 {LOGIN}"),
+    ] {
+        assert!(!redis.run(command).starts_with('-'));
+    }
+    assert!(ttl("second") <= 600);
+    assert_eq!(redis.run("RENAME second third"), OK);
+    assert_eq!(redis.run("EXPIRE third 86400"), ":1\r\n");
+    assert!(ttl("third") <= 600);
+    assert_eq!(
+        node.redis_as(ROOT_KEY)
+            .run(&format!("SETEX other 86400 {LOGIN}")),
+        OK
+    );
+    assert!(ttl("other") > 600);
+}
+
+#[test]
+fn presets_set_the_maximum_age() {
+    let (node, _stopper) = start_node_with("redis-max-age-presets", with_redis);
+    for (change, expected) in [
+        (json!({"preset": "aal2"}), json!(86_400)),
+        (json!({"preset": "aal1"}), json!(null)),
+        (
+            json!({"preset": "aal3", "session_ttl_seconds": 900, "session_ttl_max_seconds": 900}),
+            json!(900),
+        ),
+        (json!({"preset": "aal3"}), json!(43_200)),
+    ] {
+        assert_eq!(
+            set_policy(&node, &change)["session_max_age_seconds"],
+            expected
+        );
+    }
+    let unlimited = json!({"preset": "aal3", "session_max_age_seconds": null});
+    node.request("PATCH", "/admin/v1/policy", Some(&unlimited))
+        .expect(400, "invalid_field");
+    let old =
+        json!({"user_id": "ada", "factors": [{"method": "pwd", "at": "2026-01-01T00:00:00Z"}]});
+    let response = node.post("/v1/sessions", &old).expect(400, "invalid_field");
+    assert!(
+        response.text.contains("session_max_age_seconds"),
+        "{response:?}"
+    );
+}
