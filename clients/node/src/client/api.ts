@@ -56,6 +56,8 @@ export interface components {
             session_jwt?: string | null;
             /** @description The session token to authenticate. Send either this field or `session_jwt`. */
             session_token?: string | null;
+            /** @description If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't cause, such as those of an open stream. The session must have a user, a JWT is validated but not exchanged, and the only other option allowed is `consistency`. The default is `true`. */
+            touch?: boolean | null;
             /** @description If `true` and the session has data, the response includes `data` and `data_version`. The node then checks with a quorum first, unless you specify `consistency`. */
             with_data?: boolean | null;
         };

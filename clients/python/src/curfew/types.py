@@ -121,6 +121,10 @@ class AuthenticateRequest(TypedDict):
     The JWT of a session with rotation is validated, but never exchanged."""
     session_token: NotRequired[str | None]
     """The session token to authenticate. Send either this field or `session_jwt`."""
+    touch: NotRequired[bool | None]
+    """If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't cause,
+    such as those of an open stream. The session must have a user, a JWT is validated but not exchanged,
+    and the only other option allowed is `consistency`. The default is `true`."""
     with_data: NotRequired[bool | None]
     """If `true` and the session has data, the response includes `data` and `data_version`. The node then
     checks with a quorum first, unless you specify `consistency`."""

@@ -216,6 +216,28 @@ impl Actors {
             .map_err(|_| NotApplied::Overloaded("mailbox"))?
     }
 
+    /// Returns a JWT for a check that doesn't count as a use of the session. The JWT ends at the
+    /// idle deadline, because verifiers are not notified when a session expires.
+    ///
+    /// # Errors
+    /// Fails if the session has ended, or the node cannot sign a JWT.
+    pub async fn issue_jwt_without_touch(
+        &self,
+        session: &Arc<Session>,
+        now: Timestamp,
+    ) -> Result<MintedJwt, ActorError> {
+        let minted = self.get_or_mint_jwt(session, None, now).await?;
+        let deadline = session.deadline().at;
+        if minted.expires_at <= deadline {
+            return Ok(minted);
+        }
+        let capped = Session {
+            expires_at: deadline,
+            ..(**session).clone()
+        };
+        self.issue_uncached_jwt(&capped, None, now)
+    }
+
     /// Returns a JWT for `session` exactly as passed in, bypassing the actor. The session may
     /// differ from the stored record, for example in its factors. Reuses the `presented` JWT if
     /// possible, and otherwise signs a new one for this caller only.

@@ -13,22 +13,27 @@ use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
 use bytes::Bytes;
-use curfew_crypto::tokens::RefreshToken;
-use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX, SessionStatus};
+use curfew_crypto::tokens::{MintedJwt, RefreshToken};
+use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX, SessionStatus, Timestamp};
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::credential::{
-    SessionCredential, StepUp, TOKEN_IN_JWT_FIELD, describe_credential,
+    SessionCredential, StepUp, TOKEN_IN_JWT_FIELD, VerifiedCredential, describe_credential,
 };
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_service::sessions::authenticate::{AuthenticateParams, Authentication};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// `POST /v1/sessions/authenticate`
 pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
-    let request = validate_request(call.json().await?)?;
+    let body: AuthenticateRequest = call.json().await?;
+    if body.touch == Some(false) {
+        return Box::pin(check_without_touch(&call, body)).await;
+    }
+    let request = validate_request(body)?;
     if request.extend_ms.is_some() {
         call.caller.require_scope(ApiScope::SessionsWrite)?;
         Box::pin(call.read_idempotency_key()).await?;
@@ -70,6 +75,43 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
             idempotency::mark_replayed(&mut response);
         }
     }
+    set_debug_log_subject(&mut response, &session.id.0);
+    Ok(response)
+}
+
+/// Checks a credential without resetting its session's idle timeout.
+async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerResult {
+    let credential = body.session_token.as_ref().or(body.session_jwt.as_ref());
+    let credential = credential.cloned().unwrap_or_default();
+    let level = validate_request(body)?.level;
+    let (validated, verified) = call
+        .service()
+        .check_login(Access::Sessions, level, &credential)
+        .await?;
+    let mut session = validated.session;
+    // A JWT that predates a step-up must not appear to have the new factor.
+    if let VerifiedCredential::Jwt(claims) = &verified
+        && let Some(factors) = claims.attested_factor_subset(&session)
+    {
+        Arc::make_mut(&mut session).factors = factors;
+    }
+    let jwt = match verified {
+        VerifiedCredential::Token(_) => {
+            let actors = &call.shared.actors;
+            actors
+                .issue_jwt_without_touch(&session, validated.validated_at)
+                .await
+                .map_err(Problem::from)?
+        }
+        VerifiedCredential::Jwt(claims) => MintedJwt {
+            jwt: credential.into(),
+            issued_at: Timestamp(claims.issued_at.saturating_mul(1_000)),
+            expires_at: Timestamp(claims.expires_at.saturating_mul(1_000)),
+            kid: (*claims.kid).into(),
+            version: session.version,
+        },
+    };
+    let mut response = json_response(serialize_auth_response(&session, Some(&jwt), None)?);
     set_debug_log_subject(&mut response, &session.id.0);
     Ok(response)
 }
@@ -144,6 +186,11 @@ pub struct AuthenticateRequest {
     /// If `true` and the session has data, the response includes `data` and `data_version`. The
     /// node then checks with a quorum first, unless you specify `consistency`.
     pub with_data: Option<bool>,
+    /// If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't
+    /// cause, such as those of an open stream. The session must have a user, a JWT is validated but
+    /// not exchanged, and the only other option allowed is `consistency`. The default is `true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub touch: Option<bool>,
 }
 
 /// Only local validity checks with no other options use the response cache.
@@ -161,6 +208,13 @@ fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Pro
         required_acr: body.required_acr.map(Acr::from),
     };
     let with_data = body.with_data.unwrap_or(false);
+    if body.touch == Some(false)
+        && (extend_ms.is_some() || with_data || step_up != StepUp::default())
+    {
+        return Err(Problem::invalid_field(
+            "if touch is false, send only the credential and consistency",
+        ));
+    }
     // Prefer a strict read for data, because it may have just been written through another node.
     let default = if with_data {
         ReadConsistency::PreferStrict
@@ -238,6 +292,11 @@ mod tests {
         let token = SessionToken::from_bytes([7; 32]).reveal();
         for (body, kind, expected_detail) in [
             (json!({}), Kind::InvalidField, "exactly one"),
+            (
+                json!({"session_jwt": "x", "touch": false, "required_acr": "aal2"}),
+                Kind::InvalidField,
+                "touch",
+            ),
             (
                 json!({"session_token": token, "session_jwt": "x"}),
                 Kind::InvalidField,
