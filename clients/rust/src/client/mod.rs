@@ -1,6 +1,7 @@
 //! A client for the application API.
 
 mod breaker;
+mod change;
 mod requests;
 mod responses;
 pub(crate) mod transport;
@@ -103,12 +104,6 @@ impl Client {
                 return Ok(sessions);
             }
         }
-    }
-
-    /// Changes a session's claims or attributes, or adds a factor.
-    pub async fn change(&self, id: SessionId, change: Change) -> Result<SessionResponse, Error> {
-        self.request("PATCH", &format!("/v1/sessions/{id}"), change.0.finish()?)
-            .await
     }
 
     /// Revokes sessions. An unknown or ended session is not an error.

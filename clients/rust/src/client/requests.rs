@@ -77,13 +77,14 @@ impl Change {
         self.apply_now()
     }
 
-    /// Sets a claim, or removes it if `value` is null.
+    /// Replaces a claim, or removes it if `value` is null. An object replaces the entire previous
+    /// value, and its null fields are omitted.
     pub fn claim(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.fields["claims"][name] = value.into();
         self
     }
 
-    /// Sets an attribute, or removes it if `value` is null.
+    /// Replaces or removes an attribute, like [`claim`](Self::claim).
     pub fn attribute(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.fields["attributes"][name] = value.into();
         self

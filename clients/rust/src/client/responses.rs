@@ -44,6 +44,8 @@ pub struct SessionInfo {
     pub last_seen_at: String,
     /// When the session expires.
     pub expires_at: String,
+    /// When the session expires unless it is used again, if it has an idle timeout.
+    pub idle_expires_at: Option<String>,
 }
 
 /// A verified authentication factor.

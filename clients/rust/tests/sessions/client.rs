@@ -160,3 +160,38 @@ async fn misused_builders_send_nothing() {
     }
     assert!(requests.lock().unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn replacing_an_object_is_conditional_and_retried() {
+    // Another writer adds the key `new` between the first read and the first patch.
+    let patches = Arc::new(Mutex::new(Vec::<(HeaderMap, Value)>::new()));
+    let (seen_by_read, seen_by_write) = (patches.clone(), patches.clone());
+    let read = move || async move {
+        let count = seen_by_read.lock().unwrap().len();
+        let key = ["old", "new"][count];
+        json!({"session": {"version": count, "claims": {"roles": {key: true}}}}).to_string()
+    };
+    let write = move |headers: HeaderMap, body: String| async move {
+        let mut patches = seen_by_write.lock().unwrap();
+        patches.push((headers, serde_json::from_str(&body).unwrap()));
+        match patches.len() {
+            1 => (
+                StatusCode::PRECONDITION_FAILED,
+                r#"{"code":"version_mismatch"}"#,
+            ),
+            _ => (StatusCode::CONFLICT, r#"{"code":"session_ended"}"#),
+        }
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let routes = axum::Router::new().fallback(axum::routing::get(read).patch(write));
+    tokio::spawn(axum::serve(listener, routes).into_future());
+
+    let client = Client::new(&Verifier::builder().nodes([url]).api_key("cfk_secret")).unwrap();
+    let change = Change::new().claim("roles", json!({}));
+    let error = client.change(SessionId([1; 16]), change).await.unwrap_err();
+    assert_eq!(error.code(), "session_ended");
+    let (headers, body) = patches.lock().unwrap().pop().unwrap();
+    assert_eq!(headers["if-match"], "\"1\"");
+    assert_eq!(body, json!({"claims": {"roles": {"new": null}}}));
+}

@@ -1,0 +1,74 @@
+//! Applies a change. The API merges nested objects (RFC 7396), so replacing an object requires a
+//! patch that removes its other keys.
+
+use super::transport::Access;
+use super::{Change, Client, SessionResponse, new_request};
+use crate::{Error, ErrorKind};
+use curfew_verifier::{SessionId, jitter, sleep};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SECTIONS: [&str; 2] = ["claims", "attributes"];
+const ATTEMPTS_MAX: u32 = 16;
+const BACKOFF_STEP: Duration = Duration::from_millis(20);
+
+impl Client {
+    /// Changes a session's claims or attributes, or adds a factor.
+    pub async fn change(&self, id: SessionId, change: Change) -> Result<SessionResponse, Error> {
+        let (path, change) = (format!("/v1/sessions/{id}"), change.0.finish()?);
+        let sections = SECTIONS.iter().filter_map(|name| change[name].as_object());
+        let sets_object = sections.flatten().any(|(_, value)| value.is_object());
+        if !sets_object {
+            return self.request("PATCH", &path, change).await;
+        }
+        for attempt in 1..=ATTEMPTS_MAX {
+            let current = self.read_for_change(&path).await?;
+            let mut request = new_request("PATCH", &path, build_patch(&change, &current));
+            request.if_match = current["version"].as_u64();
+            match self.send(request, Access::Write).await {
+                Err(error)
+                    if error.code() == "version_mismatch"
+                        && error.kind != ErrorKind::OutcomeUnknown =>
+                {
+                    sleep(jitter(BACKOFF_STEP * attempt)).await;
+                }
+                result => return result,
+            }
+        }
+        let message = "other requests keep changing the session; try again";
+        Err(Error::new(ErrorKind::Conflict, "version_mismatch", message))
+    }
+
+    async fn read_for_change(&self, path: &str) -> Result<Value, Error> {
+        let mut request = new_request("GET", path, Value::Null);
+        request.query = &[("consistency", "strict")];
+        let response: Value = match self.send(request, Access::Read).await {
+            // An empty patch also returns the session, and needs only `sessions:write`.
+            Err(error) if error.code() == "insufficient_scope" => {
+                self.request("PATCH", path, json!({"attributes": {}}))
+                    .await?
+            }
+            result => result?,
+        };
+        Ok(response["session"].clone())
+    }
+}
+
+fn build_patch(change: &Value, current: &Value) -> Value {
+    let mut patch = change.clone();
+    for section in SECTIONS {
+        let fields = patch.get_mut(section).and_then(Value::as_object_mut);
+        for (name, value) in fields.into_iter().flatten() {
+            remove_other_keys(value, &current[section][name]);
+        }
+    }
+    patch
+}
+
+fn remove_other_keys(patch: &mut Value, current: &Value) {
+    if let (Some(patch), Some(current)) = (patch.as_object_mut(), current.as_object()) {
+        for (name, value) in current {
+            remove_other_keys(patch.entry(name).or_insert(Value::Null), value);
+        }
+    }
+}
