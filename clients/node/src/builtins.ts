@@ -16,3 +16,8 @@ export const { uptime } = builtin?.("node:os") ?? (require("node:os") as typeof 
 export const { setTimeout: sleep } = builtin?.("node:timers/promises") ?? (require("node:timers/promises") as typeof import("node:timers/promises"));
 export const tls: typeof import("node:tls") = builtin?.("node:tls") ?? (require("node:tls") as typeof import("node:tls"));
 export const { urlToHttpOptions } = builtin?.("node:url") ?? (require("node:url") as typeof import("node:url"));
+
+/** Loaded on demand, because only AWS Lambda needs it and some runtimes lack it. */
+export function loadWorkerThreads(): typeof import("node:worker_threads") {
+  return builtin?.("node:worker_threads") ?? (require("node:worker_threads") as typeof import("node:worker_threads"));
+}

@@ -9,7 +9,11 @@ type GetCertificates = (type: "default" | "system") => readonly string[];
 
 /** Trusts `ca` in addition to the Node.js and system CAs. */
 export function secureContext(ca: string | null): SecureContext {
-  return tls.createSecureContext({ ca: [...new Set([...defaultCertificates(), ...(ca === null ? [] : [ca])])] });
+  return tls.createSecureContext({ ca: trustedCertificates(ca) });
+}
+
+export function trustedCertificates(ca: string | null): string[] {
+  return [...new Set([...defaultCertificates(), ...(ca === null ? [] : [ca])])];
 }
 
 function defaultCertificates(): readonly string[] {

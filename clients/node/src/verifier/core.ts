@@ -44,6 +44,8 @@ export class Core {
   readonly clock: ClockMonitor;
   readonly revocations: RevocationStore;
   readonly keyFetch = new KeyFetchState();
+  /** The value of `nowMs` during the latest verification, which saves its caller from reading the clocks again. */
+  verifiedAtMs = 0;
   readonly #options: ValidationOptions;
   /** The accepted issuers. After an issuer change, this includes the previous one. */
   #issuers: readonly string[];
@@ -151,6 +153,7 @@ export class Core {
 
   #checkTimes(claims: Claims, now: ClockReading): void {
     const nowMs = this.#timeMs(now);
+    this.verifiedAtMs = nowMs;
     const { leewayMs } = this.#options;
     if (Math.max(claims.iat, claims.nbf ?? 0) * 1000 > nowMs + leewayMs) throw new InvalidJwt("it is not valid yet");
     if (nowMs >= claims.exp * 1000 + leewayMs) throw new Refused("token_expired", "the JWT has expired");

@@ -1,6 +1,7 @@
 import { ApiKeyRefused, Refused, Unavailable, type CurfewError } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
+import { checkBlocking } from "./network/blocking-check.js";
 import { FeedClient, ApiKeyRejected } from "./network/feed-client.js";
 import { SystemClock } from "./clock.js";
 import { Core } from "./core.js";
@@ -37,6 +38,10 @@ export interface VerifierStatus {
 export class Verifier {
   /** @internal Without the feed, the verifier is always stale, and the web integrations ask a node instead. */
   hasFeed: boolean;
+  /** @internal Whether `verify` can succeed without a lease. */
+  readonly mayAcceptWhileStale: boolean;
+  /** A deferred feed starts on first use, so a node checks JWTs until it is ready. */
+  #checkDuringStartup: ((jwt: string) => VerifiedSession | null) | null = null;
   #startDeferredFeed: (() => void) | null = null;
   readonly #core: Core;
   readonly #watches: Watches;
@@ -59,6 +64,7 @@ export class Verifier {
     const { signal } = this.#closing;
     const fakeCluster = activeFakeCluster();
     this.hasFeed = feed === true || (feed === "deferred" && fakeCluster !== null);
+    this.mayAcceptWhileStale = acceptSeconds > 0 || feed === "deferred";
     this.#timeoutMs = timeoutMs;
     this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000, acceptSeconds }, fakeCluster?.clock ?? new SystemClock());
     this.#watches = new Watches(this.#core);
@@ -89,8 +95,12 @@ export class Verifier {
       void this.#follower.run();
       void this.#keyRefresher.run(signal);
     };
-    if (feed === "deferred") this.#startDeferredFeed = start;
-    else if (feed) start();
+    if (feed === "deferred") {
+      this.#startDeferredFeed = start;
+      this.#checkDuringStartup = (jwt) => checkBlocking(jwt, this.#core, resolved);
+    } else if (feed) {
+      start();
+    }
   }
 
   /** @internal Starts the feed if it was deferred, and returns whether it is on. */
@@ -133,11 +143,14 @@ export class Verifier {
     });
   }
 
-  /** Returns the JWT's session, or throws `Refused`. It never waits. */
+  /** Returns the JWT's session, or throws `Refused`. It never waits, except while the middleware's feed starts on AWS Lambda. */
   verify(jwt: string): VerifiedSession {
     if (!this.hasFeed) throw new Refused("verifier_stale", "verifying a JWT in memory requires the revocation feed; set `feed: true`", 1);
     try {
-      return this.#core.verify(jwt);
+      const checked = this.#checkDuringStartup?.(jwt);
+      // If no node could decide, don't block again, because that would also keep the feed from starting.
+      if (checked === null) this.#checkDuringStartup = null;
+      return checked ?? this.#core.verify(jwt);
     } finally {
       if (this.#core.keyFetch.isDue) this.#keyRefresher.wake();
     }
@@ -167,6 +180,7 @@ export class Verifier {
   }
 
   #onChange(): void {
+    if (this.#checkDuringStartup !== null && (this.#core.isReady || this.#closing.signal.aborted)) this.#checkDuringStartup = null;
     this.#keyRefresher.wake();
     for (const checkReady of this.#readyWaiters) checkReady();
   }

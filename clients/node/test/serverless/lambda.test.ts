@@ -30,6 +30,24 @@ test("without the feed", { skip: missingBinary }, async (suite) => {
     assert.equal(proxy.authenticateCount(), 8);
   });
 
+  await suite.test("the first verify on Lambda doesn't have to wait for the feed", async (context) => {
+    const [active, revoked, changed] = await Promise.all([cluster.client.start({ user_id: "ada" }), cluster.client.start({ user_id: "bob" }), cluster.client.start({ user_id: "eve" })]);
+    await cluster.revoke({ user_id: "bob" });
+    await cluster.client.change(changed.session.session_id, { claims: { role: "guest" }, apply: "now" });
+    const stopped = await startProxy(cluster.urls[0] ?? "");
+    stopped.close();
+    process.env.AWS_LAMBDA_FUNCTION_NAME = "shop";
+    const [sessions, offline] = [new Sessions({ ...cluster.settings, nodes: [stopped.url, ...cluster.urls] }), new Sessions({ ...cluster.settings, nodes: stopped.url })];
+    delete process.env.AWS_LAMBDA_FUNCTION_NAME;
+    context.after(() => { for (const each of [sessions, offline]) each.close(); });
+    assert.equal(sessions.verifier.verify(active.session_jwt).userId, "ada");
+    const missigned = active.session_jwt.replace(/[^.]+$/, revoked.session_jwt.split(".")[2] ?? "");
+    for (const [code, jwt] of Object.entries({ session_revoked: revoked.session_jwt, session_changed: changed.session_jwt, token_invalid: missigned })) {
+      assert.throws(() => sessions.verifier.verify(jwt), { code });
+    }
+    assert.throws(() => offline.verifier.verify(active.session_jwt), { code: "verifier_stale" });
+  });
+
   await suite.test("Lambda starts the feed for code or an API key that needs it", async (context) => {
     const { key: apiKey } = (await cluster.admin("POST", "/admin/v1/api-keys", { name: "feed", scopes: ["revocations:read"] })) as { key: string };
     process.env.AWS_LAMBDA_FUNCTION_NAME = "shop";
