@@ -192,3 +192,14 @@ def user_sees_and_ends_other_devices(shop: Shop) -> None:
     assert not shop.is_active(there.session_id)
     shop.me(here)
     shop.ask("GET /devices", {"accept": "application/json"}).expect(401)
+
+
+@row("sessions", "network")
+def impersonator_cannot_log_the_user_out(shop: Shop) -> None:
+    customer, staff = shop.start(), shop.start(shop.user + "-staff")
+    impersonation = shop.start(actor={"session_token": staff.token, "reason": "support"})
+    for headers in (impersonation.cookie, bearer(impersonation.jwt)):
+        for request in ("POST /logout-everywhere", "POST /logout-everywhere?keep=1"):
+            shop.ask(request, headers).expect(403)
+    shop.ask("POST /logout", impersonation.cookie).expect(200)
+    assert shop.is_active(customer.session_id) and not shop.is_active(impersonation.session_id)

@@ -70,7 +70,7 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
 }
 
 function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): object {
-  checkFields(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds"]);
+  checkFields(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds", "touch"]);
   const record = store.require(request);
   const unchanged = record.rotation && echoJwt(record, request.session_jwt ?? "");
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };

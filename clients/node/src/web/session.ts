@@ -48,7 +48,7 @@ interface LoginArgument<Rotation> extends Omit<LoginOptions, "rotation"> {
   rotation?: LoginOptions["rotation"] | (Rotation & ([Rotation, null] extends [StartRequest["rotation"], Rotation] ? any : never));
 }
 
-/** Changes to a session, as merge patches: `null` removes a field. */
+/** Changes to a session, as merge patches (RFC 7396): nested objects are merged, and only `null` removes a field. */
 export interface SessionChanges {
   claims?: Record<string, unknown> | undefined;
   attributes?: Record<string, unknown> | undefined;
@@ -107,7 +107,8 @@ export class RequestSession {
 
   /** The JWT, for requests to your other services. */
   get jwt(): string | null {
-    return this.#readLogin()?.session.jwt ?? null;
+    const login = this.#readLogin();
+    return login && this.#services.checker.currentJwt(login);
   }
 
   /** The session token, for clients that don't use cookies. It is a secret: do not log it. */
@@ -188,7 +189,7 @@ export class RequestSession {
         this.#setRotatingLogin(readJwt(started.session_jwt));
         return;
       }
-      this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started.session_jwt));
+      this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started));
       this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
       this.#setCookie(started.session_token, started.session);
     });
@@ -223,11 +224,12 @@ export class RequestSession {
     });
   }
 
-  /** Revokes the user's sessions on every device, or on every other device with `keepThis`. */
+  /** Revokes the user's sessions on every device, or on every other device with `keepThis`. An impersonator gets 403. */
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
       checkOptions("logoutEverywhere", options, ["keepThis"]);
       const { credential, session: { userId: user_id, sessionId } } = this.#requireLogin();
+      this.#rejectImpersonation();
       await this.#services.checker.confirm(credential);
       const reason = "logout everywhere";
       if (options.keepThis) await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
@@ -242,9 +244,9 @@ export class RequestSession {
       if (typeof seconds !== "number") throw new TypeError("extend: pass the number of seconds");
       const token = this.#requireToken();
       this.#cookies.assertWritable();
-      const { session, session_jwt } = await client.authenticate({ session_token: token, extend_seconds: seconds });
-      if (this.#isInCookie(session.session_id)) this.#setCookie(token, session);
-      this.#setLogin(token, checker.cacheJwt(token, session_jwt));
+      const extended = await client.authenticate({ session_token: token, extend_seconds: seconds });
+      if (this.#isInCookie(extended.session.session_id)) this.#setCookie(token, extended.session);
+      this.#setLogin(token, checker.cacheJwt(token, extended));
     });
   }
 
@@ -253,7 +255,7 @@ export class RequestSession {
     return this.#change({ add_factor: { method } });
   }
 
-  /** Changes the claims or attributes of the session, for example the role of the user. */
+  /** Merges changes into the session's claims or attributes. To remove a key at any depth, set it to `null`. */
   change(changes: SessionChanges): Promise<void> {
     return this.#change(changes);
   }
@@ -484,9 +486,14 @@ export class RequestSession {
     throw new LoginRequired("this needs the session token; the request has only a JWT", { code: "token_missing", status: 401 });
   }
 
-  /** Rejects impersonation sessions. A node would too, but its error would look like an API key problem. */
   #requireUserToken(): string {
-    if (this.actor === null) return this.#requireToken();
+    this.#rejectImpersonation();
+    return this.#requireToken();
+  }
+
+  /** An impersonation must not affect the user's other sessions. */
+  #rejectImpersonation(): void {
+    if (this.actor === null) return;
     throw new CurfewError("this is an impersonation session; only the user may list and log out devices", { code: "insufficient_scope", status: 403 });
   }
 

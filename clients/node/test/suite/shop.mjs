@@ -39,6 +39,7 @@ const HANDLERS = {
   public: () => ({ headers: PUBLIC, body: "public" }),
   hello: ({ session }) => ({ headers: { vary: "Accept-Language" }, body: session.userId ?? "nobody" }),
   me: ({ session }) => ({ headers: JSON_TYPE, body: JSON.stringify({ user_id: session.userId, session_id: session.sessionId, role: session.claims.role ?? null }) }),
+  jwt: ({ session }) => ({ body: session.jwt ?? "" }),
   strong: () => ({ body: "strong" }),
   checked: ({ session }) => {
     session.require({ acr: "aal2" });

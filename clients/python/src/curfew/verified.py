@@ -39,6 +39,11 @@ class VerifiedSession:
         return f"VerifiedSession(user_id={self.user_id!r}, session_id={self.session_id!r})"
 
 
+def peek_claims(session: VerifiedSession) -> dict[str, Any]:
+    """Internal. Returns the claims without the cost of copying them. Don't modify the result."""
+    return session._claims
+
+
 def _copy(value: Any) -> Any:
     """Deep-copies a JSON object or array."""
     copy = value.copy()

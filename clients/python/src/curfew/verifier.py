@@ -196,6 +196,20 @@ class LazyVerifier(Verifier):
         """Waits briefly for startup, so that the first requests don't have to call a node."""
         self._ensure_subscription().wait_for_start()
 
+    def verify_fresh(self, jwt: str) -> tuple[VerifiedSession, float]:
+        """Like :meth:`verify`, but ignores the ``accept`` mode. Also returns the time of the check, in Unix seconds."""
+        feed = self._ensure_subscription().feed
+        core = feed.core
+        now = feed.clocks.read()
+        if core.accept_seconds and not core.is_fresh(now):
+            raise Refused("the verifier may have missed revocations", code="verifier_stale", status=503)
+        try:
+            return core.verify(jwt, now), core.verified_at_ms / 1000
+        except Refused:
+            if core.keys_due:
+                feed.requests_due.set()
+            raise
+
     @property
     def core(self) -> Core:
         """The verifier's state, which is available even while it is stale."""

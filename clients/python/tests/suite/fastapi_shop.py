@@ -19,6 +19,11 @@ app.get("/public")(lambda: Response("public", headers=common.PUBLIC_HEADERS))
 app.get("/strong", dependencies=[require(**common.STEP_UP_OPTIONS)])(lambda: Response("strong"))
 
 
+@app.get("/jwt")
+async def jwt(session: Session) -> Response:
+    return Response(session.jwt)
+
+
 @app.get("/hello")
 async def hello(request: Request, session: Session) -> Response:
     await asyncio.sleep(common.seconds(request.query_params))

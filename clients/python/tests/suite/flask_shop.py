@@ -26,6 +26,8 @@ def handle(name: str) -> Any:
             return name, common.PUBLIC_HEADERS
         case "hello":
             return session.user_id or "nobody", common.VARY_HEADERS
+        case "jwt":
+            return session.jwt or ""
         case "me":
             return common.me(session)
         case "checked":

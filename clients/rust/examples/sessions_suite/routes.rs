@@ -100,6 +100,12 @@ pub(crate) async fn open(
             session.login(login).await?;
             return Ok(text(&[PUBLIC, ("set-cookie", "theme=dark")], ""));
         }
+        "/jwt" => {
+            return Ok(text(
+                &[],
+                session.user().await?.as_ref().map_or("", User::jwt),
+            ));
+        }
         "/logout" => session.logout().await?,
         "/logout-everywhere" if parameters.keep == 1 => session.logout_others().await?,
         "/logout-everywhere" => session.logout_everywhere().await?,

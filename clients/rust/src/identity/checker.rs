@@ -1,14 +1,17 @@
 //! Resolves a credential to a current JWT: in memory if possible, and otherwise by asking a node.
 
+use super::activity::BearerActivity;
 use super::cache::{Cache, TokenHash, hash};
 use super::jwt::Jwt;
+use super::schedule::{self, Trigger};
 use crate::client::SessionResponse;
 use crate::error::warn;
-use crate::{Client, Error, lock};
-use curfew_verifier::jwt::last_change_index;
-use curfew_verifier::memory::{Revocation, Scope};
-use curfew_verifier::{Refused, SessionId, Verifier};
-use serde_json::json;
+use crate::{Client, Error, ErrorKind, lock};
+use curfew_verifier::jwt::{Claims, last_change_index};
+use curfew_verifier::memory::{Change, Revocation, Scope};
+use curfew_verifier::{Refused, SessionId, StaleMode, Verified, Verifier};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Once, Weak};
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -21,6 +24,9 @@ const ENDED_TTL_MS: u64 = 60_000;
 /// Short, because the rejection of a token whose session hasn't ended may come from a lagging node.
 const REJECTION_TTL_MS: u64 = 1_000;
 const STREAM_CHECKS_MAX: usize = 32;
+const JWT_LIFETIME_MAX_MS: u64 = 3_600_000;
+/// How long to omit `touch` after a node has rejected it.
+const TOUCH_UNSUPPORTED_MS: u64 = 60_000;
 
 /// `None` means that the credential is anonymous or belongs to another application.
 pub(crate) type CheckResult = Result<Option<Arc<Jwt>>, Error>;
@@ -30,6 +36,9 @@ pub(crate) struct Checker {
     pub(crate) verifier: Verifier,
     /// Limits the load that open streams put on the nodes while the verifier is stale.
     pub(super) stream_checks: Semaphore,
+    pub(super) bearer_activity: BearerActivity,
+    /// On the boot clock.
+    omit_touch_until_ms: AtomicU64,
     caches: Mutex<Caches>,
     mismatch_warning: Once,
 }
@@ -39,7 +48,8 @@ struct Caches {
     jwts: Cache<Arc<Jwt>>,
     /// Each rejection with its expiration time on the boot clock, in milliseconds.
     rejections: Cache<(Error, u64)>,
-    renewals: Cache<Weak<OnceCell<CheckResult>>>,
+    /// One per [`Trigger`], because a request that joined a stream's call wouldn't count as activity.
+    renewals: [Cache<Weak<OnceCell<CheckResult>>>; 2],
 }
 
 impl Checker {
@@ -47,31 +57,56 @@ impl Checker {
         let caches = Mutex::new(Caches {
             jwts: Cache::new(JWT_CACHE_MAX_BYTES),
             rejections: Cache::new(REJECTIONS_MAX),
-            renewals: Cache::new(RENEWALS_MAX),
+            renewals: std::array::from_fn(|_| Cache::new(RENEWALS_MAX)),
         });
         Self {
             client,
             verifier,
             caches,
+            bearer_activity: BearerActivity::new(),
+            omit_touch_until_ms: AtomicU64::new(0),
             stream_checks: Semaphore::new(STREAM_CHECKS_MAX),
             mismatch_warning: Once::new(),
         }
     }
 
-    /// Checks a session token or a JWT.
+    /// Checks a request's session token or JWT.
     pub(crate) async fn check(self: &Arc<Self>, credential: &str) -> CheckResult {
+        self.check_for(credential, Trigger::Request).await
+    }
+
+    pub(super) async fn check_for(
+        self: &Arc<Self>,
+        credential: &str,
+        trigger: Trigger,
+    ) -> CheckResult {
         if is_session_token(credential) {
-            return match self.find_cached(&hash(credential))? {
-                None => self.ask_node(credential).await,
+            return match self.find_cached(credential, trigger)? {
+                None => self.ask_node(credential, trigger).await,
                 jwt => Ok(jwt),
             };
         }
-        match self.verifier.core().verify(credential) {
-            Ok(verified) => Ok(Some(Jwt::new(credential, verified.claims().clone()))),
+        match self.verify_fresh(credential) {
+            Ok((verified, now_ms)) => {
+                let jwt = Jwt::new(credential, verified.claims().clone());
+                if trigger == Trigger::Request {
+                    self.report_bearer(&jwt, now_ms);
+                }
+                Ok(Some(jwt))
+            }
             Err(_) if Jwt::decode_unverified(credential, self.audience()).is_none() => Ok(None),
-            Err(Refused::Stale { .. }) => self.ask_node(credential).await,
+            Err(Refused::Stale { .. }) => self.ask_node(credential, trigger).await,
             Err(rejection) => Err(rejection.into()),
         }
+    }
+
+    /// Returns the cached replacement for a JWT that has expired or is about to.
+    pub(super) fn find_successor(&self, token: &str, jwt: &Jwt) -> Option<Arc<Jwt>> {
+        if self.now_ms() < schedule::usable_until_ms(&jwt.claims, Trigger::Request) {
+            return None;
+        }
+        self.cached_jwt(&hash(token))
+            .filter(|cached| cached.claims.expires_at > jwt.claims.expires_at)
     }
 
     /// Caches the JWT that a node has returned for a login or a change.
@@ -82,6 +117,7 @@ impl Checker {
                 "the session has a different audience; set CURFEW_AUDIENCE to {audience}"
             ))
         })?;
+        jwt.schedule(&response.session, Trigger::Request, self.now_ms());
         lock(&self.caches).insert_jwt(hash(token), &jwt);
         Ok(jwt)
     }
@@ -98,7 +134,12 @@ impl Checker {
         let revocation = Revocation {
             scope: Scope::Session(id),
             reason: None,
-            keep_ms: ENDED_TTL_MS,
+            // In accept mode, the feed may be interrupted for as long as a JWT is valid.
+            keep_ms: if self.accepts_while_stale() {
+                JWT_LIFETIME_MAX_MS
+            } else {
+                ENDED_TTL_MS
+            },
         };
         let core = self.verifier.core();
         // If the memory is full, the feed's copy of this revocation makes the verifier stale.
@@ -118,8 +159,31 @@ impl Checker {
         self.verifier.core().reading().boot_us / 1000
     }
 
+    pub(super) fn now_ms(&self) -> u64 {
+        self.verifier.core().now_ms()
+    }
+
+    fn accepts_while_stale(&self) -> bool {
+        matches!(
+            self.verifier.core().settings().stale,
+            StaleMode::AcceptUntil(_)
+        )
+    }
+
+    /// Ignores the accept mode, which applies only after a call to a node has failed.
+    fn verify_fresh(&self, encoded: &str) -> Result<(Verified, u64), Refused> {
+        self.verifier
+            .core()
+            .verify_in_mode(encoded, StaleMode::FailClosed)
+    }
+
+    fn cached_jwt(&self, key: &TokenHash) -> Option<Arc<Jwt>> {
+        lock(&self.caches).jwts.get(key).cloned()
+    }
+
     /// Returns `Ok(None)` if only a node can check the token.
-    fn find_cached(&self, key: &TokenHash) -> Result<Option<Arc<Jwt>>, Error> {
+    fn find_cached(self: &Arc<Self>, token: &str, trigger: Trigger) -> CheckResult {
+        let key = &hash(token);
         let caches = lock(&self.caches);
         let Some(jwt) = caches.jwts.get(key).cloned() else {
             return match caches.rejections.get(key) {
@@ -128,55 +192,114 @@ impl Checker {
             };
         };
         drop(caches);
-        match self.verifier.core().verify(&jwt.encoded) {
-            Ok(_) => return Ok(Some(jwt)),
+        match self.verify_fresh(&jwt.encoded) {
+            Ok((_, now_ms)) if now_ms < schedule::usable_until_ms(&jwt.claims, trigger) => {
+                if jwt.due(trigger).claim(now_ms) {
+                    self.renew_in_background(token, jwt.clone(), trigger);
+                }
+                return Ok(Some(jwt));
+            }
             Err(Refused::Revoked) => return Err(Refused::Revoked.into()),
             Err(Refused::Invalid(reason)) => self.mismatch_warning.call_once(|| {
                 warn(format!(
                     "every request needs a call to a node, because {reason}"
                 ));
             }),
-            Err(_) => {}
+            _ => {}
         }
         Ok(None)
     }
 
+    fn renew_in_background(self: &Arc<Self>, token: &str, jwt: Arc<Jwt>, trigger: Trigger) {
+        let (checker, token) = (self.clone(), token.to_owned());
+        tokio::spawn(async move {
+            if let Err(error) = checker.renew_shared(&token, trigger).await {
+                log::debug!(target: "curfew_sessions", "cannot renew a JWT: {error}");
+                jwt.due(trigger).set(checker.now_ms() + schedule::RETRY_MS);
+            }
+        });
+    }
+
     /// Runs in a separate task, because other requests may wait for the result while the caller is
     /// not being polled, as happens to a stream with a slow client.
-    async fn ask_node(self: &Arc<Self>, credential: &str) -> CheckResult {
+    async fn ask_node(self: &Arc<Self>, credential: &str, trigger: Trigger) -> CheckResult {
         let (checker, credential) = (self.clone(), credential.to_owned());
         let task = tokio::spawn(async move {
-            if is_session_token(&credential) {
-                checker.renew_shared(&credential).await
+            let result = if is_session_token(&credential) {
+                checker.renew_shared(&credential, trigger).await
             } else {
-                checker.verify_remotely(&credential).await
-            }
+                checker.verify_remotely(&credential, trigger).await
+            };
+            result.or_else(|error| {
+                checker
+                    .fall_back(&credential, &error)
+                    .map(Some)
+                    .ok_or(error)
+            })
         });
         task.await.map_err(Error::unavailable)?
     }
 
+    /// Lets the verifier decide if the nodes are unavailable, or the API key may not ask them.
+    fn fall_back(&self, credential: &str, error: &Error) -> Option<Arc<Jwt>> {
+        if error.kind != ErrorKind::Unavailable && error.code() != "insufficient_scope" {
+            return None;
+        }
+        let core = self.verifier.core();
+        if !is_session_token(credential) {
+            let verified = core.verify(credential).ok()?;
+            return Some(Jwt::new(credential, verified.claims().clone()));
+        }
+        self.cached_jwt(&hash(credential)).filter(|jwt| {
+            core.verify(&jwt.encoded).is_ok() && core.now_ms() < schedule::expiry_ms(&jwt.claims)
+        })
+    }
+
+    /// Keeps a later outage from reviving a JWT that a node has rejected.
+    fn record_rejection(&self, claims: &Claims, error: &Error) {
+        match error.code() {
+            _ if !self.accepts_while_stale() => {}
+            "session_revoked" => self.record_revocation(claims.session_id),
+            Refused::SESSION_CHANGED => {
+                let change = Change {
+                    session_id: claims.session_id,
+                    index: last_change_index(&claims.all) + 1,
+                    keep_ms: JWT_LIFETIME_MAX_MS,
+                };
+                let core = self.verifier.core();
+                if core.remember_changes(&[change], core.reading()).is_err() {
+                    warn("the verifier is full, so an outage can revive an outdated JWT");
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Shares one call among concurrent requests.
-    async fn renew_shared(&self, token: &str) -> CheckResult {
+    async fn renew_shared(&self, token: &str, trigger: Trigger) -> CheckResult {
         let key = hash(token);
-        let renewal = lock(&self.caches).join_renewal(key);
+        let renewal = lock(&self.caches).join_renewal(key, trigger);
         let mut is_owner = false;
         let result = renewal.get_or_init(|| {
             is_owner = true;
-            self.renew(key, token)
+            self.renew(key, token, trigger)
         });
         match result.await.clone()? {
             // The shared call may predate this request, and a stale verifier can't rule out a
             // revocation in between.
-            Some(jwt) if !is_owner && self.verifier.core().verify(&jwt.encoded).is_err() => {
-                self.renew(key, token).await
+            Some(jwt) if !is_owner && self.verify_fresh(&jwt.encoded).is_err() => {
+                self.renew(key, token, trigger).await
             }
             jwt => Ok(jwt),
         }
     }
 
-    async fn renew(&self, key: TokenHash, token: &str) -> CheckResult {
-        let previous = lock(&self.caches).jwts.get(&key).cloned();
-        let result = self.exchange(token).await;
+    async fn renew(&self, key: TokenHash, token: &str, trigger: Trigger) -> CheckResult {
+        let previous = self.cached_jwt(&key);
+        let result = self.exchange(token, trigger).await;
+        if let (Some(jwt), Err(error)) = (&previous, &result) {
+            self.record_rejection(&jwt.claims, error);
+        }
         let mut caches = lock(&self.caches);
         // Don't overwrite the result of a concurrent change.
         let is_unchanged =
@@ -199,11 +322,12 @@ impl Checker {
         result
     }
 
-    async fn exchange(&self, token: &str) -> CheckResult {
-        let check_issued = |response| {
+    async fn exchange(&self, token: &str, trigger: Trigger) -> CheckResult {
+        let check_issued = |response: SessionResponse| {
             let Some(jwt) = self.decode(&response) else {
                 return Ok(None);
             };
+            jwt.schedule(&response.session, trigger, self.now_ms());
             match self.verifier.core().recheck(&jwt.claims) {
                 // A new JWT appears expired only if the local clock is ahead.
                 Ok(()) | Err(Refused::Expired) => Ok(Some(jwt)),
@@ -211,23 +335,53 @@ impl Checker {
                 Err(_) => Err(Error::unavailable("the session is changing; try again")),
             }
         };
-        match check_issued(self.client.authenticate(token).await?) {
+        let body = json!({"session_token": token});
+        match check_issued(self.authenticate(body, trigger).await?) {
             // The verifier knows of a change that has not reached that node.
-            Err(error) if !error.requires_login() => check_issued(self.read_latest(token).await?),
+            Err(error) if !error.requires_login() => {
+                let body = json!({"session_token": token, "consistency": "strict"});
+                check_issued(self.authenticate(body, trigger).await?)
+            }
             result => result,
         }
     }
 
-    /// Nodes also exchange expired and outdated JWTs, so this method has to reject those itself.
-    async fn verify_remotely(&self, encoded: &str) -> CheckResult {
+    async fn authenticate(&self, body: Value, trigger: Trigger) -> Result<SessionResponse, Error> {
+        if trigger == Trigger::Stream
+            && self.boot_ms() >= self.omit_touch_until_ms.load(Ordering::Relaxed)
+        {
+            let mut body = body.clone();
+            body["touch"] = false.into();
+            match self.client.check(body).await {
+                // Nodes before 0.5.0 count every check as activity.
+                Err(error) if error.code() == "unknown_field" => {
+                    let until_ms = self.boot_ms() + TOUCH_UNSUPPORTED_MS;
+                    self.omit_touch_until_ms.store(until_ms, Ordering::Relaxed);
+                }
+                result => return result,
+            }
+        }
+        self.client.check(body).await
+    }
+
+    async fn verify_remotely(&self, encoded: &str, trigger: Trigger) -> CheckResult {
         let core = self.verifier.core();
         let verified = match core.verify_without_lease(encoded) {
             // This waits briefly for the missing key.
             Err(Refused::Stale { .. }) => self.verifier.verify_async(encoded).await?,
             result => result?,
         };
-        let claims = verified.claims();
-        let response = self.client.check(json!({"session_jwt": encoded})).await?;
+        let jwt = Jwt::new(encoded, verified.claims().clone());
+        self.confirm_jwt(&jwt, trigger)
+            .await
+            .inspect_err(|error| self.record_rejection(&jwt.claims, error))?;
+        Ok(Some(jwt))
+    }
+
+    /// Nodes also exchange expired and outdated JWTs, so this method has to reject those itself.
+    async fn confirm_jwt(&self, jwt: &Jwt, trigger: Trigger) -> Result<(), Error> {
+        let (claims, body) = (&jwt.claims, json!({"session_jwt": jwt.encoded}));
+        let response = self.authenticate(body, trigger).await?;
         if response.session.session_id != claims.session_id || response.session.status != "active" {
             return Err(Error::unavailable(
                 "a node returned a different session for the JWT",
@@ -239,8 +393,7 @@ impl Checker {
         if latest_change > last_change_index(&claims.all) {
             return Err(Refused::ByNode(Refused::SESSION_CHANGED.to_owned()).into());
         }
-        core.recheck(claims)?;
-        Ok(Some(Jwt::new(encoded, claims.clone())))
+        Ok(self.verifier.core().recheck(claims)?)
     }
 
     fn decode(&self, response: &SessionResponse) -> Option<Arc<Jwt>> {
@@ -254,13 +407,14 @@ impl Caches {
             .insert(key, jwt.clone(), jwt.encoded.len() * JWT_SIZE_FACTOR);
     }
 
-    fn join_renewal(&mut self, key: TokenHash) -> Arc<OnceCell<CheckResult>> {
-        let current = self.renewals.get(&key).and_then(Weak::upgrade);
+    fn join_renewal(&mut self, key: TokenHash, trigger: Trigger) -> Arc<OnceCell<CheckResult>> {
+        let renewals = &mut self.renewals[trigger as usize];
+        let current = renewals.get(&key).and_then(Weak::upgrade);
         current
             .filter(|renewal| !renewal.initialized())
             .unwrap_or_else(|| {
                 let renewal = Arc::default();
-                self.renewals.insert(key, Arc::downgrade(&renewal), 1);
+                renewals.insert(key, Arc::downgrade(&renewal), 1);
                 renewal
             })
     }

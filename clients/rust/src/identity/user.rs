@@ -1,7 +1,8 @@
 //! The logged-in user, and step-up requirements.
 
 use super::checker::{Checker, is_session_token};
-use super::jwt::Jwt;
+use super::jwt::{Jwt, Successors};
+use super::schedule::Trigger;
 use crate::{Error, ErrorKind};
 use curfew_verifier::jwt::Claims;
 use curfew_verifier::{SessionId, jitter, sleep};
@@ -25,6 +26,7 @@ pub struct User {
     /// The session token or JWT that authenticated the request.
     pub(crate) credential: Arc<str>,
     pub(crate) uses_cookie: bool,
+    pub(crate) successors: Successors,
 }
 
 /// A handler argument that contains `None` if nobody is logged in. It still responds with 503 if
@@ -91,9 +93,13 @@ impl User {
     }
 
     /// Returns the JWT, for requests to your other services. Don't log it.
+    ///
+    /// The JWT stays current during a streaming response, and while you wait for
+    /// [`ended`](Self::ended). In other work that takes minutes, call [`reload`](Self::reload) first.
     #[must_use]
     pub fn jwt(&self) -> &str {
-        &self.jwt.encoded
+        let replace = |jwt: &Jwt| self.checker.find_successor(&self.credential, jwt);
+        &self.successors.latest(&self.jwt, replace).encoded
     }
 
     /// Returns the session token, for clients that don't use cookies, or `None` if the request has
@@ -153,15 +159,16 @@ impl User {
     }
 
     /// Checks the session again, and returns the user with the current claims. This normally needs
-    /// no network call, so a stream can do it for every message.
+    /// no network call, so a stream can do it for every message. It doesn't reset the idle timeout.
     pub async fn reload(&self) -> Result<Self, Error> {
         let jwt = self
             .checker
-            .check(&self.credential)
+            .check_for(&self.credential, Trigger::Stream)
             .await?
             .ok_or_else(Error::missing_token)?;
         Ok(Self {
             jwt,
+            successors: Successors::default(),
             ..self.clone()
         })
     }
@@ -187,6 +194,19 @@ impl User {
             drop(permit);
             sleep(jitter(STREAM_CHECK_INTERVAL)).await;
         }
+    }
+
+    /// Rejects impersonations, which must not affect the user's other sessions.
+    pub(crate) fn require_owner(self) -> Result<Self, Error> {
+        if self.actor().is_some() {
+            let message = "an impersonation session cannot list or log out the user's devices";
+            return Err(Error::new(
+                ErrorKind::Forbidden,
+                "insufficient_scope",
+                message,
+            ));
+        }
+        Ok(self)
     }
 
     /// Checks the session token with a quorum before a write. The cached JWT isn't enough, because

@@ -2,7 +2,7 @@
 
 use super::session::Session;
 use crate::client::{new_request, transport::Access};
-use crate::{Device, Error, ErrorKind, User};
+use crate::{Device, Error, ErrorKind};
 use curfew_verifier::SessionId;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ impl Session {
             devices: Vec<Device>,
         }
 
-        let user = self.require_owner().await?;
+        let user = self.require_token().await?.require_owner()?;
         let mut request = new_request("GET", "/v1/devices", Value::Null);
         request.bearer = user.session_token();
         let List { mut devices } = self.0.checker.client.send(request, Access::Read).await?;
@@ -26,7 +26,12 @@ impl Session {
     /// Logs the user out on one device. It is safe to pass an ID from a form, because other users'
     /// sessions are not affected.
     pub async fn logout_device(&self, session_id: &str) -> Result<(), Error> {
-        let user = self.require_owner().await?.confirm().await?;
+        let user = self
+            .require_token()
+            .await?
+            .require_owner()?
+            .confirm()
+            .await?;
         let id: SessionId = session_id
             .parse()
             .map_err(|error| Error::new(ErrorKind::NotFound, "session_not_found", error))?;
@@ -41,19 +46,5 @@ impl Session {
             .send::<Value>(request, Access::Write)
             .await
             .map(drop)
-    }
-
-    /// Rejects impersonations. A node would too, but its error would look like an API key problem.
-    async fn require_owner(&self) -> Result<User, Error> {
-        let user = self.require_token().await?;
-        if user.actor().is_some() {
-            let message = "an impersonation session cannot list or log out the user's devices";
-            return Err(Error::new(
-                ErrorKind::Forbidden,
-                "insufficient_scope",
-                message,
-            ));
-        }
-        Ok(user)
     }
 }

@@ -109,9 +109,11 @@ impl Session {
         Ok(presented)
     }
 
-    /// Revokes the user's sessions on every device, including this one.
+    /// Revokes the user's sessions on every device, including this one. During an impersonation,
+    /// this and [`logout_others`](Self::logout_others) fail with [`ErrorKind::Forbidden`].
     pub async fn logout_everywhere(&self) -> Result<(), Error> {
-        let revoke = Revoke::user(self.require_user().await?.confirm().await?.id());
+        let user = self.require_user().await?.require_owner()?;
+        let revoke = Revoke::user(user.confirm().await?.id());
         self.0
             .checker
             .client
@@ -125,7 +127,8 @@ impl Session {
 
     /// Revokes the user's sessions on every other device, for example after a password change.
     pub async fn logout_others(&self) -> Result<(), Error> {
-        let user = self.require_user().await?.confirm().await?;
+        let user = self.require_user().await?.require_owner()?;
+        let user = user.confirm().await?;
         let revoke = Revoke::user(user.id()).except(user.session_id());
         self.0
             .checker

@@ -5,7 +5,7 @@ use super::cookie::CookiePolicy;
 use super::request::Request;
 use crate::client::{new_request, transport::Access};
 use crate::identity::checker::Checker;
-use crate::identity::jwt::Jwt;
+use crate::identity::jwt::{Jwt, Successors};
 use crate::{Error, User, lock};
 use curfew_verifier::timeout;
 use serde_json::{Value, json};
@@ -83,6 +83,7 @@ impl Context {
             jwt,
             credential: credential.into(),
             uses_cookie,
+            successors: Successors::default(),
         }
     }
 

@@ -256,3 +256,50 @@ async fn fake_rejects_reserved_claims() {
     }
     assert!(std::panic::catch_unwind(|| Fake::new().login(login)).is_err());
 }
+
+#[actix_web::test]
+async fn change_replaces_objects() {
+    let curfew = Fake::new().curfew();
+    let old = json!({"billing": "admin", "wiki": {"read": true, "write": true}});
+    let login = Login::new("ada")
+        .claim("plan", "pro")
+        .claim("roles", old.clone())
+        .attribute("roles", old);
+    let id = curfew
+        .client()
+        .start(login)
+        .await
+        .unwrap()
+        .session
+        .session_id;
+    for new in [json!({"wiki": {"read": true}}), json!({}), json!(["wiki"])] {
+        let change = Change::new()
+            .claim("roles", new.clone())
+            .attribute("roles", new.clone());
+        let session = curfew.client().change(id, change).await.unwrap().session;
+        assert_eq!(json!(session.claims), json!({"plan": "pro", "roles": new}));
+        assert_eq!(session.attributes["roles"], new);
+    }
+}
+
+#[actix_web::test]
+async fn long_lived_user_gets_each_renewed_jwt() {
+    let fake = Fake::new();
+    let request = TestRequest::get().insert_header(fake.login(Login::new("ada")));
+    let app = App::new()
+        .wrap(fake.curfew().actix())
+        .app_data(web::Data::new(fake));
+    let handler = async |user: User, fake: web::Data<Fake>| {
+        for _ in 0..3 {
+            let previous = user.jwt();
+            // The JWT has expired, but is still within the verifier's leeway.
+            fake.advance(Duration::from_secs(301));
+            let reloaded = user.reload().await.unwrap();
+            assert_ne!(user.jwt(), previous);
+            assert_eq!(user.jwt(), reloaded.jwt());
+        }
+        ""
+    };
+    let app = init_service(app.route("/", web::to(handler))).await;
+    assert_eq!(call_service(&app, request.to_request()).await.status(), 200);
+}

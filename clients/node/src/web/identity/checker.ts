@@ -2,18 +2,28 @@ import type { AuthenticateRequest, SessionShape } from "../../client/api.js";
 import type { AuthenticatedSession, Client } from "../../client/client.js";
 import { CurfewError, LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
 import { fromRefused } from "../../problem.js";
+import { isServerless } from "../../runtime.js";
+import { checkNodeVerdict } from "../../verifier/node-verdict.js";
 import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
 import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
 import { CircuitBreaker } from "./circuit-breaker.js";
 import { JwtCache, cacheKey } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
+import { OutageFallback } from "./outage-fallback.js";
 import { NEW_LOGIN_REASON, RejectionCache } from "./rejection-cache.js";
+import { DEFAULT_TOUCH_INTERVAL_MS, firstTouchMs, nextTouchMs, renewalMs, Schedule, usableUntilMs } from "./schedule.js";
 
 /** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
 const CHECK_TIMEOUT_MS = 3000;
 
 /** Short, because the revocation reason only determines whether to delete the cookie. */
 const EXPLAIN_TIMEOUT_MS = 500;
+
+/** How long to omit `touch` after a node has rejected it. */
+const TOUCH_UNSUPPORTED_MS = 60_000;
+
+/** What caused a check. Only a request counts as activity. */
+type Trigger = "request" | "stream";
 
 export interface Credential {
   readonly kind: "token" | "jwt";
@@ -40,7 +50,8 @@ export interface RefreshResult {
 
 /**
  * Resolves a credential to its session: in memory if its JWT is cached and valid, and otherwise with one request to a
- * node. Concurrent requests for the same session share that request.
+ * node. Concurrent requests for the same session share that request. Requests that are checked in memory periodically
+ * call a node in the background, which resets the idle timeout and renews the JWT before it expires.
  */
 export class SessionChecker {
   readonly cookieExpiries = new CookieExpiryTracker();
@@ -51,11 +62,19 @@ export class SessionChecker {
   readonly #jwts = new JwtCache();
   readonly #rejections = new RejectionCache();
   readonly #pending = new Map<string, Promise<ActiveSession | null>>();
+  /** Keyed by the hash of a session token, or by the session ID of a bearer JWT. */
+  readonly #schedule = new Schedule();
+  readonly #fallback: OutageFallback;
+  /** A serverless platform would freeze a call that outlasts its request. */
+  readonly #awaitsBackgroundCalls = isServerless();
+  #canReportJwts = true;
+  #omitTouchUntilMs = 0;
 
-  constructor(client: Client, verifier: Verifier, settings: { audience: string; timeoutMs: number }) {
+  constructor(client: Client, verifier: Verifier, settings: { audience: string; timeoutMs: number; acceptSeconds: number }) {
     this.#client = client;
     this.#verifier = verifier;
     this.#audience = settings.audience;
+    this.#fallback = new OutageFallback(verifier.core, settings.acceptSeconds > 0);
     this.breaker = new CircuitBreaker(Math.min(settings.timeoutMs, CHECK_TIMEOUT_MS), () => verifier.core.isReady);
   }
 
@@ -63,13 +82,13 @@ export class SessionChecker {
    * Returns the session, or `null` if it is anonymous or belongs to another application. Throws `LoginRequired` if the
    * session has ended, and `Unavailable` if no node can check it.
    */
-  async check(credential: Credential): Promise<ActiveSession | null> {
-    if (this.#verifier.hasFeed) return this.#check(credential);
-    return this.#check(credential).catch(async (error: unknown) => {
+  check(credential: Credential, trigger: Trigger = "request"): Promise<ActiveSession | null> {
+    if (this.#verifier.hasFeed) return this.#check(credential, trigger);
+    return this.#check(credential, trigger).catch(async (error: unknown) => {
       // An API key without `sessions:read` can check JWTs only with the feed.
       if (!(error instanceof CurfewError && error.code === "insufficient_scope" && this.#verifier.requestFeed())) throw error;
       await this.#verifier.ready();
-      return this.#check(credential);
+      return this.#check(credential, trigger);
     });
   }
 
@@ -86,24 +105,38 @@ export class SessionChecker {
 
   #recordRejection(key: string, error: unknown): void {
     if (!(error instanceof LoginRequired) || this.#rejections.get(key) !== null) return;
+    this.#fallback.recordRejection(this.#jwts.get(key), error);
     this.#jwts.delete(key);
     this.#rejections.add(key, { code: error.code, message: error.message });
   }
 
-  async #check(credential: Credential): Promise<ActiveSession | null> {
-    if (credential.kind === "jwt") return this.#checkJwt(credential.value);
+  async #check(credential: Credential, trigger: Trigger): Promise<ActiveSession | null> {
+    if (credential.kind === "jwt") return this.#checkJwt(credential.value, trigger);
     const key = cacheKey(credential.value);
     const rejection = this.#rejections.get(key);
     if (rejection !== null) throw new LoginRequired(rejection.message, { code: rejection.code, status: 401 });
     const jwt = this.#jwts.get(key);
     const result = jwt === undefined ? null : this.#verify(jwt);
-    return result === null || result instanceof Refused ? this.#renew(key, credential.value) : result;
+    const nowMs = this.#verifier.core.verifiedAtMs;
+    if (result === null || result instanceof Refused || nowMs >= usableUntilMs(result.claims)) return this.#renewShared(key, credential.value, trigger);
+    if (trigger === "request" && this.#schedule.claim(key, nowMs)) {
+      // A later request retries. It also reports a rejection, which `#renew` has cached.
+      const call = this.#renew(key, credential.value, trigger).catch(() => { this.#reschedule(key, 0); });
+      if (this.#awaitsBackgroundCalls) await call;
+    }
+    return result;
   }
 
-  /** Like `check`, but renews the JWT even if it is valid, unless another request has already replaced `current`. */
+  /** Renews a stream's JWT even if it is valid, unless a request or another stream has already replaced `current`. */
   async renew(token: string, current: ActiveSession): Promise<ActiveSession | null> {
     const key = cacheKey(token);
-    return this.#jwts.get(key) === current.jwt ? this.#renew(key, token) : this.check({ kind: "token", value: token });
+    return this.#jwts.get(key) === current.jwt ? this.#renewShared(key, token, "stream") : this.check({ kind: "token", value: token }, "stream");
+  }
+
+  /** Returns a login's JWT, or its cached replacement if the handler has outlasted it. */
+  currentJwt({ credential, session }: Login): string {
+    if (credential.kind === "jwt" || this.#verifier.core.nowMs() < usableUntilMs(session.claims)) return session.jwt;
+    return this.#jwts.get(cacheKey(credential.value)) ?? session.jwt;
   }
 
   /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
@@ -121,21 +154,23 @@ export class SessionChecker {
     throw new SettingsError(`sessions of this API key have the audience ${actual}, not ${this.#audience}; set CURFEW_AUDIENCE to ${actual}`);
   }
 
-  cacheJwt(token: string, jwt: string): ActiveSession {
-    this.#jwts.set(cacheKey(token), jwt);
-    return readJwt(jwt);
+  cacheJwt(token: string, response: AuthenticatedSession): ActiveSession {
+    const key = cacheKey(token);
+    this.#jwts.set(key, response.session_jwt);
+    this.#scheduleRenewal(key, response);
+    return readJwt(response.session_jwt);
   }
 
   /** Fetches a new JWT with a quorum read after the session has changed. */
   async reload(token: string): Promise<ActiveSession> {
-    const { session_jwt } = await this.#authenticate({ session_token: token, consistency: "strict" });
-    return this.cacheJwt(token, session_jwt);
+    return this.cacheJwt(token, await this.#authenticate({ session_token: token, consistency: "strict" }, "request"));
   }
 
   /** Records a local revocation or token replacement, which the verifier would learn about late or not at all. */
   recordRevocation(tokenOrSessionId: string, reason: "logout" | "replaced"): void {
     const key = cacheKey(tokenOrSessionId);
     this.#jwts.delete(key);
+    this.#fallback.exclude(tokenOrSessionId);
     this.cookieExpiries.forget(key);
     this.#rejections.add(key, { code: "session_revoked", message: "the session was revoked", isReplaced: reason === "replaced" });
   }
@@ -158,19 +193,47 @@ export class SessionChecker {
     return explanation?.revoked == null || explanation.revoked.reason === NEW_LOGIN_REASON;
   }
 
-  async #checkJwt(jwt: string): Promise<ActiveSession | null> {
+  async #checkJwt(jwt: string, trigger: Trigger): Promise<ActiveSession | null> {
     if (!this.#isForThisApplication(jwt)) return null;
     const result = this.#verify(jwt);
     if (result instanceof Refused && result.code !== "verifier_stale") throw fromRefused(result);
     if (this.#rejections.size > 0 && this.#rejections.get(cacheKey(readJwt(jwt).sessionId)) !== null) {
       throw fromRefused(new Refused("session_revoked", "the session was revoked"));
     }
-    if (!(result instanceof Refused)) return result;
-    return this.#coalesce(cacheKey(jwt), () => this.#verifyRemotely(jwt)).catch((error: unknown) => {
-      // The verifier may have learned the issuer meanwhile.
-      if (this.#isForThisApplication(jwt)) throw error;
-      return null;
-    });
+    if (result instanceof Refused) {
+      return this.#coalesce(trigger + cacheKey(jwt), () => this.#verifyRemotely(jwt, trigger)).catch((error: unknown) => {
+        this.#fallback.recordRejection(jwt, error);
+        // The verifier may have learned the issuer meanwhile.
+        return this.#isForThisApplication(jwt) ? this.#fallback.accept(jwt, error) : null;
+      });
+    }
+    if (trigger === "request" && this.#canReportJwts && this.#schedule.claim(result.sessionId, this.#verifier.core.verifiedAtMs, firstTouchMs(result.claims))) {
+      const call = this.#reportJwt(result);
+      if (this.#awaitsBackgroundCalls) await call;
+    }
+    return result;
+  }
+
+  /** Resets the idle timeout for a request that carries only a JWT. */
+  async #reportJwt({ jwt, sessionId }: ActiveSession): Promise<void> {
+    const laterMs = this.#verifier.core.nowMs() + DEFAULT_TOUCH_INTERVAL_MS;
+    try {
+      const { session } = await this.#authenticate({ session_jwt: jwt }, "request");
+      this.#reschedule(sessionId, nextTouchMs(session) ?? laterMs);
+    } catch (error) {
+      const code = error instanceof CurfewError ? error.code : null;
+      if (code === "insufficient_scope") this.#canReportJwts = false;
+      // The API key may have no access to the application that owns the session.
+      this.#reschedule(sessionId, code === "session_not_found" ? laterMs : 0);
+    }
+  }
+
+  #scheduleRenewal(key: string, { session, session_jwt }: AuthenticatedSession): void {
+    if (session.user_id !== null) this.#reschedule(key, Math.min(nextTouchMs(session) ?? Infinity, renewalMs(readJwt(session_jwt).claims)));
+  }
+
+  #reschedule(key: string, dueMs: number): void {
+    this.#schedule.set(key, dueMs, this.#verifier.core.nowMs());
   }
 
   /** Checks the issuer and audience without verifying the signature. */
@@ -179,21 +242,12 @@ export class SessionChecker {
     return claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss);
   }
 
-  /**
-   * Implements "Ask a node" in verifier/docs/feed-protocol.md. Nodes also exchange expired and outdated JWTs, so those
-   * are rejected here.
-   */
-  async #verifyRemotely(jwt: string): Promise<ActiveSession> {
+  /** Implements "Ask a node" in verifier/docs/feed-protocol.md. */
+  async #verifyRemotely(jwt: string, trigger: Trigger): Promise<ActiveSession> {
     const { core } = this.#verifier;
     try {
-      const { sid, sub, curfew_change = 0 } = core.checkWithoutLease(jwt);
-      const { session, session_jwt } = await this.#authenticate({ session_jwt: jwt });
-      if (session.status !== "active" || session.session_id !== sid || session.user_id !== sub) {
-        throw new Refused("token_invalid", "the node returned a different session for the JWT");
-      }
-      if ((readJwt(session_jwt).claims.curfew_change ?? 0) > curfew_change) {
-        throw new Refused("session_changed", "the session has changed; get a new JWT with the session token");
-      }
+      const claims = core.checkWithoutLease(jwt);
+      checkNodeVerdict(claims, await this.#authenticate({ session_jwt: jwt }, trigger));
       core.checkWithoutLease(jwt);
       return readJwt(jwt);
     } catch (error) {
@@ -201,25 +255,32 @@ export class SessionChecker {
     }
   }
 
-  #renew(key: string, token: string): Promise<ActiveSession | null> {
-    return this.#coalesce(key, async () => {
-      const previousJwt = this.#jwts.get(key);
-      const session = await this.#exchange(token).catch((error: unknown) => {
-        this.#recordRejection(key, error);
-        throw error;
-      });
-      // Don't overwrite the result of a concurrent change or logout.
-      if (session !== null && this.#jwts.get(key) === previousJwt) this.#jwts.set(key, session.jwt);
+  /** Requests and streams share separate calls, because a stream's call doesn't count as activity. */
+  #renewShared(key: string, token: string, trigger: Trigger): Promise<ActiveSession | null> {
+    return this.#coalesce(trigger + key, () => this.#renew(key, token, trigger)).catch((error: unknown) => {
+      const session = this.#fallback.accept(this.#jwts.get(key), error);
+      if (this.#verifier.core.nowMs() >= session.expiresAt.getTime()) throw error;
       return session;
     });
   }
 
-  async #exchange(token: string): Promise<ActiveSession | null> {
-    const first = await this.#authenticate({ session_token: token });
+  async #renew(key: string, token: string, trigger: Trigger): Promise<ActiveSession | null> {
+    const previousJwt = this.#jwts.get(key);
+    const session = await this.#exchange(token, trigger).catch((error: unknown) => {
+      this.#recordRejection(key, error);
+      throw error;
+    });
+    // Don't overwrite the result of a concurrent change or logout.
+    if (session !== null && this.#jwts.get(key) === previousJwt) this.#jwts.set(key, session.jwt);
+    return session;
+  }
+
+  async #exchange(token: string, trigger: Trigger): Promise<ActiveSession | null> {
+    const first = await this.#authenticate({ session_token: token }, trigger);
     const result = this.#checkIssued(first.session_jwt);
     if (!(result instanceof Refused)) return result;
     // The verifier already knows of a revocation or a change that has not reached this node.
-    const strict = await this.#authenticate({ session_token: token, consistency: "strict" });
+    const strict = await this.#authenticate({ session_token: token, consistency: "strict" }, trigger);
     return this.#requireCurrent(strict.session_jwt);
   }
 
@@ -244,6 +305,10 @@ export class SessionChecker {
 
   #verify(jwt: string): ActiveSession | Refused {
     try {
+      if (this.#verifier.mayAcceptWhileStale && !this.#verifier.core.isReady) {
+        this.#verifier.core.checkWithoutLease(jwt);
+        return new Refused("verifier_stale", "the verifier may have missed revocations", 1);
+      }
       return { ...this.#verifier.verify(jwt), jwt };
     } catch (error) {
       if (error instanceof Refused) return error;
@@ -257,9 +322,20 @@ export class SessionChecker {
     return [session.claims.aud].flat().includes(this.#audience) ? session : null;
   }
 
-  async #authenticate(request: AuthenticateRequest): Promise<AuthenticatedSession> {
-    const response = await this.breaker.run((options) => this.#client.authenticate(request, options));
-    if (request.session_token != null) this.cookieExpiries.observe(cacheKey(request.session_token), response.session);
+  async #authenticate(request: AuthenticateRequest, trigger: Trigger): Promise<AuthenticatedSession> {
+    const send = (body: AuthenticateRequest): Promise<AuthenticatedSession> => this.breaker.run((options) => this.#client.authenticate(body, options));
+    const skipsTouch = trigger === "stream" && performance.now() >= this.#omitTouchUntilMs;
+    const response = await send(skipsTouch ? { ...request, touch: false } : request).catch((error: unknown) => {
+      // Nodes before 0.5.0 count every check as activity.
+      if (!(skipsTouch && error instanceof CurfewError && error.code === "unknown_field")) throw error;
+      this.#omitTouchUntilMs = performance.now() + TOUCH_UNSUPPORTED_MS;
+      return send(request);
+    });
+    if (request.session_token != null) {
+      const key = cacheKey(request.session_token);
+      this.cookieExpiries.observe(key, response.session);
+      if (trigger === "request") this.#scheduleRenewal(key, response);
+    }
     return response;
   }
 

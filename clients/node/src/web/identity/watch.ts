@@ -18,7 +18,7 @@ export interface WatchEvents {
 /**
  * Tracks the session of a stream or WebSocket until it ends. The verifier reports revocations and changes, and the
  * watch also renews the JWT because nodes do not announce expirations. While no node responds, the session is treated
- * as active until its JWT expires.
+ * as active until its JWT expires. These checks don't reset the idle timeout.
  */
 export class SessionWatch {
   readonly #checker: SessionChecker;
@@ -52,7 +52,7 @@ export class SessionWatch {
     this.#unwatch();
     this.#session = session;
     // Add jitter, so that clients that reconnect together after a restart don't renew together.
-    const lifetimeFraction = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.3;
+    const lifetimeFraction = this.#credential.kind === "jwt" ? 1 : 0.6 + Math.random() * 0.2;
     const nowMs = this.#verifier.core.nowMs();
     this.#renewAtMs = nowMs + (session.expiresAt.getTime() - nowMs) * lifetimeFraction;
     this.#unwatch = this.#verifier.watch(session, (code) => {
@@ -80,7 +80,7 @@ export class SessionWatch {
     checksInFlight++;
     try {
       if (isRenewalDue && kind === "jwt") throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
-      const session = await (isRenewalDue ? this.#checker.renew(value, this.#session) : this.#checker.check(this.#credential));
+      const session = await (isRenewalDue ? this.#checker.renew(value, this.#session) : this.#checker.check(this.#credential, "stream"));
       if (session === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
       if (this.#isClosed) return;
       this.#track(session);

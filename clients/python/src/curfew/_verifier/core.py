@@ -71,6 +71,8 @@ class Core:
         self.leeway_ms = leeway_seconds * 1000
         self.accept_seconds = 0
         """How long to keep accepting JWTs after the lease has expired."""
+        self.verified_at_ms = 0
+        """The time of the latest verification on any thread, which saves its caller from computing it again."""
         self.lease: Lease = NO_LEASE
         self.keys = Keys({})
         self.revocations = Revocations()
@@ -102,7 +104,7 @@ class Core:
         lease = self.lease
         if (boot_us >= lease.until_us or jumps != lease.jumps) and not self._accepts_while_stale(lease, now):
             raise self._stale_error(now)
-        now_ms = max(wall_ms, time.lower_bound_ms(boot_us))
+        now_ms = self.verified_at_ms = max(wall_ms, time.lower_bound_ms(boot_us))
         cached = self._jwt_cache.get(jwt) or self._previous_jwt_cache.get(jwt)
         if cached is None or cached.keys is not self.keys:
             cached = self._verify_uncached(jwt, now_ms, now)

@@ -136,7 +136,8 @@ class Routes:
             record.login_claims(), time.time
         ):
             raise _problem(401, "reauthentication_required", "the user must verify a factor")
-        record.touch()
+        if fields.get("touch") is not False:
+            record.touch()
         record.session["expires_at"] = max(record.session["expires_at"], moment(fields.get("extend_seconds", 0)))
         return self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
 

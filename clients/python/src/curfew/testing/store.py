@@ -122,6 +122,7 @@ class Store:
         """Signs a JWT for the given audience, or for all known audiences."""
         session = record.session
         now = int(time.time())
+        deadline = min(filter(None, (session["expires_at"], session["idle_expires_at"])))
         default_audiences = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
         audiences = session["audience"] if record.has_audience else default_audiences
         claims = {
@@ -134,7 +135,7 @@ class Store:
             "aud": audiences[0] if len(audiences) == 1 else audiences,
             "client_id": "stand-in",
             "iat": now - 1,
-            "exp": min(now + JWT_TTL_SECONDS, max(int(seconds_of(session["expires_at"])), now)),
+            "exp": min(now + JWT_TTL_SECONDS, max(int(seconds_of(deadline)), now)),
             "jti": secrets.token_urlsafe(16),
             "sid": session["session_id"],
             "rev": record.rev,

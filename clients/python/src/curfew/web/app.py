@@ -112,9 +112,9 @@ class Web(WebSettings):
         if settings.accept_seconds and not self.has_feed:
             raise wrong_setting('stale="accept" requires the revocation feed, which is off; remove the setting')
         verifier = self.request_verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
-        self._identifier = PerProcess(lambda: Identifier(verifier, settings))
         flights = Flights(is_enabled=self.has_feed)  # Without the feed, a shared response could predate a revocation.
-        self.nodes = BlockingNodes(flights, client_options)
+        nodes = self.nodes = BlockingNodes(flights, client_options)
+        self._identifier = PerProcess(lambda: Identifier(verifier, settings, nodes))
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
 
@@ -171,13 +171,14 @@ class Web(WebSettings):
         if nodes is self.nodes:
             self.request_verifier.wait_for_start()
         self._truncation_warning.check(request)
-        state = LoginState(request, tokens=self.cookie.found(request), memory=self.identifier.memory)
+        identifier = self.identifier
+        state = LoginState(request, tokens=self.cookie.found(request), memory=identifier.memory)
         state.retired_tokens = self.cookie.retired(request)
         if self.cookie.is_beyond_lax(request):
             # The development cookie is always Lax.
             state.tokens = {token: name for token, name in state.tokens.items() if self.cookie.is_of_development(name)}
             state.retired_tokens = []
-        await self._authenticate_cookie(state, nodes)
+        await self._authenticate_cookie(identifier, state, nodes)
         bearer = await self._bearer(request, nodes)
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer
@@ -189,11 +190,11 @@ class Web(WebSettings):
         state.entered_at = time.monotonic()
         return state
 
-    async def _authenticate_cookie(self, state: LoginState, nodes: Nodes) -> None:
+    async def _authenticate_cookie(self, identifier: Identifier, state: LoginState, nodes: Nodes) -> None:
         all_ended = bool(state.tokens)
         for token, name in state.tokens.items():
             try:
-                state.identity = await self.identifier.by_token(nodes, token)
+                state.identity = await identifier.by_token(nodes, token)
             except TokenRefused as rejection:
                 state.refused = rejection
                 all_ended = all_ended and rejection.is_over

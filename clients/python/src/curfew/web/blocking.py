@@ -43,6 +43,11 @@ class Session(Visitor):
         super().__init__(state)
         self.steps = AsyncSession(web, state, web.nodes)
 
+    @property
+    def jwt(self) -> str | None:
+        """The current JWT, for calls to other services."""
+        return self.steps.jwt
+
     def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         run(self.steps.login(user_id, **options))
@@ -63,7 +68,7 @@ class Session(Visitor):
         run(self.steps.logout(refresh_token=refresh_token))
 
     def logout_everywhere(self, *, keep_this: bool = False) -> None:
-        """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
+        """Revokes all of the user's sessions, except this one if ``keep_this`` is true. An impersonator gets 403."""
         run(self.steps.logout_everywhere(keep_this=keep_this))
 
     def require(self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> None:
@@ -83,7 +88,10 @@ class Session(Visitor):
         run(self.steps.add_factor(method))
 
     def change(self, **changes: Unpack[ChangeRequest]) -> None:
-        """Changes the session's ``claims`` or ``attributes``. ``apply="now"`` invalidates earlier JWTs immediately."""
+        """Merges changes into ``claims`` or ``attributes``. To remove a key at any depth, set it to ``None``.
+
+        ``apply="now"`` invalidates earlier JWTs immediately.
+        """
         run(self.steps.change(**changes))
 
     @property

@@ -6,6 +6,7 @@ import base64
 import functools
 import json
 import logging
+import math
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -14,9 +15,12 @@ from .._circuit_breaker import CircuitBreaker
 from .._verifier.jwt import InvalidJwtError, change_index, parse, read_claims
 from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, LoginRequired, Refused, Unavailable
-from ..verified import VerifiedSession
+from ..verified import VerifiedSession, peek_claims
+from ._background import BackgroundCalls
+from ._outage_fallback import OutageFallback
+from ._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS, Schedule, is_usable, next_touch, renewal_time
 from .cookie_ends import CookieEnds
-from .memory import JwtMemory, Refusal, key_of
+from .memory import Held, JwtMemory, Refusal, key_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -25,13 +29,15 @@ if TYPE_CHECKING:
     from ..settings import Settings
     from ..types import SessionAnswer
     from ..verifier import LazyVerifier
-    from .nodes import Nodes
+    from .nodes import BlockingNodes, Nodes
 
 T = TypeVar("T")
 REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""
 ISSUER_SECONDS = 300.0
 """How long to cache the issuer from a node while the verifier has none."""
+TOUCH_UNSUPPORTED_SECONDS = 60.0
+"""How long to omit ``touch`` after a node has rejected it."""
 _log = logging.getLogger("curfew")
 
 
@@ -54,9 +60,15 @@ class TokenRefused(LoginRequired):
 
 
 class Identifier:
-    """Checks credentials in memory if possible, and otherwise with one request to a node."""
+    """Checks credentials in memory if possible, and otherwise with one request to a node.
 
-    def __init__(self, verifier: LazyVerifier, settings: Settings) -> None:
+    Requests that are checked in memory periodically call a node in the background, which resets the idle timeout and
+    renews the JWT before it expires. A stream passes ``touch=False``, because its checks are not activity.
+    """
+
+    def __init__(
+        self, verifier: LazyVerifier, settings: Settings, background_nodes: BlockingNodes | None = None
+    ) -> None:
         self._verifier = verifier
         self._settings = settings
         self.memory = JwtMemory()
@@ -64,15 +76,30 @@ class Identifier:
         self._issuer = ("", float("-inf"))
         self._has_warned_about_clock = False
         self.breaker = CircuitBreaker(settings.timeout, lambda: verifier.status.fresh)
+        self.fallback = OutageFallback(verifier, accepts_while_stale=bool(settings.accept_seconds))
+        self._schedule = Schedule()
+        self._background = BackgroundCalls(background_nodes)
+        self._can_report_jwts = True
+        self._omit_touch_until = -math.inf
 
-    async def _ask(self, nodes: Nodes, call: Callable[..., Awaitable[T]], *arguments: str, **fields: str) -> T:
+    async def _ask(self, nodes: Nodes, call: Callable[..., Awaitable[T]], *arguments: str, **fields: object) -> T:
         async with self.breaker.guard(nodes.sleep):
             return await call(*arguments, **fields)
+
+    async def _authenticate(self, nodes: Nodes, *, touch: bool, **fields: str) -> SessionAnswer:
+        if not touch and time.monotonic() >= self._omit_touch_until:
+            try:
+                return await self._ask(nodes, nodes.client.authenticate, touch=False, **fields)
+            except CurfewError as error:
+                if error.code != "unknown_field":  # Nodes before 0.5.0 count every check as activity.
+                    raise
+            self._omit_touch_until = time.monotonic() + TOUCH_UNSUPPORTED_SECONDS
+        return await self._ask(nodes, nodes.client.authenticate, **fields)
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
         """Whether a JWT claims to be from this cluster and for this service. Others are left to the application."""
         try:
-            claims = _decode_unverified(jwt).claims
+            claims = peek_claims(_decode_unverified(jwt))
         except LoginRequired:
             return False
         audience = claims.get("aud")
@@ -93,7 +120,7 @@ class Identifier:
             self._issuer = (metadata["issuer"], time.monotonic())
         return self._issuer[0]
 
-    async def by_token(self, nodes: Nodes, token: str) -> Identity:
+    async def by_token(self, nodes: Nodes, token: str, *, touch: bool = True) -> Identity:
         """Returns the user of a session token.
 
         Raises:
@@ -107,12 +134,17 @@ class Identifier:
         is_revoked = False
         if cached is not None:
             try:
-                return Identity(self._verifier.verify(cached.jwt), cached.jwt, token)
+                session, now = self._verifier.verify_fresh(cached.jwt)
             except Refused as error:
                 is_revoked = error.code == "session_revoked"
-        return await nodes.once(key, lambda: self._renew(nodes, token, is_revoked=is_revoked))
+            else:
+                if is_usable(peek_claims(session), now):
+                    if touch and self._schedule.claim(key, now):
+                        await self._background.submit(nodes, functools.partial(self._renew_early, token, cached))
+                    return Identity(session, cached.jwt, token)
+        return await self._renew_shared(nodes, token, is_revoked=is_revoked, touch=touch)
 
-    async def by_jwt(self, nodes: Nodes, jwt: str) -> Identity:
+    async def by_jwt(self, nodes: Nodes, jwt: str, *, touch: bool = True) -> Identity:
         """Returns the user of a JWT that came without its session token. Only its sender can renew it.
 
         Raises:
@@ -120,12 +152,24 @@ class Identifier:
             Unavailable: The verifier is stale, and no node responded.
         """
         try:
-            return Identity(self._verifier.verify(jwt), jwt, None)
+            session, now = self._verifier.verify_fresh(jwt)
         except Refused as error:
             if error.status != 503:
                 raise _credential_error(error.code) from None
+        else:
+            if touch and self._can_report_jwts and self._schedule.claim(session.session_id, now, peek_claims(session)):
+                await self._background.submit(nodes, functools.partial(self._report_jwt, jwt))
+            return Identity(session, jwt, None)
+        try:
+            return await self._verify_remotely(nodes, jwt, touch=touch)
+        except CurfewError as error:
+            self.fallback.record_rejection(jwt, session_id_in(jwt), error.code)
+            return Identity(self.fallback.accept(jwt, error), jwt, None)
+
+    async def _verify_remotely(self, nodes: Nodes, jwt: str, *, touch: bool) -> Identity:
         presented = self._check_while_stale(jwt)
-        response = await nodes.once(key_of(jwt), lambda: self._ask(nodes, nodes.client.authenticate, session_jwt=jwt))
+        authenticate = functools.partial(self._authenticate, nodes, touch=touch, session_jwt=jwt)
+        response = await nodes.once(_flight_key(jwt, touch=touch), authenticate)
         session = response["session"]
         if (session["status"], session["session_id"], session["user_id"]) != (
             "active",
@@ -138,14 +182,20 @@ class Identifier:
         return Identity(self._check_while_stale(jwt), jwt, None)
 
     async def again(self, nodes: Nodes, identity: Identity, *, renew: bool = False) -> Identity:
-        """Revalidates a previously accepted credential. With ``renew``, obtains a newer JWT if possible."""
+        """Revalidates an open connection's credential. With ``renew``, obtains a newer JWT if possible."""
         if identity.token is None:
-            return await self.by_jwt(nodes, identity.jwt)
+            return await self.by_jwt(nodes, identity.jwt, touch=False)
         cached = self.memory.find(key_of(identity.token))
         if renew and cached is not None and cached.jwt == identity.jwt:
-            token = identity.token
-            return await nodes.once(key_of(token), lambda: self._renew(nodes, token, is_revoked=False))
-        return await self.by_token(nodes, identity.token)
+            return await self._renew_shared(nodes, identity.token, is_revoked=False, touch=False)
+        return await self.by_token(nodes, identity.token, touch=False)
+
+    def current_jwt(self, identity: Identity) -> str:
+        """Returns the user's JWT, or its cached replacement if the handler has outlasted it."""
+        if identity.token is None or is_usable(peek_claims(identity.session), self._verifier.now()):
+            return identity.jwt
+        cached = self.memory.find(key_of(identity.token))
+        return cached.jwt if cached and cached.jwt else identity.jwt
 
     async def confirm(self, nodes: Nodes, identity: Identity) -> None:
         """Checks a token with a quorum before a write by ID, because the cache may hold a replaced token."""
@@ -166,6 +216,7 @@ class Identifier:
         if token is not None:
             self.memory.keep(key_of(token), jwt)
             self.cookie_ends.note(key_of(token), answer["session"])
+            self._schedule_renewal(token, answer)
         return Identity(_decode_unverified(jwt), jwt, token)
 
     async def refresh(self, nodes: Nodes, token: str) -> tuple[Identity, SessionAnswer]:
@@ -180,23 +231,70 @@ class Identifier:
             raise _session_changing_error()
         return identity, response
 
-    async def _renew(self, nodes: Nodes, token: str, *, is_revoked: bool) -> Identity:
-        authenticate = functools.partial(self._ask, nodes, nodes.client.authenticate, session_token=token)
+    async def _report_jwt(self, jwt: str, nodes: Nodes) -> None:
+        """Resets the idle timeout for a request that carries only a JWT."""
+        later = self._verifier.now() + DEFAULT_TOUCH_INTERVAL_SECONDS
+        try:
+            response = await self._authenticate(nodes, touch=True, session_jwt=jwt)
+            due = next_touch(response["session"]) or later
+        except CurfewError as error:
+            _log.debug("cannot report activity: %s", error)
+            if error.code == "insufficient_scope":
+                self._can_report_jwts = False
+            # The API key may have no access to the application that owns the session.
+            due = later if error.code == "session_not_found" else 0.0
+        self._schedule.set(session_id_in(jwt), due, self._verifier.now())
+
+    async def _renew_early(self, token: str, cached: Held, nodes: Nodes) -> None:
+        try:
+            await self._renew(nodes, token, cached, is_revoked=False, touch=True)
+        except CurfewError as error:
+            _log.debug("cannot renew a JWT: %s", error)
+            self._schedule.set(key_of(token), 0.0, self._verifier.now())
+
+    def _schedule_renewal(self, token: str, response: SessionAnswer) -> None:
+        claims = _decode_unverified(response["session_jwt"]).claims
+        due = min(next_touch(response["session"]) or math.inf, renewal_time(claims))
+        self._schedule.set(key_of(token), due, self._verifier.now())
+
+    async def _renew_shared(self, nodes: Nodes, token: str, *, is_revoked: bool, touch: bool) -> Identity:
         previous = self.memory.find(key_of(token))
+        renew = functools.partial(self._renew, nodes, token, previous, is_revoked=is_revoked, touch=touch)
+        try:
+            return await nodes.once(_flight_key(token, touch=touch), renew)
+        except CurfewError as error:
+            cached = self.memory.find(key_of(token))
+            if cached is None or cached.refusal is not None:
+                raise
+            session = self.fallback.accept(cached.jwt, error)
+            if self._verifier.now() >= session.claims["exp"]:
+                raise
+            return Identity(session, cached.jwt, token)
+
+    async def _renew(
+        self, nodes: Nodes, token: str, previous: Held | None, *, is_revoked: bool, touch: bool
+    ) -> Identity:
+        authenticate = functools.partial(self._authenticate, nodes, touch=touch, session_token=token)
         try:
             if is_revoked:
                 raise _credential_error("session_revoked")
-            identity = self._accept(await authenticate(), token)
+            response = await authenticate()
+            identity = self._accept(response, token)
             if identity is None:
                 # The verifier has received a revocation or change that this node hasn't applied yet.
-                identity = self._accept(await authenticate(consistency="strict"), token)
+                response = await authenticate(consistency="strict")
+                identity = self._accept(response, token)
         except LoginRequired as error:
+            if previous is not None and previous.jwt:
+                self.fallback.record_rejection(previous.jwt, session_id_in(previous.jwt), error.code)
             rejection = Refusal(error.code, await _should_delete_cookie(nodes, self.breaker, token, error.code))
             self.memory.refuse(key_of(token), rejection)
             raise TokenRefused(rejection) from None
         if identity is None:
             raise _session_changing_error()
         self.memory.renew(key_of(token), previous, identity.jwt)
+        if touch:
+            self._schedule_renewal(token, response)
         return identity
 
     def _accept(self, response: SessionAnswer, token: str | None) -> Identity | None:
@@ -246,6 +344,11 @@ class Identifier:
         if code is not None:
             raise _credential_error(code)
         return session
+
+
+def _flight_key(credential: str, *, touch: bool) -> bytes:
+    """Requests and streams share separate calls, because a stream's call doesn't count as activity."""
+    return key_of(credential) + bytes([touch])
 
 
 def _is_signed(keys: Keys, jwt: str) -> bool:

@@ -72,6 +72,12 @@ class AsyncSession(Visitor):
         self.web = web
         self._nodes = nodes
 
+    @property
+    def jwt(self) -> str | None:
+        """The current JWT, for calls to other services."""
+        identity = self.state.read()
+        return self.web.identifier.current_jwt(identity) if identity else None
+
     @functools.cached_property
     def _refresh_tokens(self) -> RefreshTokens:
         return RefreshTokens(self.web.cookie, self.state)
@@ -236,8 +242,12 @@ class AsyncSession(Visitor):
 
     @Noted
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
-        """Revokes all of the user's sessions, except this one if ``keep_this`` is true."""
+        """Revokes all of the user's sessions, except this one if ``keep_this`` is true. An impersonator gets 403."""
         identity = self.state.logged_in()
+        if self.actor is not None:
+            raise RequestRefused(
+                "an impersonation session cannot log out the user's devices", code="insufficient_scope", status=403
+            )
         await self.web.identifier.confirm(self._nodes, identity)
         user_id = identity.session.user_id
         session_id = identity.session.session_id
@@ -297,7 +307,10 @@ class AsyncSession(Visitor):
 
     @Noted
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
-        """Changes the session's ``claims`` or ``attributes``. ``apply="now"`` invalidates earlier JWTs immediately."""
+        """Merges changes into ``claims`` or ``attributes``. To remove a key at any depth, set it to ``None``.
+
+        ``apply="now"`` invalidates earlier JWTs immediately.
+        """
         identity = self.state.logged_in()
         if changes.get("add_factor"):
             self._require_unsent_headers()
@@ -420,6 +433,8 @@ class AsyncSession(Visitor):
     def forget(self) -> None:
         """Internal. Treats the session as ended, and deletes the cookie."""
         identity = self.state.read()
+        if identity is not None:
+            self.web.identifier.fallback.record_rejection(identity.jwt, identity.session.session_id, "session_revoked")
         if identity is not None and identity.token is not None:
             self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_over=True))
         self.state.identity = None
