@@ -28,7 +28,8 @@ pub use routes::admin::policy::{AlgName, Exchange, LimitName, PolicyOverrides, d
 pub use routes::table::{ROUTES, openapi_document};
 pub use startup::StartupProgress;
 
-// Shared with scheduled backups.
+// Shared with the CLI.
+pub use format::percent::{percent_decode, percent_encode};
 
 // The demo page reuses the console's `programs.js`.
 pub use routes::console::assets::console_file;

@@ -147,10 +147,10 @@ fn client_can_use_every_standard_auth_method() {
     let session = create_session(node, &client, &json!({"user_id": "oauth-3"}));
     let token = format!("token={}", session.token);
     let basic = |id: &str, key: &str| format!("Basic {}", STANDARD.encode(format!("{id}:{key}")));
-    let percent_encode = |text: &str| {
+    let percent_encode = |text: &str| -> String {
         text.bytes()
-            .map(|byte| format!("%{byte:02X}"))
-            .collect::<String>()
+            .map(percent_encoding::percent_encode_byte)
+            .collect()
     };
     for header in [
         basic("oauth 50% client", &client.key),

@@ -1,6 +1,6 @@
 //! Parses the forms that OAuth clients send (RFC 6749, section 3.2).
 
-use super::query::percent_decode;
+use super::percent::percent_decode;
 use curfew_service::error::{Kind, Problem};
 
 pub(crate) const FORM_CONTENT_TYPE: &str = "application/x-www-form-urlencoded";

@@ -7,4 +7,5 @@ pub(crate) mod etag;
 pub(crate) mod form;
 pub(crate) mod header;
 pub(crate) mod pagination;
+pub(crate) mod percent;
 pub(crate) mod query;

@@ -1,6 +1,7 @@
 //! Parses query strings strictly, rejecting unknown parameters, repeated parameters, and
 //! credentials.
 
+pub(crate) use super::percent::percent_decode;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{contains_credential, sanitize_name};
 
@@ -105,26 +106,6 @@ fn is_credential(name: &str, value: &str) -> bool {
         .iter()
         .any(|known| name.eq_ignore_ascii_case(known));
     has_credential_name || contains_credential(name) || contains_credential(value)
-}
-
-/// Decodes percent-encoding strictly. Returns `None` if the input is malformed or not UTF-8.
-pub(crate) fn percent_decode(text: &str, plus_as_space: bool) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => hex_value(rest.next()?)? * 16 + hex_value(rest.next()?)?,
-            b'+' if plus_as_space => b' ',
-            literal => literal,
-        });
-    }
-    String::from_utf8(bytes).ok()
-}
-
-fn hex_value(digit: u8) -> Option<u8> {
-    char::from(digit)
-        .to_digit(16)
-        .and_then(|value| u8::try_from(value).ok())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use super::call::Call;
 use crate::format::form::Form;
 use crate::format::header::single_header;
-use crate::format::query::percent_decode;
+use crate::format::percent::percent_decode;
 use actix_web::http::header::AUTHORIZATION;
 use base64::Engine as _;
 use base64::alphabet::STANDARD;

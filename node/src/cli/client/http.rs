@@ -5,6 +5,7 @@ use super::trust::ServerTrust;
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::escape_text;
 use bytes::{Buf as _, Bytes};
+pub(crate) use curfew_http::percent_encode as encode_segment;
 use curfew_http::types::ProblemDocument;
 use curfew_verifier::{TlsFault, tls_fault};
 use reqwest::header::CONTENT_TYPE;
@@ -454,19 +455,6 @@ pub(crate) fn response_error(server: &ListenerUrl, status: u16, text: &str) -> C
 /// would send the request to another route.
 pub(crate) fn is_dot_segment(text: &str) -> bool {
     matches!(text, "." | "..")
-}
-
-/// Percent-encodes `text` as one path segment, or as the value of a query parameter.
-pub(crate) fn encode_segment(text: &str) -> String {
-    let mut segment = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            segment.push(char::from(byte));
-        } else {
-            segment.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    segment
 }
 
 /// Returns a readable error if `error` comes from TLS.

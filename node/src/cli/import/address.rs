@@ -2,6 +2,7 @@
 
 use super::super::error::CliError;
 use crate::cli::terminal::render::escape_text;
+use curfew_http::percent_decode;
 use reqwest::Url;
 use std::fmt;
 
@@ -66,7 +67,7 @@ impl RedisAddress {
         let endpoints: Option<Vec<_>> = endpoints.collect();
         let endpoints = endpoints.ok_or("has no valid host and port")?;
         let decode_component = |text: &str| {
-            let decoded = percent_decode(text).ok_or("is not percent-encoded UTF-8")?;
+            let decoded = percent_decode(text, false).ok_or("is not percent-encoded UTF-8")?;
             Ok::<_, &str>(Some(decoded).filter(|component| !component.is_empty()))
         };
         let path = url.path().trim_matches('/');
@@ -135,22 +136,6 @@ impl fmt::Display for Endpoint {
     }
 }
 
-fn percent_decode(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        rest = tail;
-        if *first == b'%' {
-            let digits = std::str::from_utf8(tail.get(..2)?).ok()?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            rest = &tail[2..];
-        } else {
-            bytes.push(*first);
-        }
-    }
-    String::from_utf8(bytes).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,6 +174,7 @@ mod tests {
             "redis://:hush@/0",
             "redis://:hush@x/sessions",
             "redis://:hush%f@x",
+            "redis://:hush%+f@x",
             "redis://:hush@x,y",
             "redis+sentinel://:hush@x",
             "redis+sentinel://:hush@x,/shop",

@@ -4,7 +4,7 @@
 //! often with a signature. The signature doesn't need to be verified here, because a random ID
 //! cannot be guessed.
 
-use crate::format::query::percent_decode;
+use crate::format::percent::percent_decode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_model::domain::SESSION_TOKEN_PREFIX;

@@ -6,6 +6,7 @@
 mod framework_cookies;
 
 use crate::format::header::single_header;
+use crate::format::percent::percent_encode;
 use crate::request::call::{Call, HandlerResult, set_debug_log_subject};
 use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
@@ -157,20 +158,6 @@ pub fn allow_response(user_id: &str, session_id: &str) -> HttpResponse {
         .insert_header(("X-Session-User", user))
         .insert_header(("X-Session-Id", session))
         .finish()
-}
-
-/// Encodes all but the unreserved characters (RFC 3986, section 2.3), so that any user ID is a
-/// valid header value.
-fn percent_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
 }
 
 /// Returns whether the credential's session is active in the local state. This is only a hint,
