@@ -1,7 +1,9 @@
 //! A node's two HTTP listeners. They respond while the node is still starting, and they finish
 //! in-flight requests when it stops.
 
-use crate::request::context::{ApiContext, ApiDeps, HttpSettings, sweep_response_cache};
+use crate::request::context::{
+    ApiContext, ApiDeps, BoundListener, HttpSettings, sweep_response_cache,
+};
 use crate::request::dispatch::handle_request;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
@@ -58,6 +60,7 @@ pub struct ListenerDeps {
 pub struct HttpListeners {
     dispatcher: Arc<Dispatcher>,
     servers: [RunningServer; 2],
+    bound: [BoundListener; 2],
     certificates: Arc<CertificateTracker>,
 }
 
@@ -97,6 +100,14 @@ impl HttpListeners {
         });
         let api_is_local = is_loopback(&api)? && !settings.api_is_proxied;
         let admin_is_local = is_loopback(&admin)? && !settings.admin_is_proxied;
+        let bound = [
+            (
+                api.local_addr()?,
+                api_tls.is_some() || settings.api_is_proxied,
+            ),
+            (admin.local_addr()?, settings.admin_has_tls),
+        ]
+        .map(|(address, has_tls)| BoundListener { address, has_tls });
         let api = listen(
             ListenerName::Api,
             api_is_local,
@@ -118,6 +129,7 @@ impl HttpListeners {
         Ok(Self {
             dispatcher,
             servers: [api, admin],
+            bound,
             certificates: Arc::new(certificates),
         })
     }
@@ -132,7 +144,7 @@ impl HttpListeners {
     /// which the other protocols share.
     pub fn open(&self, deps: ApiDeps) -> Arc<Service> {
         init_metrics();
-        let node = Arc::new(ApiContext::new(deps, self.certificates.clone()));
+        let node = Arc::new(ApiContext::new(deps, self.certificates.clone(), self.bound));
         health::register_health_source(&node);
         actix_web::rt::spawn(reindex_while_leading(Arc::downgrade(&node.service)));
         actix_web::rt::spawn(run_key_refresh_loop(Arc::downgrade(&node.service)));

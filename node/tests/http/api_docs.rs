@@ -32,7 +32,9 @@ fn parameters(operation: &Value) -> &[Value] {
 #[test]
 fn checked_in_openapi_document_is_up_to_date() {
     let path = format!("{REFERENCE_DIR}/openapi.json");
-    let served = format!("{:#}\n", node().get("/openapi.json").expect(200, "").body);
+    let served = format!("{:#}\n", node().get("/openapi.json").expect(200, "").body)
+        .replace(&node().api.to_string(), "127.0.0.1:7400")
+        .replace(&node().admin.to_string(), "127.0.0.1:7401");
     assert!(
         std::fs::read_to_string(&path).is_ok_and(|copy| copy == served),
         "docs/reference/openapi.json differs from /openapi.json; regenerate it with \
@@ -49,8 +51,8 @@ fn every_route_documents_its_scope_and_parameters() {
         let text = |field: &str| operation[field].as_str().unwrap_or_default();
         let summary = text("summary");
         assert!(
-            !summary.is_empty() && !summary.contains(". "),
-            "the summary of {name} must be one sentence"
+            (1..=32).contains(&summary.len()) && !summary.contains('.'),
+            "the summary of {name} must be a short title, such as \"Create a session\""
         );
         let scope = match route.access {
             RouteAccess::Scope(scope) | RouteAccess::Client(scope) | RouteAccess::Proxy(scope) => {
@@ -198,6 +200,22 @@ fn openapi_document_is_served() {
         schema["properties"]["user_id"]["type"],
         json!(["string", "null"])
     );
+}
+
+#[test]
+fn examples_use_the_addresses_of_the_serving_node() {
+    let (api, admin) = (node().api, node().admin);
+    for listener in [api, admin] {
+        let document = crate::client::send(listener, "GET", "/openapi.json", &[], b"").body;
+        assert_eq!(document["servers"][0]["url"], format!("http://{listener}"));
+        for (address, path) in [(api, "/v1/sessions"), (admin, "/admin/v1/api-keys")] {
+            let example = operation(&document, "POST", path)["x-codeSamples"].to_string();
+            assert!(
+                example.contains(&format!("'http://{address}{path}'")),
+                "{example}"
+            );
+        }
+    }
 }
 
 #[test]

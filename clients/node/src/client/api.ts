@@ -29,7 +29,10 @@ export interface components {
             /** @description The staff member's user ID. */
             user_id: string;
         };
-        /** @description When services must see the new claims. */
+        /**
+         * @description When services must see the new claims.
+         * @enum {string}
+         */
         Apply: "next_jwt" | "now";
         /**
          * Format: date-time
@@ -82,7 +85,10 @@ export interface components {
             /** @description How far the change must propagate before the node responds. Allowed only with `"apply": "now"`. The default is `quorum`. */
             confirm?: components["schemas"]["Confirm"];
         };
-        /** @description How far a revocation must propagate before the node responds. */
+        /**
+         * @description How far a revocation must propagate before the node responds.
+         * @enum {string}
+         */
         Confirm: "quorum" | "everywhere";
         /** @description Which nodes and verifiers have acknowledged a revocation. */
         Confirmation: {
@@ -105,7 +111,10 @@ export interface components {
             /** @description Nodes and verifiers that did not acknowledge the revocation. The request waited for their leases to expire, so they no longer accept the revoked credentials. */
             waited_for: components["schemas"]["WaitedFor"][];
         };
-        /** @description How up to date the response must be. */
+        /**
+         * @description How up to date the response must be.
+         * @enum {string}
+         */
         Consistency: "local" | "strict";
         /** @description A factor with which the user has authenticated. */
         FactorRequest: {
@@ -170,7 +179,13 @@ export interface components {
              *     When combined with `user_id`, this must be a registered application. The user's sessions are then revoked in that application and in the applications that share its users.
              */
             application?: string | null;
-            /** @description How far the revocation must propagate before the node responds. The default is `quorum`. */
+            /**
+             * @description How far the revocation must propagate before the node responds. The default is `quorum`.
+             *
+             *     With `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response is a stream of Server-Sent Events. If `Accept` also allows JSON, the node returns the regular response. While the request is in progress, `progress` events report which nodes and verifiers have acknowledged the revocation. The last event is either `ended`, which contains the regular response, or `problem`, which contains `status`, `code`, and `detail`. If neither event arrives, the connection has failed, and you should retry with the same `Idempotency-Key`.
+             *
+             *     A node handles up to 256 requests with `"confirm": "everywhere"` at a time. Additional requests wait for up to a second and then fail with 503 before anything is revoked. If you are retrying a revocation that was already applied, the status is 504 instead.
+             */
             confirm?: components["schemas"]["Confirm"] | null;
             /** @description If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them from its local state. */
             dry_run?: boolean | null;
@@ -236,9 +251,9 @@ export interface components {
             /** @description Takes the place of `session_token` in a session with rotation. A refresh includes it only if there is a successor; otherwise, keep the current token. */
             refresh_token?: string | null;
             session: components["schemas"]["SessionShape"];
-            /** @description Omitted for an anonymous session. */
+            /** @description A short-lived JWT to send to your services. Omitted for an anonymous session. */
             session_jwt?: string | null;
-            /** @description Included only when the session is created or when a new factor replaces the token. */
+            /** @description The secret to store in the user's cookie. Included only when the session is created or when a new factor replaces the token. */
             session_token?: string | null;
         };
         SessionPage: {

@@ -95,7 +95,7 @@ class StartRequest(TypedDict):
     has already ended, the new session starts without its data."""
 
 
-Consistency = Literal["local"] | Literal["strict"]
+Consistency = Literal["local", "strict"]
 """How up to date the response must be."""
 
 AcrName = Literal["aal1", "aal2", "aal3"]
@@ -137,10 +137,10 @@ class RefreshRequest(TypedDict):
     """The most recent refresh token that the client has received."""
 
 
-Apply = Literal["next_jwt"] | Literal["now"]
+Apply = Literal["next_jwt", "now"]
 """When services must see the new claims."""
 
-Confirm = Literal["quorum"] | Literal["everywhere"]
+Confirm = Literal["quorum", "everywhere"]
 """How far a revocation must propagate before the node responds."""
 
 
@@ -171,7 +171,16 @@ class RevokeRequest(TypedDict):
     `admin:write`.  When combined with `user_id`, this must be a registered application. The user's
     sessions are then revoked in that application and in the applications that share its users."""
     confirm: NotRequired[Confirm | None]
-    """How far the revocation must propagate before the node responds. The default is `quorum`."""
+    """How far the revocation must propagate before the node responds. The default is `quorum`.  With
+    `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response is a stream of
+    Server-Sent Events. If `Accept` also allows JSON, the node returns the regular response. While the
+    request is in progress, `progress` events report which nodes and verifiers have acknowledged the
+    revocation. The last event is either `ended`, which contains the regular response, or `problem`,
+    which contains `status`, `code`, and `detail`. If neither event arrives, the connection has failed,
+    and you should retry with the same `Idempotency-Key`.  A node handles up to 256 requests with
+    `"confirm": "everywhere"` at a time. Additional requests wait for up to a second and then fail with
+    503 before anything is revoked. If you are retrying a revocation that was already applied, the
+    status is 504 instead."""
     dry_run: NotRequired[bool | None]
     """If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them
     from its local state."""
@@ -347,9 +356,10 @@ class SessionAnswer(TypedDict):
     is a successor; otherwise, keep the current token."""
     session: Session
     session_jwt: NotRequired[str]
-    """Omitted for an anonymous session."""
+    """A short-lived JWT to send to your services. Omitted for an anonymous session."""
     session_token: NotRequired[str]
-    """Included only when the session is created or when a new factor replaces the token."""
+    """The secret to store in the user's cookie. Included only when the session is created or when a new
+    factor replaces the token."""
 
 
 class VerifierProgress(TypedDict):

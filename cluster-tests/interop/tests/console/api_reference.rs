@@ -26,6 +26,15 @@ fn api_reference_renders_without_external_requests() {
         ] {
             browser.wait_for_js(&format!("{PAGE_TEXT}.includes('{text}')"));
         }
+        browser.navigate(&format!("http://{address}/docs#post-/v1/sessions"));
+        for pattern in [
+            &format!("{}.v1.sessions", cluster.api(1)),
+            "Create a session.*Revoke sessions.*Explain a credential",
+            "The user ID, up to.*Custom claims.*A staff member who",
+        ] {
+            browser.wait_for_js(&format!("/{pattern}/s.test({PAGE_TEXT})"));
+        }
+        browser.wait_for_js(&format!("!{PAGE_TEXT}.includes('ANY OF')"));
         assert_eq!(browser.cross_origin_requests(), json!([]));
         assert_eq!(browser.console_errors(), Vec::<String>::new());
     }

@@ -2,7 +2,7 @@
 
 use super::context::ApiContext;
 use super::route::Route;
-use crate::format::query;
+use crate::format::percent::percent_decode;
 use actix_web::HttpRequest;
 use curfew_model::domain::{ApiKeyId, InvitationId, NodeId, SessionId};
 use curfew_service::audit::{AuditContext, CompletedCall};
@@ -86,7 +86,7 @@ fn path_with_ids(pattern: &str, path: &str, state: &State) -> String {
                 .strip_prefix('{')
                 .and_then(|rest| rest.strip_suffix('}'));
             let value = name
-                .zip(query::percent_decode(raw, false))
+                .zip(percent_decode(raw, false))
                 .filter(|(name, value)| is_id(name, value, state));
             value.map_or_else(|| pattern_segment.to_owned(), |(_, value)| value)
         });

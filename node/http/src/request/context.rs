@@ -14,6 +14,7 @@ use curfew_service::outbound::{OutboundClient, OutboundRules};
 use curfew_service::rejections::RejectionCounts;
 use curfew_service::service::{Service, SigningKeySource};
 use curfew_telemetry::Telemetry;
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, Weak};
@@ -72,6 +73,13 @@ pub struct ApiDeps {
     pub settings: HttpSettings,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct BoundListener {
+    pub(crate) address: SocketAddr,
+    /// Whether clients use HTTPS, directly or through a TLS proxy.
+    pub(crate) has_tls: bool,
+}
+
 /// State shared by all requests.
 pub(crate) struct ApiContext {
     pub(crate) service: Arc<Service>,
@@ -84,6 +92,8 @@ pub(crate) struct ApiContext {
     pub(crate) scan_permits: Arc<Semaphore>,
     pub(crate) receipt_quota: ReceiptQuota,
     pub(crate) certificates: Arc<CertificateTracker>,
+    /// The `api` and `admin` listeners, in that order.
+    pub(crate) listeners: [BoundListener; 2],
     /// When a client that cannot fail over last used this node's own address, or 0 if none has.
     pub(crate) used_directly_at: AtomicU64,
 }
@@ -97,7 +107,11 @@ impl Deref for ApiContext {
 }
 
 impl ApiContext {
-    pub(crate) fn new(deps: ApiDeps, certificates: Arc<CertificateTracker>) -> Self {
+    pub(crate) fn new(
+        deps: ApiDeps,
+        certificates: Arc<CertificateTracker>,
+        listeners: [BoundListener; 2],
+    ) -> Self {
         Self {
             service: Arc::new(Service {
                 cluster: deps.cluster,
@@ -124,6 +138,7 @@ impl ApiContext {
             scan_permits: Arc::new(Semaphore::new(SCANS_MAX)),
             receipt_quota: ReceiptQuota::default(),
             certificates,
+            listeners,
             used_directly_at: AtomicU64::new(0),
         }
     }

@@ -65,7 +65,9 @@ pub enum RouteAccess {
 pub struct Route {
     /// The route's tag in the OpenAPI document.
     pub(crate) group: &'static str,
-    /// The route's doc comment in the table: a summary, then the details.
+    /// A short name, such as "Create a session".
+    pub(crate) title: &'static str,
+    /// The route's doc comment in the table.
     pub(crate) description: &'static str,
     /// `GET` routes also serve `HEAD`.
     pub method: Method,

@@ -1,8 +1,8 @@
 //! The route table. Each entry specifies the method, path, listeners, required access, effect on
 //! the state, query parameters, handler, and request and response types.
 //!
-//! The doc comments in the table become the descriptions in the OpenAPI document, and the first
-//! paragraph of each route is its summary. The doc comments on the types describe their fields.
+//! The doc comments in the table become the descriptions in the OpenAPI document, and each
+//! route's title is its summary. The doc comments on the types describe their fields.
 //!
 //! Paths that are not in the table return 404. Tests call every route without a key and with a key
 //! that lacks the required scope.
@@ -70,8 +70,8 @@ macro_rules! routes {
     (limit) => { BodyLimit::Standard };
     (limit $limit:ident) => { BodyLimit::$limit };
     ($( $(#[doc = $group_doc:literal])+ $group:literal { $(
-        $(#[doc = $doc:literal])+
-        $method:ident $pattern:literal $listeners:ident $access:expr, $effect:ident, [$($parameter:literal)*]
+        $(#[doc = $doc:literal])*
+        $title:literal: $method:ident $pattern:literal $listeners:ident $access:expr, $effect:ident, [$($parameter:literal)*]
         => $handler:path $(, takes $takes:ty)? $(, may take $may_take:ty)? $(, up to $limit:ident)?,
         returns $status:literal $($response:ty)? $(, or [$($error:ident)+])?;
     )+ } )+) => {
@@ -82,7 +82,8 @@ macro_rules! routes {
         /// Otherwise, the first one wins.
         pub static ROUTES: &[Route] = &[$($( Route {
             group: $group,
-            description: concat!($($doc, "\n"),+),
+            title: $title,
+            description: concat!($($doc, "\n"),*),
             method: Method::$method,
             pattern: $pattern,
             listeners: $listeners,
@@ -110,12 +111,13 @@ use RouteAccess::{AnyKey, Client, Metrics, Open, Provider, Proxy, Scope as Needs
 routes! {
     /// Create, validate, update, and revoke sessions.
     "Sessions" {
-        /// Creates a session after a login.
+        /// Call this after your application has verified the user's identity. Only `user_id` is
+        /// needed. The response contains a session token and a short-lived JWT for your services.
         ///
         /// The session token is returned only in this response, so store it in the user's cookie.
         /// If the user has reached the policy's session limit, the node either evicts the oldest
         /// session or rejects the request, depending on the policy.
-        POST "/v1/sessions" API Needs(SessionsWrite), Write, []
+        "Create a session": POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::CreateSession>,
             takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
             or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
@@ -124,10 +126,11 @@ routes! {
         /// Validates a credential and returns its session and a fresh JWT.
         ///
         /// Use it to check a session token, to verify a JWT, or to renew a JWT that has expired.
+        /// To extend the session itself, add `extend_seconds`.
         ///
         /// An anonymous session also returns 200, but it has no user and no JWT, so check
         /// `session.user_id` as well as the status.
-        POST "/v1/sessions/authenticate" API Needs(SessionsRead), Read, []
+        "Validate or renew a session": POST "/v1/sessions/authenticate" API Needs(SessionsRead), Read, []
             => sessions::authenticate,
             takes AuthenticateRequest, returns 200 SessionResponse<'static>,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate
@@ -142,69 +145,54 @@ routes! {
         /// If the response contains `refresh_token`, store it in place of the current token. A retired
         /// token revokes its session and returns 401 `refresh_token_reused`. The request is always safe
         /// to retry, and `Idempotency-Key` is ignored.
-        POST "/v1/sessions/refresh" API Needs(SessionsWrite), Read, []
+        "Exchange a refresh token": POST "/v1/sessions/refresh" API Needs(SessionsWrite), Read, []
             => sessions::refresh,
             takes RefreshRequest, returns 200 SessionResponse<'static>,
             or [TokenInvalid RefreshTokenReused SessionNotFound SessionRevoked SessionExpired
                 SigningKeysUnavailable NoLeader OutcomeUnknown];
 
-        /// Revokes sessions, such as for a logout.
+        /// To log a user out, send their `session_token`. To log them out on every device, send
+        /// `user_id` instead.
         ///
         /// An unknown or ended session is not an error, and it is not counted in `revoked`. The
         /// `consistency` parameter is allowed only in a dry run, where it defaults to `strict`.
         ///
-        /// With `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response
-        /// is a stream of Server-Sent Events. If `Accept` also allows JSON, the node returns the
-        /// regular response. While the request is in progress, `progress` events report which nodes
-        /// and verifiers have acknowledged the revocation. The last event is either `ended`, which
-        /// contains the regular response, or `problem`, which contains `status`, `code`, and
-        /// `detail`. If neither event arrives, the connection has failed, and you should retry with
-        /// the same `Idempotency-Key`.
-        ///
-        /// A node handles up to 256 requests with `"confirm": "everywhere"` at a time. Additional
-        /// requests wait for up to a second and then fail with 503 before anything is revoked. If
-        /// you are retrying a revocation that was already applied, the status is 504 instead.
-        ///
         /// If `session_id` cannot be a session ID, for example because it is a user ID or a token,
         /// the response explains the mistake in `warnings`. The same applies to `POST
         /// /v1/devices/end`.
-        POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
+        "Revoke sessions": POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
             => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse;
 
         /// Explains why a session or credential is accepted or rejected.
-        POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
+        "Explain a credential": POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ExplainSession>,
             takes ExplainRequest, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
         /// Returns the rule that ended or will end a session.
-        GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
+        "Explain a session": GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ExplainSession>, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
         /// Returns a session, even if it has ended.
-        GET "/v1/sessions/{session_id}" BOTH Needs(SessionsRead), Read, ["consistency"]
+        "Get a session": GET "/v1/sessions/{session_id}" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowSession>, returns 200 SessionResponse<'static>, or [UnknownSession];
 
         /// Updates a session's attributes and claims, or adds a factor.
         ///
         /// With `"apply": "now"`, the response also includes `index`, `position`, `elapsed_ms`, and
         /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
-        PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
+        "Update a session": PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::UpdateSession>,
             takes ChangeRequest, returns 200 SessionResponse<'static>,
             or [UnknownSession SessionEnded VersionMismatch];
 
-        /// Revokes a session.
-        ///
         /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
-        DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
+        "Revoke a session by ID": DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
             => write::<sessions::DeleteSession>,
             may take EndRequest, returns 200 RevokeResponse, or [VersionMismatch];
 
-        /// Returns a session's data.
-        ///
         /// `ETag` contains the version of the data. If the session has no data or has ended, the
         /// node returns 404 `data_not_found`.
-        GET "/v1/sessions/{session_id}/data" API Needs(SessionsRead), Read, ["consistency"]
+        "Get session data": GET "/v1/sessions/{session_id}/data" API Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowData>, returns 200, or [UnknownSession NoData];
 
         /// Stores the request body as the session's data.
@@ -216,13 +204,14 @@ routes! {
         ///
         /// You cannot change the user of a session that was stored through the `redis` listener. If
         /// the data identifies a different user, the node returns 409.
-        PUT "/v1/sessions/{session_id}/data" API Needs(SessionsWrite), Write, []
+        "Store session data": PUT "/v1/sessions/{session_id}/data" API Needs(SessionsWrite), Write, []
             => write::<sessions::StoreData>,
             up to Data, returns 204,
             or [UnknownSession SessionEnded VersionMismatch UnsupportedMediaType];
 
         /// Lists a user's sessions, oldest first.
-        GET "/v1/users/{user_id}/sessions" BOTH Needs(SessionsRead), Read, ["status" "limit" "cursor" "consistency"]
+        "List a user's sessions": GET "/v1/users/{user_id}/sessions" BOTH Needs(SessionsRead), Read,
+            ["status" "limit" "cursor" "consistency"]
             => read::<sessions::ListSessions>, returns 200 SessionPage<'static>;
 
         /// Lists a user's sessions, with the user ID in the query string.
@@ -230,7 +219,8 @@ routes! {
         /// The response is the same as for `GET /v1/users/{user_id}/sessions`. Use this route for
         /// the user IDs `.` and `..`, which browsers, many URL libraries, and some proxies remove
         /// from paths, even when encoded as `%2E%2E`.
-        GET "/v1/users/sessions" BOTH Needs(SessionsRead), Read, ["user_id" "status" "limit" "cursor" "consistency"]
+        "List sessions by query": GET "/v1/users/sessions" BOTH Needs(SessionsRead), Read,
+            ["user_id" "status" "limit" "cursor" "consistency"]
             => read::<sessions::ListSessions>, returns 200 SessionPage<'static>;
     }
 
@@ -248,7 +238,7 @@ routes! {
         ///
         /// The list is not paginated. If the user has more than 1,000 sessions, it contains a
         /// subset of the newest ones.
-        GET "/v1/devices" API User, Read, ["limit" "consistency"]
+        "List devices": GET "/v1/devices" API User, Read, ["limit" "consistency"]
             => read::<sessions::ListDevices>, returns 200 DeviceList;
 
         /// Logs out one device, or all devices except the caller's.
@@ -256,7 +246,7 @@ routes! {
         /// An unknown session or another user's session is not an error, and it is not counted in
         /// `revoked`. The revocation's reason is `ended by the user`. A session can revoke itself,
         /// in which case a retry of the request returns 401 `session_revoked`.
-        POST "/v1/devices/end" API User, Write, []
+        "Log out devices": POST "/v1/devices/end" API User, Write, []
             => write::<sessions::RevokeDevices>, takes EndDevicesRequest, returns 200 RevokeResponse;
     }
 
@@ -269,13 +259,15 @@ routes! {
         ///
         /// `consistency` defaults to `local`. A stale node also responds, with `fresh` set to
         /// `false`.
-        GET "/v1/revocations" BOTH Needs(RevocationsRead), Read, ["after" "limit" "cursor" "nonce" "consistency"]
+        "List revocations": GET "/v1/revocations" BOTH Needs(RevocationsRead), Read,
+            ["after" "limit" "cursor" "nonce" "consistency"]
             => revocations::list, returns 200 RevocationList;
 
         /// Streams revocations as Server-Sent Events.
         ///
         /// The `Last-Event-ID` header has the same effect as `after`.
-        GET "/v1/revocations/stream" API Needs(RevocationsRead), Immediate, ["after" "ack" "stale" "accept_seconds" "nonce"]
+        "Stream revocations": GET "/v1/revocations/stream" API Needs(RevocationsRead), Immediate,
+            ["after" "ack" "stale" "accept_seconds" "nonce"]
             => revocations::stream, returns 200, or [TooManyStreams];
 
         /// Lists everything that ended after a position, for use when restoring a backup.
@@ -287,28 +279,25 @@ routes! {
         /// The node returns 409 `conflict` if the cluster no longer has everything since `after`,
         /// if it does not recognize that position, or if there have been more than 100,000
         /// revocations or 500,000 changed sessions. In these cases, create a new backup.
-        GET "/v1/revocations/export" API Needs(RevocationsRead), Read, ["after" "until"]
+        "Export revocations": GET "/v1/revocations/export" API Needs(RevocationsRead), Read, ["after" "until"]
             => admin::export::export, returns 200 ExportPart, or [Conflict];
 
         /// Acknowledges that a verifier has applied the revocations up to an index.
-        POST "/v1/revocations/ack" API Needs(RevocationsRead), Immediate, []
+        "Acknowledge revocations": POST "/v1/revocations/ack" API Needs(RevocationsRead), Immediate, []
             => revocations::ack,
             takes AckRequest, returns 200 AckResponse, or [UnknownSubscriber];
 
-        /// Returns the public keys.
-        ///
         /// Cross-origin requests from web pages are allowed.
-        GET "/.well-known/jwks.json" API Open, Immediate, ["alg"]
+        "List public keys": GET "/.well-known/jwks.json" API Open, Immediate, ["alg"]
             => oauth::jwks::jwks, returns 200 Map<String, Value>, or [SigningKeysUnavailable];
 
-        /// Returns one public key as PEM.
-        GET "/keys/{kid}.pem" API Open, Immediate, []
+        "Get a public key as PEM": GET "/keys/{kid}.pem" API Open, Immediate, []
             => oauth::jwks::pem, returns 200, or [UnknownSigningKey SigningKeysUnavailable];
 
         /// Returns the cluster's CA certificate.
         ///
         /// If the cluster has no CA, the node returns 404 `ca_not_found`.
-        GET "/ca.pem" BOTH Open, Immediate, []
+        "Get the CA certificate": GET "/ca.pem" BOTH Open, Immediate, []
             => ca::pem, returns 200, or [NoCa];
     }
 
@@ -327,13 +316,13 @@ routes! {
         /// also served at `/.well-known/oauth-authorization-server/id` and
         /// `/id/.well-known/oauth-authorization-server`. All `api` routes are also served under
         /// `/id`, so a proxy can forward the path unchanged.
-        GET "/.well-known/oauth-authorization-server" API Open, Immediate, []
+        "Get OAuth metadata": GET "/.well-known/oauth-authorization-server" API Open, Immediate, []
             => oauth::endpoints::metadata, returns 200 Metadata<'static>, or [NotFormed];
 
         /// Returns the issuer's metadata at the OpenID Connect discovery path.
         ///
         /// This route is also served under the issuer's path.
-        GET "/.well-known/openid-configuration" API Open, Immediate, []
+        "Get OpenID metadata": GET "/.well-known/openid-configuration" API Open, Immediate, []
             => oauth::endpoints::metadata, returns 200 Metadata<'static>, or [NotFormed];
 
         /// Returns whether a JWT or session token is valid, along with its claims (RFC 7662).
@@ -345,7 +334,7 @@ routes! {
         /// if the session is not for your application. Your API key's application must either have
         /// created the session or be in its `audience`. A registered application must have created
         /// the session.
-        POST "/oauth2/introspect" API Client(SessionsRead), Read, ["consistency"]
+        "Introspect a token": POST "/oauth2/introspect" API Client(SessionsRead), Read, ["consistency"]
             => oauth::endpoints::introspect, returns 200 IntrospectionResponse;
 
         /// Revokes the session that a JWT or session token belongs to (RFC 7009).
@@ -353,7 +342,7 @@ routes! {
         /// The node returns 200 even for an unknown credential. It returns 400
         /// `unauthorized_client` if the session is not for your application, using the same rule as
         /// `POST /oauth2/introspect`.
-        POST "/oauth2/revoke" API Client(SessionsRevoke), Write, []
+        "Revoke a token": POST "/oauth2/revoke" API Client(SessionsRevoke), Write, []
             => write::<oauth::endpoints::RevokeToken>, returns 200 IntrospectionResponse, or [ForeignToken];
     }
 
@@ -381,7 +370,7 @@ routes! {
         ///
         /// `curfew verifier` serves the same route at `/forward-auth` without contacting a node for
         /// each request.
-        GET "/v1/forward-auth" API Proxy(SessionsRead), Immediate, []
+        "Authorize a proxied request": GET "/v1/forward-auth" API Proxy(SessionsRead), Immediate, []
             => forward_auth::authorize, returns 200;
     }
 
@@ -395,88 +384,88 @@ routes! {
         /// matches the token, the node fetches the provider's keys, at most once every 10 s.
         /// Between fetches, it responds immediately and checks the token again after the next
         /// fetch.
-        POST "/v1/providers/{provider}/logout" API Provider, Immediate, [] => providers::logout, returns 200;
+        "Receive a provider logout": POST "/v1/providers/{provider}/logout" API Provider, Immediate, []
+            => providers::logout, returns 200;
         /// Receives a Shared Signals Security Event Token (RFC 8935).
         ///
         /// The node handles it like a logout token. Events that do not revoke a session are also
         /// acknowledged.
-        POST "/v1/providers/{provider}/events" API Provider, Immediate, [] => providers::events, returns 202;
-        /// Lists the providers.
-        GET "/admin/v1/providers" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Receive a security event": POST "/v1/providers/{provider}/events" API Provider, Immediate, []
+            => providers::events, returns 202;
+        "List providers": GET "/admin/v1/providers" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::providers::list, returns 200 ProviderList;
-        /// Adds a provider.
-        ///
         /// Also requires the `sessions:revoke` scope. The node fetches the provider's metadata and
         /// keys, and returns 400 if it cannot. The leader then links the stored sessions that
         /// contain an ID token. If a provider with the same name, issuer, client ID, and
         /// application exists, its settings are replaced.
-        POST "/admin/v1/providers" ADMIN Needs(AdminWrite), StrictWrite, [] => write::<admin::providers::AddProvider>,
+        "Add a provider": POST "/admin/v1/providers" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::providers::AddProvider>,
             takes ProviderRequest, returns 201 AddProviderResponse, or [UnknownApplication];
-        /// Removes a provider.
-        ///
         /// Sessions keep their links, which take effect again if you add a provider with the same
         /// issuer, client ID, and application.
-        DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Remove a provider": DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::providers::RemoveProvider>, returns 200 WritePosition, or [UnknownProvider];
         /// Lists the webhooks, without their secrets.
-        GET "/admin/v1/webhooks" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "List webhooks": GET "/admin/v1/webhooks" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::webhooks::ListWebhooks>, returns 200 WebhookList;
-        /// Adds a webhook.
-        ///
         /// Also requires the `revocations:read` scope. The receiver is notified of all subsequent
         /// revocations.
-        POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, [] => write::<admin::webhooks::AddWebhook>,
+        "Add a webhook": POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::webhooks::AddWebhook>,
             takes WebhookRequest, returns 201 WebhookSecretResponse, or [UnknownApplication];
         /// Removes a webhook and its queued messages.
-        DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Remove a webhook": DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhooks::RemoveWebhook>, returns 200 WritePosition, or [UnknownWebhook];
         /// Sends a `webhook.test` message from the node that handles the request.
-        POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Immediate, [] => admin::webhooks::test,
+        "Test a webhook": POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Immediate, []
+            => admin::webhooks::test,
             may take EmptyRequest, returns 200 WebhookTestResponse, or [UnknownWebhook];
-        /// Rotates a webhook's secret.
-        ///
         /// Also requires the `revocations:read` scope. For one day, messages are also signed with
         /// the previous secret.
-        POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Rotate a webhook secret": POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhooks::RotateWebhookSecret>, may take EmptyRequest, returns 200 WebhookSecretResponse, or [UnknownWebhook];
         /// Replaces a webhook's custom headers, such as `Authorization`.
-        POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Set webhook headers": POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhook_messages::SetWebhookHeaders>, takes WebhookHeadersRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
         /// Returns the next messages that a webhook will deliver.
         ///
         /// Also requires the `revocations:read` scope.
-        GET "/admin/v1/webhooks/{webhook}/next" ADMIN Needs(AdminRead), Read, [] => admin::webhook_messages::next,
+        "List queued messages": GET "/admin/v1/webhooks/{webhook}/next" ADMIN Needs(AdminRead), Read, []
+            => admin::webhook_messages::next,
             returns 200 NextMessages, or [UnknownWebhook];
         /// Skips a webhook's next messages.
         ///
         /// The receiver is then sent an `events.dropped` message.
-        POST "/admin/v1/webhooks/{webhook}/skip" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Skip queued messages": POST "/admin/v1/webhooks/{webhook}/skip" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhook_messages::SkipMessage>, takes SkipRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
         /// Resumes a webhook that is paused or waiting to retry.
-        POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Resume a webhook": POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhooks::ResumeWebhook>, may take EmptyRequest, returns 200 WritePosition, or [UnknownWebhook];
     }
 
     /// Probes, findings, metrics, and this reference.
     "Health" {
         /// Identifies the service and links to the API reference.
-        GET "/" BOTH Open, Immediate, []
+        "Identify the service": GET "/" BOTH Open, Immediate, []
             => openapi::pages::service_info, returns 200 openapi::pages::ServiceInfo;
 
         /// Returns the API reference as a web page.
-        GET "/docs" BOTH Open, Immediate, [] => openapi::pages::reference, returns 200;
+        "Get the API reference": GET "/docs" BOTH Open, Immediate, [] => openapi::pages::reference, returns 200;
 
         /// Returns the script that renders the API reference.
-        GET "/docs/rapidoc.js" BOTH Open, Immediate, [] => openapi::pages::renderer, returns 200;
+        "Get the reference renderer": GET "/docs/rapidoc.js" BOTH Open, Immediate, []
+            => openapi::pages::renderer, returns 200;
+
+        "Get the reference script": GET "/docs/page.js" BOTH Open, Immediate, [] => openapi::pages::script, returns 200;
 
         /// Returns this API's OpenAPI 3.1 document, for tools that generate clients.
-        GET "/openapi.json" BOTH Open, Immediate, []
+        "Get the OpenAPI document": GET "/openapi.json" BOTH Open, Immediate, []
             => get_openapi, returns 200 Map<String, Value>;
 
         /// Returns 200 while the process is running.
         ///
         /// `?verbose` has no effect.
-        GET "/livez" BOTH Open, Immediate, ["verbose"]
+        "Check liveness": GET "/livez" BOTH Open, Immediate, ["verbose"]
             => health::livez, returns 200 Readiness;
 
         /// Returns 200 if this node is ready to serve requests, and 503 otherwise.
@@ -484,7 +473,7 @@ routes! {
         /// `?verbose` includes the individual conditions. If other machines can reach the listener,
         /// directly or through a proxy, the conditions are included only for an API key with the
         /// `admin:read` scope.
-        GET "/readyz" BOTH Open, Immediate, ["verbose"]
+        "Check readiness": GET "/readyz" BOTH Open, Immediate, ["verbose"]
             => health::readyz, returns 200 Readiness, or [ApiKeyInvalid InsufficientScope];
 
         /// Returns the findings that are relevant to an API key, and the information that
@@ -492,7 +481,7 @@ routes! {
         ///
         /// A stale node also responds. Without `admin:read`, the response omits other applications,
         /// peer addresses, and the error messages reported by members.
-        GET "/v1/findings" BOTH AnyKey, Immediate, []
+        "List findings": GET "/v1/findings" BOTH AnyKey, Immediate, []
             => checkup::get_findings, returns 200 Checkup;
 
         /// Returns the same response as `GET /v1/findings`, without `key` or the findings about
@@ -502,41 +491,44 @@ routes! {
         /// requires an API key with the `admin:read` scope. However, because a stale node rejects
         /// all console sessions, it returns its findings to any caller. That response omits `nodes`
         /// and the details that require `admin:read`.
-        GET "/verdict" ADMIN Open, Immediate, []
+        "Get the health verdict": GET "/verdict" ADMIN Open, Immediate, []
             => checkup::get_verdict,
             returns 200 Checkup, or [ApiKeyMissing ApiKeyInvalid InsufficientScope];
 
         /// Returns metrics in the Prometheus text format.
         ///
         /// If `admin.metrics_public` is enabled, no API key is required.
-        GET "/metrics" ADMIN Metrics, Immediate, []
+        "Get metrics": GET "/metrics" ADMIN Metrics, Immediate, []
             => health::metrics, returns 200;
+
+        /// Returns this node's session actor counters.
+        "Get actor counters": GET "/admin/v1/actors" ADMIN Needs(AdminRead), Immediate, []
+            => admin::cluster::get_actor_stats, returns 200 ActorStatsView;
     }
 
     /// The console's cookie represents the API key that was used to sign in. The node accepts the
     /// cookie only on the `admin` listener, only in requests from the console's own page, and only
     /// if there is no `Authorization` header.
     "Console" {
-        /// Returns the console page.
-        GET "/console" ADMIN Open, Immediate, []
+        "Get the console page": GET "/console" ADMIN Open, Immediate, []
             => console::assets::page, returns 200;
 
         /// Signs in by exchanging an API key for a cookie.
         ///
         /// Only the console page can call this route. Other clients use the API key directly.
-        POST "/console/session" ADMIN Needs(AdminRead), Write, []
+        "Sign in": POST "/console/session" ADMIN Needs(AdminRead), Write, []
             => write::<console::sign_in::SignIn>, may take EmptyRequest, returns 201 SignInResponse<'static>;
 
         /// Returns the API key's name, ID, and scopes.
-        GET "/console/session" ADMIN Needs(AdminRead), Immediate, []
+        "Get the signed-in key": GET "/console/session" ADMIN Needs(AdminRead), Immediate, []
             => console::sign_in::current_session, returns 200 SignInResponse<'static>;
 
         /// Signs out by revoking the cookie's session.
-        DELETE "/console/session" ADMIN Needs(AdminRead), Write, []
+        "Sign out": DELETE "/console/session" ADMIN Needs(AdminRead), Write, []
             => write::<console::sign_in::SignOut>, returns 200 SignInResponse<'static>;
 
         /// Returns one of the console's static files.
-        GET "/console/{file}" ADMIN Open, Immediate, []
+        "Get a console file": GET "/console/{file}" ADMIN Open, Immediate, []
             => console::assets::file, returns 200, or [NoRoute];
     }
 
@@ -546,35 +538,35 @@ routes! {
         ///
         /// `consistency` defaults to `local`, in which case the node responds even if there is no
         /// leader.
-        GET "/admin/v1/cluster" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Get cluster status": GET "/admin/v1/cluster" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::cluster::get_status, returns 200 ClusterView;
 
         /// Immediately tries to form the cluster described in this node's settings.
         ///
         /// The node also does this automatically. If a precondition is not met, the node returns
         /// 409 with the reason.
-        POST "/admin/v1/cluster/init" ADMIN Needs(AdminMembers), ClusterChange, []
+        "Form the cluster": POST "/admin/v1/cluster/init" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::FormCluster>, may take EmptyRequest, returns 200 ClusterView;
 
         /// Adds a node as a learner, which does not vote.
-        POST "/admin/v1/cluster/members" ADMIN Needs(AdminMembers), ClusterChange, []
+        "Add a member": POST "/admin/v1/cluster/members" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AddMember>,
             takes NewMemberRequest, returns 202 MembershipChangeResponse;
 
         /// Promotes a learner to a voter.
-        POST "/admin/v1/cluster/members/{id}/promote" ADMIN Needs(AdminMembers), ClusterChange, []
+        "Promote a member": POST "/admin/v1/cluster/members/{id}/promote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::PromoteMember>,
             may take EmptyRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Demotes a voter to a learner.
-        POST "/admin/v1/cluster/members/{id}/demote" ADMIN Needs(AdminMembers), ClusterChange, []
+        "Demote a member": POST "/admin/v1/cluster/members/{id}/demote" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::DemoteMember>,
             may take EmptyRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Replaces a member with another node.
         ///
         /// The replaced member leaves the cluster.
-        POST "/admin/v1/cluster/members/{id}/replace" ADMIN Needs(AdminMembers), ClusterChange, []
+        "Replace a member": POST "/admin/v1/cluster/members/{id}/replace" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::ReplaceMember>,
             takes ReplaceRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
@@ -583,42 +575,39 @@ routes! {
         /// The node is assigned a new ID, which is returned in `member`. If it has the same address
         /// as an unresponsive member, the cluster removes that member. If no such node asks to join
         /// within 10 s, the response is 409.
-        POST "/admin/v1/cluster/members/{id}/admit" ADMIN Needs(AdminMembers), ClusterChange, []
+        "Readmit a node": POST "/admin/v1/cluster/members/{id}/admit" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::AdmitNode>,
             may take EmptyRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
-        /// Removes a member.
-        ///
-        /// Its ID can never be reused.
-        DELETE "/admin/v1/cluster/members/{id}" ADMIN Needs(AdminMembers), ClusterChange, []
+        /// The member's ID can never be reused.
+        "Remove a member": DELETE "/admin/v1/cluster/members/{id}" ADMIN Needs(AdminMembers), ClusterChange, []
             => write::<admin::cluster::RemoveMember>,
             returns 200 MembershipChangeResponse, or [UnknownMember];
 
-        /// Lists the invitations.
-        GET "/admin/v1/cluster/invitations" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "List invitations": GET "/admin/v1/cluster/invitations" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::invitations::ListInvitations>, returns 200 InvitationList;
 
         /// Creates an invitation that lets new nodes join with `curfew join`.
         ///
         /// The API key must have every scope, because a member has full access to the cluster.
-        POST "/admin/v1/cluster/invitations" ADMIN Needs(AdminMembers), StrictWrite, []
+        "Create an invitation": POST "/admin/v1/cluster/invitations" ADMIN Needs(AdminMembers), StrictWrite, []
             => write::<admin::invitations::CreateInvitation>,
             may take InviteRequest, returns 201 InviteResponse;
 
-        /// Revokes an invitation.
-        DELETE "/admin/v1/cluster/invitations/{invitation_id}" ADMIN Needs(AdminMembers), Write, []
+        "Revoke an invitation": DELETE "/admin/v1/cluster/invitations/{invitation_id}" ADMIN Needs(AdminMembers), Write,
+            []
             => write::<admin::invitations::RevokeInvitation>,
             returns 200 WritePosition, or [UnknownInvitation];
 
         /// Transfers leadership to another voter.
         ///
         /// The transfer times out after 2 s, or later if the nodes are far apart.
-        POST "/admin/v1/cluster/leader/transfer" ADMIN Needs(AdminWrite), ClusterChange, []
+        "Transfer leadership": POST "/admin/v1/cluster/leader/transfer" ADMIN Needs(AdminWrite), ClusterChange, []
             => write::<admin::cluster::TransferLeadership>,
             may take TransferRequest, returns 200 MembershipChangeResponse, or [UnknownMember];
 
         /// Creates a snapshot on the node that handles the request.
-        POST "/admin/v1/cluster/snapshots" ADMIN Needs(AdminWrite), ClusterChange, []
+        "Create a snapshot": POST "/admin/v1/cluster/snapshots" ADMIN Needs(AdminWrite), ClusterChange, []
             => write::<admin::cluster::BuildSnapshot>, may take EmptyRequest, returns 200 BuildSnapshotResponse;
     }
 
@@ -629,15 +618,15 @@ routes! {
         /// If you lower `max_staleness_ms` or `leeway_seconds`, Curfew honors the previous value
         /// until the leases and JWTs that rely on it expire. In the meantime, the response shows
         /// that value under `lingering`.
-        GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Get the policy": GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::policy::ShowPolicy>, returns 200 PolicyResponse<PolicyView<'static>>;
 
         /// Lists each setting's purpose, unit, bounds, and whether it can be `null`.
-        GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
+        "List policy settings": GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
             => admin::policy::settings, returns 200 SettingList;
 
         /// An alias for `PATCH`, for older clients.
-        PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Update the policy with PUT": PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
             takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
 
@@ -647,85 +636,32 @@ routes! {
         /// member runs an earlier release, `issuer`, `jwt_typ`, and `audit_entries_max` must each
         /// be changed in a separate request. Combining one of them with other changes returns 409
         /// `conflict`.
-        PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Update the policy": PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
             takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
     }
 
-    /// Signing keys, the CA, applications, API keys, cluster secrets, backups, imports and the
-    /// audit log.
-    "Keys" {
-        /// Lists the signing keys, without their private keys.
-        ///
-        /// The cluster retains up to 32 retired or withdrawn keys.
-        GET "/admin/v1/keys" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::keys::keyring::ListSigningKeys>, returns 200 KeyringView;
-
-        /// Rotates to the next signing key.
-        ///
-        /// At most 64 signing keys can be in use. At that limit, Curfew retires the oldest key
-        /// whose JWTs have all expired. If there is no such key, the rotation fails with 503. The
-        /// limit never prevents you from withdrawing a key.
-        POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::keyring::RotateKey>,
-            may take RotateRequest, returns 200 KeyringChangeResponse, or [NextKeyTooYoung];
-
-        /// Withdraws a signing key after a leak.
-        ///
-        /// Nodes and verifiers then reject all JWTs signed with that key.
-        POST "/admin/v1/keys/{kid}/withdraw" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::keyring::WithdrawKey>,
-            may take WithdrawRequest, returns 200 KeyringChangeResponse, or [UnknownSigningKey];
-
-        /// Lists the CAs.
-        GET "/admin/v1/ca" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::keys::ca::ShowCa>, returns 200 CaList;
-
-        /// Adds the next CA and returns the list of CAs.
-        ///
-        /// To rotate the CA, call `add`, `activate`, and `retire`, in that order. A step that is
-        /// out of order returns 409 `conflict`.
-        POST "/admin/v1/ca/add" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::AddCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
-
-        /// Activates the next CA for signing certificates.
-        POST "/admin/v1/ca/activate" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::ActivateCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
-
-        /// Deletes the previous CA.
-        POST "/admin/v1/ca/retire" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::RetireCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
-
-        /// Deletes all CAs.
-        ///
-        /// The nodes then create a new CA.
-        POST "/admin/v1/ca/reset" ADMIN Needs(AdminKeys), StrictWrite, []
-            => write::<admin::keys::ca::ResetCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
-
-        /// Lists the applications.
-        GET "/admin/v1/applications" ADMIN Needs(AdminRead), Read, ["consistency"]
+    /// Register the applications that share the cluster, and configure their stored sessions.
+    "Applications" {
+        "List applications": GET "/admin/v1/applications" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::applications::list, returns 200 ApplicationList;
 
         /// Registers an application and creates its first API key.
         ///
         /// Your key must also have the four scopes that are granted to the new key:
         /// `sessions:read`, `sessions:write`, `sessions:revoke`, and `revocations:read`.
-        POST "/admin/v1/applications" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Register an application": POST "/admin/v1/applications" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::applications::CreateApplication>,
             takes ApplicationRequest, returns 201 ApplicationResponse, or [UnknownApplication];
 
-        /// Returns an application.
-        ///
-        /// Its `connection` contains `YOUR_API_KEY` in place of the key.
-        GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
+        /// The response's `connection` contains `YOUR_API_KEY` in place of the key.
+        "Get an application": GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::applications::ShowApplication>,
             returns 200 ApplicationResponse, or [UnknownApplication];
 
-        /// Removes an application.
-        ///
         /// The response is 409 while the application has API keys, providers, webhooks or active
         /// sessions.
-        DELETE "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Remove an application": DELETE "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::applications::DeleteApplication>,
             returns 200 WritePosition, or [UnknownApplication];
 
@@ -734,52 +670,101 @@ routes! {
         ///
         /// The response never includes field values. The application does not have to be
         /// registered.
-        GET "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead), Read, []
+        "Get field settings": GET "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead), Read, []
             => admin::fields::show, returns 200 FieldsView, or [UnknownApplication];
 
         /// Updates an application's field settings and how Curfew treats its keys.
         ///
         /// The leader then reindexes the stored sessions. The node waits up to 2 s for the reindex
         /// and returns the same response as `GET`.
-        POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Update field settings": POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), StrictWrite,
+            []
             => write::<admin::fields::ChangeFields>,
             takes FieldsRequest, returns 200 FieldsView, or [UnknownApplication];
+    }
 
-        /// Lists the sessions that were imported from a source.
-        GET "/admin/v1/applications/{application}/imported" ADMIN Needs(AdminWrite), Read, ["source" "cursor"]
-            => admin::import::list_imported, returns 200 ImportedPage, or [NoLeader];
-
-        /// Lists the API keys.
-        GET "/admin/v1/api-keys" ADMIN Needs(AdminRead), Read, ["limit" "cursor" "consistency"]
+    /// An API key authenticates a caller, and its scopes determine what the caller can do.
+    "API keys" {
+        "List API keys": GET "/admin/v1/api-keys" ADMIN Needs(AdminRead), Read, ["limit" "cursor" "consistency"]
             => read::<admin::api_keys::ListApiKeys>, returns 200 KeyPage;
 
-        /// Creates an API key.
-        ///
         /// Your key must also have every scope that is granted to the new key. The new key is
         /// returned only in this response.
-        POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Create an API key": POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeySecretResponse;
 
         /// Returns an API key, without its secret.
-        GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Get an API key": GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 
-        /// Revokes an API key.
-        DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
+        "Revoke an API key": DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
             => write::<admin::api_keys::RevokeKey>,
             returns 200 WritePosition, or [UnknownApiKey];
 
         /// Rotates an API key's secret.
         ///
         /// Your key must also have every scope of the rotated key.
-        POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
+        "Rotate an API key": POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::api_keys::RotateKey>,
             may take RotateKeyRequest, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
+    }
 
+    /// Manage the keys that sign JWTs.
+    "Signing keys" {
+        /// Lists the signing keys, without their private keys.
+        ///
+        /// The cluster retains up to 32 retired or withdrawn keys.
+        "List signing keys": GET "/admin/v1/keys" ADMIN Needs(AdminRead), Read, ["consistency"]
+            => read::<admin::keys::keyring::ListSigningKeys>, returns 200 KeyringView;
+
+        /// Rotates to the next signing key.
+        ///
+        /// At most 64 signing keys can be in use. At that limit, Curfew retires the oldest key
+        /// whose JWTs have all expired. If there is no such key, the rotation fails with 503. The
+        /// limit never prevents you from withdrawing a key.
+        "Rotate the signing key": POST "/admin/v1/keys/rotate" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::keyring::RotateKey>,
+            may take RotateRequest, returns 200 KeyringChangeResponse, or [NextKeyTooYoung];
+
+        /// Withdraws a signing key after a leak.
+        ///
+        /// Nodes and verifiers then reject all JWTs signed with that key.
+        "Withdraw a signing key": POST "/admin/v1/keys/{kid}/withdraw" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::keyring::WithdrawKey>,
+            may take WithdrawRequest, returns 200 KeyringChangeResponse, or [UnknownSigningKey];
+    }
+
+    /// Rotate the certificate authority (CA) that issues the nodes' TLS certificates.
+    "Certificate authority" {
+        "List CAs": GET "/admin/v1/ca" ADMIN Needs(AdminRead), Read, ["consistency"]
+            => read::<admin::keys::ca::ShowCa>, returns 200 CaList;
+
+        /// Adds the next CA and returns the list of CAs.
+        ///
+        /// To rotate the CA, call `add`, `activate`, and `retire`, in that order. A step that is
+        /// out of order returns 409 `conflict`.
+        "Add the next CA": POST "/admin/v1/ca/add" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::AddCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
+
+        /// Activates the next CA for signing certificates.
+        "Activate the next CA": POST "/admin/v1/ca/activate" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::ActivateCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
+
+        /// Deletes the previous CA.
+        "Retire the previous CA": POST "/admin/v1/ca/retire" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::RetireCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
+
+        /// After the CAs are deleted, the nodes create a new one.
+        "Delete all CAs": POST "/admin/v1/ca/reset" ADMIN Needs(AdminKeys), StrictWrite, []
+            => write::<admin::keys::ca::ResetCa>, may take EmptyRequest, returns 200 CaList, or [NoCa];
+    }
+
+    /// Rotate or replace the secret that encrypts keys and other sensitive data.
+    "Cluster secret" {
         /// Re-encrypts everything that the cluster secret protects, using this node's first secret.
         ///
         /// The node scans all stored sessions before it responds. If the request fails, retry it.
-        POST "/admin/v1/secrets/rewrap" ADMIN Needs(AdminKeys), Write, []
+        "Rewrap encrypted data": POST "/admin/v1/secrets/rewrap" ADMIN Needs(AdminKeys), Write, []
             => write::<admin::keys::rewrap::RewrapSecrets>,
             may take EmptyRequest, returns 200 RewrapResponse, or [ClusterSecretMissing];
 
@@ -788,10 +773,13 @@ routes! {
         /// This revokes everything that an attacker could use with a copy of the data and the
         /// cluster secret. The API key must have every scope. If an earlier request already did
         /// this for the same secret, the node returns that result and makes no changes.
-        POST "/admin/v1/secrets/replace" ADMIN Needs(AdminKeys), StrictWrite, []
+        "Replace the cluster secret": POST "/admin/v1/secrets/replace" ADMIN Needs(AdminKeys), StrictWrite, []
             => write::<admin::keys::compromise_recovery::ReplaceSecret>,
             takes ReplaceSecretRequest, returns 200 ReplaceSecretResponse, or [ClusterSecretMissing];
+    }
 
+    /// Download a backup of the cluster.
+    "Backups" {
         /// Streams a backup.
         ///
         /// If the connection closes early, the backup is incomplete, which `curfew backup check`
@@ -802,13 +790,16 @@ routes! {
         /// `Curfew-Backup-Counts: when-stored`. If the response includes the same header, call
         /// `POST /admin/v1/backup/stored` afterward. If it does not, the node had no quorum, and
         /// the backup is not recorded as successful.
-        POST "/admin/v1/backup" ADMIN Needs(AdminKeys), Read, []
+        "Create a backup": POST "/admin/v1/backup" ADMIN Needs(AdminKeys), Read, []
             => admin::backup::create, may take BackupRequest, returns 200;
 
         /// Notifies the node that you have stored a backup.
-        POST "/admin/v1/backup/stored" ADMIN Needs(AdminKeys), Immediate, []
+        "Confirm a stored backup": POST "/admin/v1/backup/stored" ADMIN Needs(AdminKeys), Immediate, []
             => admin::backup::confirm_stored, takes StoredRequest, returns 200 BackupStoredResponse;
+    }
 
+    /// Move sessions from another store without logging users out.
+    "Imports" {
         /// Imports sessions from another store, such as those that `curfew import` reads from
         /// Redis.
         ///
@@ -818,20 +809,25 @@ routes! {
         /// later request cannot undo one. It stops tracking them 7 days after the last request,
         /// after a million logouts, or after a restore. From then on, a request with `source` but
         /// without `anew` returns 409.
-        POST "/admin/v1/sessions/import" ADMIN Needs(AdminWrite), Write, []
+        "Import sessions": POST "/admin/v1/sessions/import" ADMIN Needs(AdminWrite), Write, []
             => write::<admin::import::ImportSessions>,
             takes ImportRequest, up to Batch, returns 200 ImportResponse, or [Conflict NoLeader];
 
+        /// Lists the sessions that were imported from a source.
+        "List imported sessions": GET "/admin/v1/applications/{application}/imported" ADMIN Needs(AdminWrite), Read,
+            ["source" "cursor"]
+            => admin::import::list_imported, returns 200 ImportedPage, or [NoLeader];
+    }
+
+    /// The audit log records administrative calls and revocations.
+    "Audit log" {
         /// Lists audit log entries, oldest first.
         ///
         /// With `key_name`, a page may contain fewer than `limit` entries, or none. Continue until
         /// `next_cursor` is `null`.
-        GET "/admin/v1/audit" ADMIN Needs(AdminRead), Read, ["after" "limit" "cursor" "key_name" "consistency"]
+        "List audit entries": GET "/admin/v1/audit" ADMIN Needs(AdminRead), Read,
+            ["after" "limit" "cursor" "key_name" "consistency"]
             => read::<admin::audit::ListAudit>, returns 200 AuditPage;
-
-        /// Returns this node's session actor counters.
-        GET "/admin/v1/actors" ADMIN Needs(AdminRead), Immediate, []
-            => admin::cluster::get_actor_stats, returns 200 ActorStatsView;
     }
 
     /// Routes for the console and other operator tools. They expose the sessions of all
@@ -842,13 +838,13 @@ routes! {
         ///
         /// Also requires the `sessions:read` scope. Send either `user_id` or `ip_address`. Listing
         /// by address performs a search and is as expensive as `POST /admin/v1/search`.
-        GET "/admin/v1/sessions" ADMIN Needs(AdminRead), Read, ["user_id" "ip_address" "status" "limit" "cursor" "consistency"]
+        "List sessions with devices": GET "/admin/v1/sessions" ADMIN Needs(AdminRead), Read,
+            ["user_id" "ip_address" "status" "limit" "cursor" "consistency"]
             => admin::sessions::list, returns 200 DevicePage<'static>;
 
-        /// Returns a session with its device.
-        ///
         /// Also requires the `sessions:read` scope.
-        GET "/admin/v1/sessions/{session_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Get a session with its device": GET "/admin/v1/sessions/{session_id}" ADMIN Needs(AdminRead), Read,
+            ["consistency"]
             => read::<admin::sessions::ShowDevice>,
             returns 200 DeviceResponse<'static>, or [UnknownSession];
 
@@ -859,13 +855,13 @@ routes! {
         /// A search scans every session, a few hundred at a time, so that it does not block writes.
         /// A node runs at most two searches concurrently. Additional searches wait up to 5 s and
         /// then fail with 503, so wait for each search to finish before sending the next one.
-        POST "/admin/v1/search" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Search users and addresses": POST "/admin/v1/search" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::sessions::search::search, takes SearchRequest, returns 200 SearchResult;
 
         /// Returns the logins and logouts across the cluster in the last hour.
         ///
         /// Without the `sessions:read` scope, `newest_logins` and `newest_logouts` are empty.
-        GET "/admin/v1/activity" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Get recent activity": GET "/admin/v1/activity" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::activity::ShowActivity>, returns 200 ActivityView<'static>;
 
         /// Returns the receipt of a revocation with `confirm=everywhere`, from any node.
@@ -886,7 +882,7 @@ routes! {
         /// Each node writes at most 10 receipts per second for `api` and 200 for `admin`.
         /// Revocations beyond that rate have no receipt. There is also no receipt if no session was
         /// revoked or if any member runs an earlier release.
-        GET "/admin/v1/receipts/{position}" ADMIN Needs(AdminRead), Read, ["consistency"]
+        "Get a revocation receipt": GET "/admin/v1/receipts/{position}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::receipts::show, returns 200 ReceiptView<'static>, or [UnknownReceipt];
     }
 }
@@ -898,8 +894,8 @@ pub fn openapi_document() -> Value {
 }
 
 /// `GET /openapi.json`
-async fn get_openapi(_: Call) -> HandlerResult {
-    Ok(openapi::serve(ROUTES, GROUPS))
+async fn get_openapi(call: Call) -> HandlerResult {
+    Ok(openapi::serve(&call, ROUTES, GROUPS))
 }
 
 #[cfg(test)]
@@ -920,6 +916,7 @@ mod tests {
             "/",
             "/docs",
             "/docs/rapidoc.js",
+            "/docs/page.js",
             "/openapi.json",
             "/console",
             "/console/{file}",

@@ -1,6 +1,6 @@
 //! The API reference: an index, a page for each tag of the OpenAPI document, and a page of objects.
 
-use super::page::{Page, code_list, sentence};
+use super::page::{Page, code_list};
 use super::schemas::{Schemas, entries, has_fields, items, referenced_name, text};
 use crate::links::heading_anchor;
 use curfew_http::ROUTES;
@@ -17,15 +17,27 @@ const COMMON_HEADERS: [&str; 4] = [
     "X-Request-Id",
 ];
 
+/// Published links point to these operations in `keys.md`, so that page keeps their anchors.
+const KEYS_PAGE_PREFIXES: [&str; 8] = [
+    "actors",
+    "api-keys",
+    "applications",
+    "audit",
+    "backup",
+    "ca",
+    "secrets",
+    "sessions/import",
+];
+
 pub(super) fn pages(document: &Value) -> BTreeMap<String, String> {
     let schemas = Schemas(&document["components"]["schemas"]);
     let mut pages = BTreeMap::new();
     let mut index = Page::new("HTTP API reference", SOURCE);
-    index.text(text(&document["info"]["description"]));
+    index.markdown(text(&document["info"]["description"]));
     index.text("For the rules that all operations share, see [HTTP conventions](../http-api.md).");
     for tag in items(&document["tags"]) {
         let title = text(&tag["name"]);
-        let file = format!("{}.md", heading_anchor(title));
+        let file = file_name(title);
         let mut page = Page::new(&format!("HTTP API: {title}"), SOURCE);
         page.text(text(&tag["description"]));
         page.text(
@@ -39,15 +51,44 @@ pub(super) fn pages(document: &Value) -> BTreeMap<String, String> {
             describe_request(&mut page, operation, schemas);
             describe_responses(&mut page, operation, schemas);
             let link = format!("[{name}]({file}#{})", heading_anchor(&name));
-            rows.push([link, sentence(text(&operation["summary"]))]);
+            rows.push([text(&operation["summary"]).to_owned(), link]);
+        }
+        if file == "keys.md" {
+            list_related_operations(&mut page, document);
+            index.markdown(r#"<a id="keys"></a>"#);
         }
         index.heading(2, title);
-        index.table(["Operation", "Purpose"], rows);
+        index.table(["Operation", "Route"], rows);
         pages.insert(format!("api/{file}"), page.finish());
     }
     pages.insert("api/README.md".to_owned(), index.finish());
     pages.insert("api/objects.md".to_owned(), objects(document, schemas));
     pages
+}
+
+fn file_name(tag: &str) -> String {
+    match tag {
+        "Signing keys" => "keys.md".to_owned(),
+        _ => format!("{}.md", heading_anchor(tag)),
+    }
+}
+
+fn list_related_operations(page: &mut Page, document: &Value) {
+    let is_related = |name: &str| {
+        KEYS_PAGE_PREFIXES
+            .iter()
+            .any(|prefix| name.contains(&format!(" /admin/v1/{prefix}")))
+    };
+    let rows = operations(document)
+        .filter(|(name, _)| is_related(name))
+        .map(|(name, operation)| {
+            let anchor = heading_anchor(&name);
+            let file = file_name(text(&operation["tags"][0]));
+            let title = text(&operation["summary"]);
+            format!(r#"- <a id="{anchor}"></a>[{title}]({file}#{anchor})"#)
+        });
+    page.heading(2, "Related operations");
+    page.markdown(&rows.collect::<Vec<_>>().join("\n"));
 }
 
 /// Returns the operations in the order of the route table, which puts the common ones first.
@@ -59,7 +100,7 @@ fn operations(document: &Value) -> impl Iterator<Item = (String, &Value)> {
 }
 
 fn describe_request(page: &mut Page, operation: &Value, schemas: Schemas<'_>) {
-    page.text(&sentence(text(&operation["summary"])));
+    page.text(&format!("**{}**", text(&operation["summary"])));
     page.text(text(&operation["description"]));
     page.code("sh", text(&operation["x-codeSamples"][0]["source"]));
     let (common, own): (Vec<_>, Vec<_>) = items(&operation["parameters"])

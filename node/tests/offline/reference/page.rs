@@ -29,6 +29,11 @@ impl Page {
             .extend(paragraphs.filter(|paragraph| !paragraph.is_empty()));
     }
 
+    /// Adds Markdown without wrapping or escaping it.
+    pub(super) fn markdown(&mut self, markdown: &str) {
+        self.blocks.push(markdown.trim_end().to_owned());
+    }
+
     pub(super) fn code(&mut self, language: &str, code: &str) {
         self.blocks.push(format!("```{language}\n{code}\n```"));
     }

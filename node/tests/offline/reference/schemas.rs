@@ -22,7 +22,10 @@ impl<'a> Schemas<'a> {
         page.text(text(&schema["description"]));
         let mut fields: Vec<_> = entries(&schema["properties"]).collect();
         let is_required = |name: &str| items(&schema["required"]).any(|field| field == name);
-        fields.sort_by_key(|(name, _)| !is_required(name));
+        fields.sort_by_key(|(name, _)| {
+            let order = items(&schema["x-field-order"]).chain(items(&schema["required"]));
+            order.take_while(|field| field != name).count()
+        });
         let rows = fields.into_iter().map(|(name, field)| {
             let suffix = if is_required(name) { " (required)" } else { "" };
             [
@@ -77,12 +80,8 @@ impl<'a> Schemas<'a> {
         let target = self.resolve(items(&field["anyOf"]).next().unwrap_or(field));
         let description = field.get("description").unwrap_or(&target["description"]);
         let mut details = sentence(text(description));
-        for variant in variants(target) {
-            if let (Some(value), Some(meaning)) =
-                (variant["const"].as_str(), variant["description"].as_str())
-            {
-                details += &format!(" `{value}`: {meaning}");
-            }
+        for (value, meaning) in items(&target["enum"]).zip(items(&target["x-enum-descriptions"])) {
+            details += &format!(" `{}`: {}", text(value), text(meaning));
         }
         for (keyword, label) in CONSTRAINTS {
             let value = &field[keyword];

@@ -88,6 +88,46 @@ fn node_accepts_every_curl_example() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+#[test]
+fn quick_start_creates_renews_and_revokes_a_session() {
+    if test_support::skip_unless_installed(&["bash", "curl"]) {
+        return;
+    }
+    let dir = TestDir::new();
+    let node = ServeProcess::start(&mut curfew(), &dir.path("curfew-data"));
+    let key_file = dir.path("curfew-data/root.key");
+    wait_until("the node has saved its root key", || {
+        fs::metadata(&key_file).is_ok()
+    });
+    let key = fs::read_to_string(&key_file).expect("the key is readable");
+    let document = ApiClient::new(node.api, key.trim())
+        .get("/openapi.json")
+        .body;
+    let introduction = document["info"]["description"].as_str().expect("a string");
+    let blocks: Vec<_> = introduction
+        .split("```")
+        .filter_map(|block| block.strip_prefix("sh\n"))
+        .collect();
+    let [setup, create, renew, revoke] = blocks[..] else {
+        panic!("unexpected steps: {blocks:?}");
+    };
+    let run = |step: &str, token: &str| -> Value {
+        assert!(step.contains(&node.api.to_string()), "{step}");
+        let script = format!("{CURL_WRAPPER}\n{setup}{}", step.replace("cft_...", token));
+        wait_until("the node is available", || {
+            let mut bash = Command::new("bash");
+            bash.args(["-uc", &script]).current_dir(dir.path(""));
+            combined_output(&bash.output().expect("bash starts")) != "503"
+        });
+        serde_json::from_slice(&fs::read(dir.path("body")).expect("a body")).expect("JSON")
+    };
+    let login = run(create, "");
+    let token = login["session_token"].as_str().expect("a token");
+    assert!(run(renew, token)["session_jwt"].is_string());
+    assert_eq!(run(revoke, token)["revoked"], 1);
+    assert_eq!(run(renew, token)["code"], "session_revoked");
+}
+
 /// Fills in the credentials of a new session, and replaces every address with the test node's.
 fn substitute(example: &str, node: &ServeProcess, client: &ApiClient) -> String {
     let request =

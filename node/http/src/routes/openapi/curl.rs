@@ -1,12 +1,15 @@
 //! Builds an operation's curl command from the examples of its parameters and body.
 
-use crate::request::route::{Route, RouteAccess};
+use super::servers::{ADMIN_URL, API_URL};
+use crate::request::route::{ListenerName, Route, RouteAccess};
 use actix_web::http::Method;
 use serde_json::Value;
 
 /// `options` contains additional curl options, such as `--output`.
-pub(super) fn command(route: &Route, operation: &Value, server: &Value, options: &Value) -> String {
-    let mut url = format!("{}{}", unquoted(&server["url"]), route.pattern);
+pub(super) fn command(route: &Route, operation: &Value, options: &Value) -> String {
+    let is_api = route.listeners.contains(&ListenerName::Api);
+    let server = if is_api { API_URL } else { ADMIN_URL };
+    let mut url = format!("{server}{}", route.pattern);
     for parameter in operation["parameters"].as_array().into_iter().flatten() {
         let name = unquoted(&parameter["name"]);
         url = match parameter.get("example").map(unquoted) {

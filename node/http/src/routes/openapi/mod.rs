@@ -6,75 +6,44 @@ mod curl;
 pub(super) mod pages;
 mod parameters;
 mod responses;
+mod schemas;
+mod servers;
 #[cfg(test)]
 mod tests;
 
 use super::sessions::RevocationProgress;
 use crate::error_response::{OAuthError, ProviderError};
-use crate::request::route::{ListenerName, Route, RouteAccess, SchemaFn};
+use crate::request::call::Call;
+use crate::request::route::{Route, RouteAccess, SchemaFn};
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_service::error::document::ProblemDocument;
 use curfew_service::scope::ApiScope;
 use parameters::parameters;
 use responses::SESSION_DATA_ROUTE;
-use schemars::generate::SchemaSettings;
-use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
-use schemars::{Schema, SchemaGenerator};
+use schemas::{Schemas, unwrap_paragraphs};
 use serde_json::{Map, Value, json};
+use servers::{ADMIN_URL, API_URL};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-const INTRODUCTION: &str = "Curfew is a session service with revocable JWTs. Any node can serve any \
-    request. Log a user in with `POST /v1/sessions`, renew the JWT with `POST /v1/sessions/authenticate`, \
-    and log the user out with `POST /v1/sessions/revoke`.\n\n\
-    The examples use the default addresses of the `api` listener (port 7400) and the `admin` listener \
-    (port 7401). Set `CURFEW_API_KEY` to an API key, such as the one in `curfew-data/root.key` on a new \
-    node, and `SESSION_TOKEN` to a user's session token. Replace the IDs and the shortened \
-    credentials, such as `cft_...`, with your own.";
-
-static DOCUMENT: OnceLock<String> = OnceLock::new();
-
-/// Serves the OpenAPI document, generating it on first use.
-pub(crate) fn serve(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
-    let document = DOCUMENT.get_or_init(|| build_document(routes, groups).to_string());
+/// Serves the OpenAPI document with this node's addresses, generating it on first use.
+pub(crate) fn serve(call: &Call, routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
+    static DOCUMENTS: [OnceLock<String>; 2] = [const { OnceLock::new() }; 2];
+    let listener = usize::from(call.is_admin_listener);
+    let document = DOCUMENTS[listener].get_or_init(|| {
+        let mut document = build_document(routes, groups);
+        // Tools use the first server by default, so it is the listener that serves the document.
+        document["servers"]
+            .as_array_mut()
+            .expect("a list")
+            .swap(0, listener);
+        document.to_string()
+    });
     HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "public, max-age=300"))
         .content_type("application/json")
-        .body(document.as_str())
-}
-
-/// Separate generators for requests and responses, because a type's schema can differ between them.
-struct Schemas {
-    requests: SchemaGenerator,
-    responses: SchemaGenerator,
-}
-
-impl Schemas {
-    fn new() -> Self {
-        // Client generators understand `{}` as "any value", but not `true`.
-        let mut any_value = ReplaceBoolSchemas::default();
-        any_value.skip_additional_properties = true;
-        let join_lines = RecursiveTransform(|schema: &mut Schema| {
-            if let Some(Value::String(text)) = schema.get_mut("description") {
-                *text = unwrap_paragraphs(text);
-            }
-        });
-        let settings = SchemaSettings::draft2020_12()
-            .with_transform(any_value)
-            .with_transform(join_lines)
-            .with(|settings| settings.definitions_path = "/components/schemas".into());
-        Self {
-            requests: settings.clone().for_deserialize().into_generator(),
-            responses: settings.for_serialize().into_generator(),
-        }
-    }
-
-    fn into_definitions(mut self) -> Map<String, Value> {
-        let mut definitions = self.requests.take_definitions(true);
-        definitions.extend(self.responses.take_definitions(true));
-        definitions
-    }
+        .body(servers::with_node_urls(document, call))
 }
 
 pub(super) fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value {
@@ -86,27 +55,35 @@ pub(super) fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value
         let mut operation = build_operation(route, &mut schemas);
         let example = &examples[format!("{} {}", route.method, route.pattern)];
         add_example(&mut operation, route.status, example);
-        let command = curl::command(route, &operation, &server(route), &example["curl"]);
+        let command = curl::command(route, &operation, &example["curl"]);
         operation["x-codeSamples"] = json!([{"lang": "shell", "label": "curl", "source": command}]);
         components::extract(&mut operation, &mut components);
         let path = paths.entry(route.pattern).or_default();
-        path.insert("servers".to_owned(), json!([server(route)]));
         path.insert(route.method.as_str().to_lowercase(), operation);
     }
     components["schemas"] = schemas.into_definitions().into();
     let tags: Vec<Value> = groups
         .iter()
-        .map(|(name, description)| json!({"name": name, "description": unwrap_paragraphs(description)}))
+        .map(|(name, description)| {
+            // JSON objects are unordered, so this list preserves the order of the route table.
+            let in_group = routes.iter().filter(|route| route.group == *name);
+            let mut order: Vec<_> = in_group.map(|route| route.pattern).collect();
+            order.dedup();
+            json!({"name": name, "description": unwrap_paragraphs(description), "x-path-order": order})
+        })
         .collect();
     json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Curfew",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": INTRODUCTION,
+            "description": include_str!("introduction.md"),
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
-        "servers": [{"url": "http://127.0.0.1:7400"}],
+        "servers": [
+            {"url": API_URL, "description": "The api listener."},
+            {"url": ADMIN_URL, "description": "The admin listener."},
+        ],
         "tags": tags,
         "paths": paths,
         "components": components,
@@ -122,17 +99,8 @@ fn security_schemes() -> Value {
     })
 }
 
-fn server(route: &Route) -> Value {
-    if route.listeners.contains(&ListenerName::Api) {
-        json!({"url": "http://127.0.0.1:7400", "description": "The api listener."})
-    } else {
-        json!({"url": "http://127.0.0.1:7401", "description": "The admin listener."})
-    }
-}
-
 fn build_operation(route: &Route, schemas: &mut Schemas) -> Value {
-    let description = unwrap_paragraphs(route.description);
-    let (summary, details) = description.split_once("\n\n").unwrap_or((&description, ""));
+    let details = unwrap_paragraphs(route.description);
     // Keep `admin` in this operation ID, because the same path also exists without `/admin`.
     let keeps_admin = route.pattern == "/admin/v1/sessions/{session_id}";
     let is_significant = |word: &&str| match *word {
@@ -154,8 +122,8 @@ fn build_operation(route: &Route, schemas: &mut Schemas) -> Value {
         .collect();
     let mut operation = json!({
         "operationId": id.join("_"),
-        "summary": summary.trim_end_matches('.'),
-        "description": format!("{}\n\n{details}", describe_access(route)).trim_end(),
+        "summary": route.title,
+        "description": format!("{details}\n\n{}", describe_access(route)).trim_start(),
         "tags": [route.group],
         "security": security(route),
         "parameters": parameters(route),
@@ -294,7 +262,9 @@ fn success_content(route: &Route, schemas: &mut Schemas) -> Value {
             json!({"application/json": {"schema": schema(&mut schemas.responses)}})
         }
         (None, "/docs") => json!({"text/html": {"schema": string_schema}}),
-        (None, "/docs/rapidoc.js") => json!({"text/javascript": {"schema": string_schema}}),
+        (None, "/docs/rapidoc.js" | "/docs/page.js") => {
+            json!({"text/javascript": {"schema": string_schema}})
+        }
         (None, "/metrics") => json!({"text/plain": {"schema": string_schema}}),
         (None, "/v1/revocations/stream") => json!({"text/event-stream": {"schema": string_schema}}),
         (None, "/admin/v1/backup") => {
@@ -322,13 +292,6 @@ fn headers(route: &Route, status: u16) -> Map<String, Value> {
         )
     };
     route.headers(status).into_iter().map(header).collect()
-}
-
-/// Joins the lines of each paragraph, so that line breaks don't defeat text search.
-fn unwrap_paragraphs(comment: &str) -> String {
-    let join = |paragraph: &str| paragraph.split_whitespace().collect::<Vec<_>>().join(" ");
-    let joined: Vec<String> = comment.split("\n\n").map(join).collect();
-    joined.join("\n\n")
 }
 
 /// Loads the example requests and responses. An integration test runs these requests.

@@ -68,3 +68,10 @@ pub(crate) async fn renderer(_: Call) -> HandlerResult {
         .content_type("text/javascript; charset=utf-8")
         .body(include_bytes!("../../../reference/vendor/rapidoc-min.js.gz").as_slice()))
 }
+
+/// `GET /docs/page.js`
+pub(crate) async fn script(_: Call) -> HandlerResult {
+    Ok(HttpResponse::Ok()
+        .content_type("text/javascript; charset=utf-8")
+        .body(include_str!("../../../reference/page.js")))
+}

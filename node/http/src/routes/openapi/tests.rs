@@ -1,4 +1,5 @@
 use super::*;
+use crate::request::context::BoundListener;
 use crate::routes::table::{GROUPS, ROUTES};
 use std::collections::BTreeSet;
 
@@ -134,5 +135,57 @@ fn every_example_belongs_to_a_route() {
     for name in load_examples().as_object().expect("an object").keys() {
         let has_name = |route: &Route| format!("{} {}", route.method, route.pattern) == *name;
         assert!(ROUTES.iter().any(has_name), "{name} is not a route");
+    }
+}
+
+/// A path's own `servers` would override the host that a generated client is configured with.
+#[test]
+fn only_the_document_has_servers() {
+    let document = build_document(ROUTES, GROUPS);
+    assert!(!document["paths"].to_string().contains("\"servers\":"));
+}
+
+#[test]
+fn string_constants_are_enums_with_descriptions() {
+    let document = build_document(ROUTES, GROUPS);
+    let schemas = &document["components"]["schemas"];
+    for (name, schema) in schemas.as_object().expect("schemas") {
+        assert_ne!(schema["oneOf"][0]["type"], "string", "{name}");
+    }
+    assert_eq!(schemas["Confirm"]["enum"], json!(["quorum", "everywhere"]));
+    assert!(schemas["Confirm"]["x-enum-descriptions"][1].is_string());
+}
+
+#[test]
+fn field_order_contains_only_existing_fields() {
+    let document = build_document(ROUTES, GROUPS);
+    let schemas = &document["components"]["schemas"];
+    assert_eq!(schemas["StartRequest"]["x-field-order"][0], "user_id");
+    for (name, schema) in schemas.as_object().expect("schemas") {
+        for field in schema["x-field-order"].as_array().into_iter().flatten() {
+            let field = field.as_str().expect("a name");
+            assert!(schema["properties"][field].is_object(), "{name}.{field}");
+        }
+    }
+}
+
+#[test]
+fn listener_url_uses_the_host_only_if_it_is_safe() {
+    for (bound, host, is_serving, expected) in [
+        ("0.0.0.0:81", "id.example", true, "id.example"),
+        ("127.0.0.1:81", "localhost:90", true, "localhost:90"),
+        ("127.0.0.1:81", "id.example", false, "127.0.0.1:81"),
+        ("10.0.0.1:81", "id.example:90", false, "id.example:81"),
+        ("[::]:81", "[::1]:90", false, "[::1]:81"),
+        ("10.0.0.1:81", "", true, "localhost:81"),
+        ("10.0.0.1:81", "a'$(b)'", true, "localhost:81"),
+        ("10.0.0.1:81", &"a".repeat(300), true, "localhost:81"),
+    ] {
+        let listener = BoundListener {
+            address: bound.parse().expect("an address"),
+            has_tls: true,
+        };
+        let url = servers::listener_url(listener, host, is_serving);
+        assert_eq!(url, format!("https://{expected}"));
     }
 }

@@ -30,14 +30,15 @@ const BODY_CAPACITY_BYTES: usize = 640;
 #[schemars(rename = "SessionAnswer")]
 pub struct SessionResponse<'a> {
     pub session: SessionView<'a>,
-    /// Included only when the session is created or when a new factor replaces the token.
+    /// The secret to store in the user's cookie. Included only when the session is created or when
+    /// a new factor replaces the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_token: Option<String>,
     /// Takes the place of `session_token` in a session with rotation. A refresh includes it only if
     /// there is a successor; otherwise, keep the current token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refresh_token: Option<String>,
-    /// Omitted for an anonymous session.
+    /// A short-lived JWT to send to your services. Omitted for an anonymous session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
     /// When `session_jwt` expires. Included only with that field.

@@ -250,6 +250,18 @@ pub struct RevokeRequest {
     /// The reason for the revocation, which verifiers receive in the revocation feed.
     pub reason: Option<String>,
     /// How far the revocation must propagate before the node responds. The default is `quorum`.
+    ///
+    /// With `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response
+    /// is a stream of Server-Sent Events. If `Accept` also allows JSON, the node returns the
+    /// regular response. While the request is in progress, `progress` events report which nodes
+    /// and verifiers have acknowledged the revocation. The last event is either `ended`, which
+    /// contains the regular response, or `problem`, which contains `status`, `code`, and
+    /// `detail`. If neither event arrives, the connection has failed, and you should retry with
+    /// the same `Idempotency-Key`.
+    ///
+    /// A node handles up to 256 requests with `"confirm": "everywhere"` at a time. Additional
+    /// requests wait for up to a second and then fail with 503 before anything is revoked. If
+    /// you are retrying a revocation that was already applied, the status is 504 instead.
     pub confirm: Option<ConfirmLevel>,
     /// If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts
     /// them from its local state.

@@ -1,0 +1,75 @@
+// Adapts the OpenAPI document for reading, and renders it. The document itself keeps the references and nullable types
+// that client generators need.
+import "./rapidoc.js";
+
+/**
+ * Returns a copy of an object that begins with the given keys.
+ * @param {Record<string, any>} object
+ * @param {string[]} keys
+ */
+function reorder(object, keys) {
+  return { ...Object.fromEntries(keys.filter((key) => key in object).map((key) => [key, null])), ...object };
+}
+
+/**
+ * Returns a schema that shows each field's actual type and lists the important fields first.
+ * @param {Record<string, any>} schema
+ * @param {Record<string, any>} named The document's named schemas.
+ * @param {boolean} hidesNull
+ * @returns {Record<string, any>}
+ */
+function simplify(schema, named, hidesNull = false) {
+  const { $ref, anyOf, ...result } = schema;
+  if ($ref) return simplify({ ...named[$ref.split("/").pop()], ...result }, named, hidesNull);
+  if (anyOf) {
+    const variants = anyOf.map((variant) => simplify(variant, named));
+    const values = variants.filter(({ type }) => type !== "null");
+    if (values.length > 1) return { ...result, oneOf: variants };
+    const type = variants.flatMap((variant) => variant.type ?? "object");
+    return simplify({ ...values[0], ...result, type }, named, hidesNull);
+  }
+  // In an optional field, null is the same as omitting the field unless a description says otherwise.
+  if (Array.isArray(result.type) && hidesNull && !result.description?.includes("`null`")) {
+    const types = result.type.filter((type) => type !== "null");
+    result.type = types.length === 1 ? types[0] : types;
+  }
+  if (/^u?int/.test(result.format)) delete result.format;
+  if (result.minimum === 0) delete result.minimum;
+  if (typeof result.additionalProperties === "boolean") delete result.additionalProperties;
+  // The renderer would append the description of an array's items to that of the array.
+  if (result.items && result.description) result.items = { ...simplify(result.items, named), description: "" };
+  if (result.properties) {
+    const required = result.required ?? [];
+    result.properties = reorder(result.properties, [...(result["x-field-order"] ?? []), ...required]);
+    for (const [name, original] of Object.entries(result.properties)) {
+      const canOmitNull = !required.includes(name) && !result.description?.includes("`null`");
+      const { "x-enum-descriptions": meanings = [], ...field } = simplify(original, named, canOmitNull);
+      const values = meanings.map((meaning, index) => `\`${field.enum[index]}\`: ${meaning}`);
+      const [summary, ...details] = (field.description ?? "").split("\n\n");
+      result.properties[name] = { ...field, description: [summary, ...values, ...details].join("\n\n") };
+    }
+  }
+  return result;
+}
+
+async function loadDocument() {
+  const response = await fetch("openapi.json", { cache: "no-cache" });
+  if (!response.ok) throw new Error(`the node returned ${response.status}`);
+  const text = await response.text();
+  // Behind a proxy, only the browser knows the scheme, host, and path of the listener that serves this page.
+  const listener = JSON.parse(text).servers[0].url;
+  const base = new URL(".", location.href).href.slice(0, -1);
+  const api = JSON.parse(text.replace(/https?:\/\/[\w.:[\]-]+/g, (url) => (url === listener ? base : url)));
+  const named = api.components.schemas;
+  api.components.schemas = Object.fromEntries(Object.keys(named).map((name) => [name, simplify(named[name], named)]));
+  api.paths = reorder(api.paths, api.tags.flatMap((tag) => tag["x-path-order"]));
+  return api;
+}
+
+// Published links use this group's previous name.
+if (location.hash === "#tag--keys") location.replace("#tag--signing-keys");
+try {
+  await document.querySelector("rapi-doc").loadSpec(await loadDocument());
+} catch (error) {
+  document.body.textContent = `The API reference could not be loaded: ${error.message}. Reload the page to try again.`;
+}
