@@ -2,12 +2,13 @@
 
 use crate::client::send;
 use crate::node::node;
+use curfew_http::ROUTES;
 use serde_json::json;
 
 const AUTHENTICATE: &str = "POST /v1/sessions/authenticate";
 
 #[test]
-fn unknown_path_suggests_the_intended_route_first() {
+fn unknown_path_lists_the_intended_route() {
     for (method, path, status, expected) in [
         ("POST", "/v1/sessions/renew", 405, AUTHENTICATE),
         ("POST", "/v1/sessions/extend", 405, AUTHENTICATE),
@@ -21,22 +22,55 @@ fn unknown_path_suggests_the_intended_route_first() {
         ),
         ("POST", "/v1/sesions", 404, "POST /v1/sessions ("),
         ("POST", "/login", 404, "POST /v1/sessions ("),
+        ("POST", "/v1/logout", 404, "POST /v1/sessions/revoke"),
+        (
+            "DELETE",
+            "/v1/users/bo/sessions",
+            405,
+            "POST /v1/sessions/revoke",
+        ),
+        ("GET", "/api/v1/Device", 404, "GET /v1/devices"),
         ("GET", "/healthz", 404, "GET /readyz"),
         ("GET", "/jwks", 404, "GET /.well-known/jwks.json"),
         (
             "GET",
             "/admin/v1/policy",
             404,
-            "GET /admin/v1/policy on the admin listener",
+            "Try GET /admin/v1/policy on the admin listener",
         ),
     ] {
         let response = send(node().api, method, path, &[], b"");
         assert_eq!(response.status, status, "{path}");
         assert!(
-            response.detail().contains(&format!("Try {expected}")),
+            response.detail().contains(expected),
             "{path}: {}",
             response.detail()
         );
+    }
+}
+
+#[test]
+fn unknown_path_lists_one_whole_group_and_is_not_quoted() {
+    for (method, path, prefix) in [
+        ("DELETE", "/admin/v1/nodes/hush", "/admin/v1/cluster"),
+        ("DELETE", "/admin/v1/cluster/node/hush", "/admin/v1/cluster"),
+        ("GET", "/admin/v1/cluster/members/hush", "/admin/v1/cluster"),
+        ("POST", "/admin/v1/reset", "/admin/v1/cluster"),
+        ("POST", "/admin/v1/policy/reset", "/admin/v1/policy"),
+        ("DELETE", "/admin/v1/keys/hush", "/admin/v1/keys"),
+        ("DELETE", "/admin/v1/apikeys/hush", "/admin/v1/api-keys"),
+    ] {
+        let response = send(node().admin, method, path, &[], b"");
+        let detail = response.detail();
+        for route in ROUTES {
+            let name = format!("{} {} (", route.method, route.pattern);
+            assert_eq!(
+                detail.contains(&name),
+                route.pattern.starts_with(prefix),
+                "{path}: {detail}"
+            );
+        }
+        assert!(!detail.contains("hush"), "{detail}");
     }
 }
 

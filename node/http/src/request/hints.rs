@@ -9,15 +9,12 @@ use curfew_service::credential::describe_credential;
 use curfew_service::error::{Kind, Problem, RejectionCause};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
-use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 const SUGGESTIONS_MAX: usize = 3;
 /// Bounds the work for an unknown path, which anyone can request.
 const PATH_CHARS_MAX: usize = 64;
-/// Words match if they begin alike, as "validate" and "validates" do.
-const STEM_CHARS: usize = 6;
-/// A path that shares no word with a route must be at least this similar to count as a typo.
+/// A name must be at least this similar to a known one to count as a typo.
 const SIMILARITY_MIN: f64 = 0.7;
 
 fn index(matched: &PathRoutes) -> &'static [IndexedRoute] {
@@ -27,8 +24,6 @@ fn index(matched: &PathRoutes) -> &'static [IndexedRoute] {
 
 struct IndexedRoute {
     route: &'static Route,
-    /// The words in the path, the group's name, the description, and the body's fields.
-    stems: BTreeSet<String>,
     /// The schema of each field.
     body_fields: Map<String, Value>,
 }
@@ -43,98 +38,74 @@ impl IndexedRoute {
             .as_ref()
             .and_then(|schema| schema.get("properties")?.as_object());
         let body_fields = fields.cloned().unwrap_or_default();
-        let names: Vec<_> = body_fields.keys().cloned().collect();
-        Self {
-            route,
-            stems: stems(
-                &[
-                    route.pattern,
-                    route.group,
-                    route.description,
-                    &names.join(" "),
-                ]
-                .join(" "),
-            ),
-            body_fields,
-        }
+        Self { route, body_fields }
     }
 }
 
-fn stems(text: &str) -> BTreeSet<String> {
-    let stem = |word: &str| {
-        word.to_ascii_lowercase()
-            .trim_end_matches('s')
-            .chars()
-            .take(STEM_CHARS)
-            .collect()
-    };
-    text.split(|character: char| !character.is_ascii_alphabetic())
-        .filter(|word| word.len() > 1)
-        .map(stem)
-        .collect()
-}
-
-/// Adds the closest routes to the error for an unknown path or method.
+/// Adds the routes of the closest group to the error for an unknown path or method. The caller
+/// chooses among them, because a single guess could be an unrelated, destructive operation.
 pub(super) fn suggest_routes(
     problem: Problem,
     matched: &PathRoutes,
     request: &HttpRequest,
 ) -> Problem {
-    let listener = matched.listener;
     let path: String = request.path().chars().take(PATH_CHARS_MAX).collect();
-    let words = stems(&path);
-    let mut ranked: Vec<_> = index(matched)
-        .iter()
-        .filter_map(|IndexedRoute { route, stems, .. }| {
-            let shared_words = words.intersection(stems).count();
-            let similarity = strsim::normalized_levenshtein(&path, route.pattern);
-            let bonuses = 8 * u8::from(route.method == request.method())
-                + u8::from(route.listeners.contains(&listener));
-            let score = shared_words as f64 + 2.0 * similarity + 0.1 * f64::from(bonuses);
-            (shared_words > 0 || similarity >= SIMILARITY_MIN).then_some((score, *route))
-        })
-        .collect();
-    ranked.sort_by(|(left, _), (right, _)| right.total_cmp(left));
-    let is_exact = |route: &Route| route.pattern == path && route.method == request.method();
-    if ranked.iter().any(|(_, route)| is_exact(route)) {
-        ranked.retain(|(_, route)| is_exact(route));
-    }
-    let routes = describe_routes(ranked.into_iter().map(|(_, route)| route), listener);
-    let suggestion = routes
-        .map(|routes| format!(" Try {routes}."))
-        .unwrap_or_default();
+    let is_exact = |route: &&Route| route.pattern == path && route.method == request.method();
+    let hint = if let Some(route) = matched.table.iter().find(is_exact) {
+        format!("Try {}", describe_route(route, matched.listener))
+    } else {
+        let group = closest_group(matched, &path.to_ascii_lowercase());
+        let routes: Vec<_> = matched
+            .table
+            .iter()
+            .filter(|route| route.group == group)
+            .map(|route| describe_route(route, matched.listener))
+            .collect();
+        format!("The {group} group has these routes: {}", routes.join("; "))
+    };
     let detail = format!(
-        "{}.{suggestion} GET /docs describes every route",
+        "{}. {hint}. GET /docs describes every route",
         problem.detail()
     );
     problem.with_detail(detail)
 }
 
-fn describe_routes<'a>(
-    routes: impl Iterator<Item = &'a Route>,
-    listener: ListenerName,
-) -> Option<String> {
-    let describe = |route: &Route| {
-        let location = match listener {
-            _ if route.listeners.contains(&listener) => "",
-            ListenerName::Api => " on the admin listener, by default port 7401",
-            ListenerName::Admin => " on the api listener, by default port 7400",
-        };
-        let summary = route
-            .description
-            .split("\n\n")
-            .next()
-            .unwrap_or_default()
-            .replace('\n', "");
-        format!(
-            "{} {}{location} ({})",
-            route.method,
-            route.pattern,
-            summary.trim_matches([' ', '.'])
-        )
+/// Returns the group that serves the path's resource, or the listener's main group if none does.
+fn closest_group(matched: &PathRoutes, path: &str) -> &'static str {
+    let resource = resource_name(path);
+    let is_similar = |name: &str| strsim::normalized_levenshtein(resource, name) >= SIMILARITY_MIN;
+    let closest = matched.routes.first().copied().or_else(|| {
+        matched
+            .table
+            .iter()
+            .filter(|route| {
+                is_similar(resource_name(route.pattern))
+                    || is_similar(&route.group.to_ascii_lowercase())
+            })
+            .min_by_key(|route| strsim::levenshtein(path, route.pattern))
+    });
+    match closest {
+        Some(route) => route.group,
+        None if matched.listener == ListenerName::Admin || path.starts_with("/admin/") => "Cluster",
+        None => "Sessions",
+    }
+}
+
+/// Returns the first name after a path's prefix, such as `cluster` for `/admin/v1/cluster/init`.
+fn resource_name(path: &str) -> &str {
+    path.split(['/', '.'])
+        .find(|name| !["", "admin", "api", "v1", "well-known"].contains(name))
+        .unwrap_or_default()
+}
+
+fn describe_route(route: &Route, listener: ListenerName) -> String {
+    let location = match listener {
+        _ if route.listeners.contains(&listener) => "",
+        ListenerName::Api => " on the admin listener, by default port 7401",
+        ListenerName::Admin => " on the api listener, by default port 7400",
     };
-    let routes: Vec<_> = routes.take(SUGGESTIONS_MAX).map(describe).collect();
-    (!routes.is_empty()).then(|| routes.join(", or "))
+    let title = route.title;
+    format!("{} {}{location} ({title})", route.method, route.pattern)
 }
 
 /// Says where an unknown field or query parameter belongs, if this or a related route takes it.
@@ -156,8 +127,12 @@ pub(super) fn locate_unknown_name(
         "in the query string".to_owned()
     } else if accepting.clone().any(|other| std::ptr::eq(other, route)) {
         "in the JSON body".to_owned()
-    } else if let Some(routes) = describe_routes(accepting, matched.listener) {
-        format!("to {routes}")
+    } else if accepting.clone().next().is_some() {
+        let routes: Vec<_> = accepting
+            .take(SUGGESTIONS_MAX)
+            .map(|other| describe_route(other, matched.listener))
+            .collect();
+        format!("to {}", routes.join(", or "))
     } else {
         return problem;
     };
