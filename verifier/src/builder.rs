@@ -2,6 +2,7 @@
 
 mod connect;
 mod environment;
+pub mod variables;
 
 use crate::build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
 use crate::client::{AddressError, ApiKeyHeader, Follower, NodeClient, Trust, parse_address};

@@ -56,8 +56,6 @@ mod session_id;
 mod settings;
 mod state;
 mod status;
-#[doc(hidden)]
-pub mod variables;
 mod verified_jwt;
 mod verifier;
 mod watch;
@@ -82,6 +80,8 @@ pub use watch::{Ended, Reason, WATCHES_MAX, Watch};
 
 #[doc(hidden)]
 pub use build_error::ACCEPT_MAX;
+#[doc(hidden)]
+pub use builder::variables;
 // Exported so that `curfew-sessions` shares the HTTP client, timers, and random numbers.
 #[doc(hidden)]
 pub use client::{HttpResponse, NodeClient, NodeRequest, jitter, nonce, sleep, timeout};
