@@ -223,6 +223,7 @@ groups:
 
       - alert: CurfewCapacityLow
         expr: max by (job, limit) (curfew_capacity_used_ratio) >= 0.8
+        for: 15s
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ $labels.job }} has used {{ $value | humanizePercentage }} of {{ $labels.limit }}."

@@ -184,7 +184,10 @@ impl State {
         if self.has_level(FAIR_CAPACITY_LEVEL) {
             return false;
         }
-        let bytes = self.indexes.usage.of(application, Resource::SessionBytes);
+        let bytes = self
+            .indexes
+            .usage
+            .held_by(application, Resource::SessionBytes);
         let live = bytes.live + bytes.evictable;
         self.session_byte_limit()
             .is_some_and(|max| live.strict_sub(freed) >= max / 100 * APPLICATION_SHARE_PERCENT)

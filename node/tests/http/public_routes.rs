@@ -229,7 +229,7 @@ fn admin_listener_serves_status_actors_and_metrics() {
     assert_eq!(
         top_level,
         sorted(
-            "cluster_id position node_id leader term recent_leaders failure_tolerance members node findings"
+            "cluster_id position node_id leader term recent_leaders failure_tolerance members node capacity findings"
         )
     );
     assert_eq!(

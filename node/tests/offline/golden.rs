@@ -126,7 +126,10 @@ fn session_ends() -> Vec<SessionEnd> {
 
 fn policies() -> Vec<Policy> {
     let limit = |mode| Some(SessionLimit { max: 5, mode });
-    let aal2 = Policy::from_preset(Preset::Aal2);
+    let aal2 = Policy {
+        session_max_age_ms: None,
+        ..Policy::from_preset(Preset::Aal2)
+    };
     vec![
         Policy::default(),
         Policy {
@@ -1558,7 +1561,6 @@ fn level_25_shares_and_maximum_age_match_golden_bytes() {
         golden_line("write metadata", &write),
         golden_line("key metadata", &key),
         golden_line("non-session lock", &lock),
-        golden_line("rejection", &Rejection::ShareExceeded(StateLimit::Sessions)),
     ]);
     assert_golden("level-25.txt", &lines);
 }
@@ -1615,6 +1617,7 @@ fn outcomes_match_golden_bytes() {
         Rejection::SequenceIdClosed,
         Rejection::BadValue(ValueError::NotAnInteger),
         Rejection::BadValue(ValueError::Overflow),
+        Rejection::ShareExceeded(StateLimit::Sessions),
     ];
     let replayed = ReplayedWrite {
         index: 7,

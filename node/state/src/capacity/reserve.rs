@@ -50,7 +50,11 @@ impl State {
         start: &Start,
         key: Option<StoredSessionKey>,
     ) -> bool {
-        let console_sessions = || self.indexes.usage.of(CONSOLE_CLIENT_ID, Resource::Sessions);
+        let console_sessions = || {
+            self.indexes
+                .usage
+                .held_by(CONSOLE_CLIENT_ID, Resource::Sessions)
+        };
         key.is_some_and(|key| key.metadata.is_login_lock)
             || start.client_id == CONSOLE_CLIENT_ID
                 && console_sessions().all() < CONSOLE_SESSIONS_RESERVED

@@ -58,7 +58,7 @@ impl State {
         }
         for _ in 0..TOMBSTONE_EVICTIONS_MAX {
             let total = self.indexes.usage.total(resource);
-            let own = self.indexes.usage.of(application, resource).retained();
+            let own = self.indexes.usage.held_by(application, resource).retained();
             let free = self.limit(resource).checked_sub(total.retained() + added);
             if !self.exceeds_share(application, Share::Normal, own, free.unwrap_or(0)) {
                 break;
@@ -94,7 +94,7 @@ impl State {
     /// Whether the application may add an idempotency record if the limit is raised by `reserve`.
     pub(crate) fn has_idempotency_capacity(&self, application: &str, reserve: u64) -> bool {
         let resource = Resource::IdempotencyRecords;
-        let own = self.indexes.usage.of(application, resource).live;
+        let own = self.indexes.usage.held_by(application, resource).live;
         let free = (self.limit(resource) + reserve).checked_sub(self.idempotent_write_count() + 1);
         free.is_some_and(|free| !self.exceeds_share(application, Share::Normal, own, free))
     }

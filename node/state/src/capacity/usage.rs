@@ -59,7 +59,7 @@ impl Usage {
         self.total[resource as usize]
     }
 
-    pub(crate) fn of(&self, application: &str, resource: Resource) -> Amount {
+    pub(crate) fn held_by(&self, application: &str, resource: Resource) -> Amount {
         let usage = self.by_application.get(application);
         usage.map_or_else(Amount::default, |usage| usage.amounts[resource as usize])
     }
