@@ -47,6 +47,8 @@ pub const TOMBSTONE_RETENTION_MIN_MS: u64 = 60_000;
 /// The minimum retention for a stored session's tombstone. The tombstone must outlast slow
 /// requests, because it stops them from saving their old copy of the session after a logout.
 pub(crate) const STORED_TOMBSTONE_RETENTION_MIN_MS: u64 = 3_600_000;
+/// The assumed maximum time between a request's read of a session and its save.
+pub const REQUEST_DURATION_MAX_MS: u64 = 300_000;
 pub(crate) const APPLICATIONS_MAX: usize = 1_000;
 pub(crate) const PROVIDERS_MAX: usize = 1_000;
 /// How long an identity provider's logout is retained, to block earlier logins that arrive late.

@@ -226,6 +226,13 @@ pub(super) fn hash_key(key: &[u8]) -> Result<TokenHash, Problem> {
     Ok(hash_session_key(key))
 }
 
+/// If `key` is named like a framework's session lock, returns the key of that session.
+pub(super) fn locked_key(key: &[u8]) -> Option<&[u8]> {
+    [b"_LOCK", b":lock", b".lock"]
+        .into_iter()
+        .find_map(|suffix| key.strip_suffix(suffix))
+}
+
 /// Builds the error for a command that raced with a change to the key patterns.
 pub(super) fn fields_changed_error() -> Problem {
     Problem::new(

@@ -1,7 +1,7 @@
 //! Reads the value under a key.
 
 use super::handle::fields_changed_error;
-use super::handle::{StoredSessions, hash_key};
+use super::handle::{StoredSessions, hash_key, locked_key};
 use super::transaction_draft::StoredValue;
 use crate::error::Problem;
 use crate::scope::ApiScope;
@@ -61,7 +61,7 @@ impl StoredSessions<'_> {
                 .map_or_else(|| self.find_active(&token), |active| Ok(Some(active)))?
                 .map_or((None, None), |active| (Some(active.session), active.value)),
         };
-        if let Some(reads) = self.recent_reads {
+        if let Some(reads) = self.recent_reads.filter(|_| locked_key(key).is_none()) {
             let index = session.as_ref().map_or(next_index, |session| session.rev);
             reads.borrow_mut().record(token, index);
         }

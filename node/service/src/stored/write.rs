@@ -1,7 +1,7 @@
 //! Stores the value under a key.
 
 use super::handle::fields_changed_error;
-use super::handle::{Lifetime, StoredSessions, hash_key, wrong_application_error};
+use super::handle::{Lifetime, StoredSessions, hash_key, locked_key, wrong_application_error};
 use super::transaction_draft::{ActiveSession, PendingValue};
 use super::value_reader::{ParsedValue, ValueReader};
 use crate::error::{Kind, Problem, problems};
@@ -17,13 +17,12 @@ use curfew_model::domain::{
     Blob, DropReason, LogIndex, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
 };
 use curfew_platform::random;
+use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_telemetry::names;
 use curfew_values::{ParseStatus, StoredHash, Writer, has_database_fallback};
 
 /// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
-/// Frameworks name a session's lock by appending one of these to its key.
-const LOCK_SUFFIXES: [&[u8]; 3] = [b"_LOCK", b":lock", b".lock"];
 const LOCK_MAX_BYTES: usize = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -194,10 +193,7 @@ impl StoredSessions<'_> {
 
     /// Whether the write locks an active login, as some frameworks must do before they can end it.
     fn is_login_lock(self, key: &[u8], value: &[u8]) -> bool {
-        let locked = LOCK_SUFFIXES
-            .iter()
-            .find_map(|suffix| key.strip_suffix(*suffix));
-        let locked = locked.and_then(|key| self.find_active(&hash_key(key).ok()?).ok()?);
+        let locked = locked_key(key).and_then(|key| self.find_active(&hash_key(key).ok()?).ok()?);
         locked.is_some_and(|active| active.session.user_id.is_some())
             && value.len() <= LOCK_MAX_BYTES
             && self.call.state().has_level(FAIR_CAPACITY_LEVEL)
@@ -207,11 +203,15 @@ impl StoredSessions<'_> {
     /// serves one request at a time, so that is the session that it read before the new key.
     fn regenerated_login(self, token: &TokenHash) -> Option<LogIndex> {
         let (old_token, rev) = self.recent_reads?.borrow().latest_except(token)?;
+        let now = self.call.now();
         let state = self.call.state();
         state.policy().session_max_age_ms?;
         let login = state.session_by_rev(rev)?;
+        // A persistent connection also remembers the reads of earlier requests.
+        let ended_at = login.ended.as_ref().map_or(login.expires_at, |end| end.at);
+        let is_recent = now.ms_since(ended_at) < REQUEST_DURATION_MAX_MS;
         let is_new_key = !state.has_session_history(token, self.application());
-        (login.token == old_token && is_new_key).then_some(rev)
+        (login.token == old_token && is_recent && is_new_key).then_some(rev)
     }
 
     /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.

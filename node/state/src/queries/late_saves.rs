@@ -4,7 +4,7 @@
 //! the session ended. However, the redirect after a logout is also a read. An application can
 //! therefore have a *quarantine*, a period after a session ends during which reads don't count.
 
-use crate::State;
+use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::codec::{APPLICATIONS_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
@@ -15,8 +15,6 @@ use std::sync::Arc;
 
 /// The revocation reason for a login that a save replaced with a different user, or with none.
 pub(crate) const REASON_REPLACED: &str = "the application has ended the login";
-/// The assumed maximum time between a request's read of a session and its save.
-const REQUEST_DURATION_MAX_MS: u64 = 300_000;
 
 impl State {
     /// If the save may be an old copy of an ended session, returns that session's tombstone and the

@@ -99,6 +99,7 @@ fn new_key_does_not_restart_the_maximum_age() {
         "GET first",
         "DEL first",
         "GET second",
+        "GET second_LOCK",
         &format!("SETEX second 86400 {LOGIN}"),
     ] {
         assert!(!redis.run(command).starts_with('-'));
