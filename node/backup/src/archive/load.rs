@@ -6,7 +6,7 @@ use super::rows::ChangedRow;
 use crate::format::{BackupError, BackupReader};
 use curfew_crypto::secret::hex;
 use curfew_model::digest::{Digest, DigestAlgorithm};
-use curfew_model::domain::{HistoryPoint, LogIndex, Timestamp};
+use curfew_model::domain::{HistoryPoint, HistoryTime, LogIndex, Timestamp};
 use curfew_state::{LoadError, Loader, State};
 use curfew_store::{StoreError, read_snapshot};
 use std::collections::BTreeMap;
@@ -160,25 +160,46 @@ impl Archive {
         Ok(None)
     }
 
-    /// Counts the leading files that contain no write after `time`, using a binary search.
+    /// Counts the files up to the newest one whose last write is not after `time`.
+    ///
+    /// Time increases only between clock recoveries, so each of those periods gets its own binary
+    /// search, starting with the newest.
     pub(super) fn count_files_until(
         &self,
-        files: &[ArchiveFile],
+        mut files: &[ArchiveFile],
         time: Timestamp,
     ) -> Result<usize, ArchiveError> {
-        let mut range = 0..files.len();
-        while !range.is_empty() {
-            let middle = range.start.midpoint(range.end);
-            // If a file is damaged, use the timestamp of the next intact one.
-            let header = files[middle..]
-                .iter()
-                .find_map(|file| none_if_lost(self.read_header(&file.name())).transpose());
-            match header.transpose()? {
-                Some(header) if header.last_write_at() <= time => range.start = middle + 1,
-                _ => range.end = middle,
+        while let Some((recoveries, _)) = self.first_intact_time(files.iter().rev())? {
+            let mut is_found = false;
+            let mut range = 0..files.len();
+            while !range.is_empty() {
+                let middle = range.start.midpoint(range.end);
+                match self.first_intact_time(files[middle..].iter())? {
+                    Some((period, at)) if (period, at) <= (recoveries, time) => {
+                        range.start = middle + 1;
+                        is_found = at <= time;
+                    }
+                    _ => range.end = middle,
+                }
             }
+            if is_found {
+                return Ok(range.start);
+            }
+            files = &files[..range.start.min(files.len() - 1)];
         }
-        Ok(range.start)
+        Ok(0)
+    }
+
+    /// Returns the time of the last write in the first file that isn't damaged.
+    fn first_intact_time<'a>(
+        &self,
+        mut files: impl Iterator<Item = &'a ArchiveFile>,
+    ) -> Result<Option<HistoryTime>, ArchiveError> {
+        let header =
+            files.find_map(|file| none_if_lost(self.read_header(&file.name())).transpose());
+        Ok(header
+            .transpose()?
+            .map(|header| header.history_point().time.unwrap_or((0, header.at))))
     }
 
     fn load_files(

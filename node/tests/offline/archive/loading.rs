@@ -56,6 +56,39 @@ fn load_until_returns_the_newest_state_without_a_later_write() {
 }
 
 #[test]
+fn load_until_finds_states_on_both_sides_of_a_clock_recovery() {
+    const ERROR_MS: u64 = 600_000;
+    let log_in_and_archive = |cluster: &mut Cluster| {
+        cluster.log_in("ann");
+        cluster.run_rounds(2);
+        cluster.state()
+    };
+    let mut cluster = Cluster::new();
+    let before = log_in_and_archive(&mut cluster);
+    cluster.now_ms += ERROR_MS;
+    for _ in 0..8 {
+        log_in_and_archive(&mut cluster);
+    }
+    cluster.now_ms -= ERROR_MS;
+    cluster.commit(Command::RecoverClock(RecoverClock {
+        to: Timestamp(cluster.now_ms),
+        keyring: Keyring::default(),
+    }));
+    cluster.restart_all();
+    let [first, second] = [(); 2].map(|()| log_in_and_archive(&mut cluster));
+    assert_eq!(first.clock_recoveries(), 1);
+    for state in [before, first, second] {
+        let loaded = cluster
+            .archive()
+            .load_until(&[], GapPolicy::Reject, state.last_applied_at());
+        assert_eq!(
+            loaded.unwrap().unwrap().state.last_applied(),
+            state.last_applied()
+        );
+    }
+}
+
+#[test]
 fn no_gap_policy_skips_an_unreadable_file() {
     let (cluster, _) = three_segments();
     for path in cluster.storage.paths("") {
