@@ -95,6 +95,9 @@ fn simulate(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
         hosts.tick()?;
     }
     faults.repair_all(hosts);
+    if plan.checks_liveness() {
+        faults::liveness::check(plan, hosts)?;
+    }
     if let Some(scenario) = plan.scenario {
         scenario.run(plan, hosts)?;
     }

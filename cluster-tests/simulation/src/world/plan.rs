@@ -107,9 +107,16 @@ impl Plan {
         }
     }
 
+    /// Whether the run has a liveness phase, which needs a known set of healthy voters.
+    pub(super) fn checks_liveness(&self) -> bool {
+        let may_remove_voter = |fault| matches!(fault, Fault::MembershipChange | Fault::CorruptRow);
+        !self.faults.is_empty() && !self.faults.iter().copied().any(may_remove_voter)
+    }
+
     /// Whether the plan includes the fault, scenario, or workload with this name.
     pub(super) fn has_feature(&self, name: &str) -> bool {
         match name {
+            "Liveness" => self.checks_liveness(),
             "Refreshes" => self.has_refreshes,
             "SmallPages" => self.has_small_pages,
             "ShortLifetimes" => self.policies.has_short_lifetimes,

@@ -2,5 +2,6 @@
 
 mod five_node_cluster;
 mod minority_partition;
+mod partial_partition;
 mod paused_node;
 mod paused_streams;

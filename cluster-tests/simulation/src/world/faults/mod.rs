@@ -1,6 +1,7 @@
 //! Faults, and the operator actions that are interleaved with them.
 
 pub(super) mod corruption;
+pub(super) mod liveness;
 pub(super) mod scenarios;
 
 use super::hosts::{Hosts, NODES};

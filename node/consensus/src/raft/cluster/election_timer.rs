@@ -7,10 +7,12 @@ use crate::raft::peers::latency::extra_timeout_ms;
 use crate::raft::peers::local_node::{ConsensusSettings, LocalNode};
 use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::type_config::TypeConfigExt as _;
 use openraft::type_config::alias::InstantOf;
 use openraft::{Config, Instant as _, RaftState, ServerState};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A leader lease long enough for a heartbeat or vote to make an intercontinental round trip.
@@ -140,6 +142,21 @@ const fn election_timeout_ms(
     min + allowance_min + 1 + wait
 }
 
+/// Whether a leader that has had no quorum for this long must stop sending for now.
+///
+/// A follower doesn't vote while it hears from a leader, so a leader that still reaches a minority
+/// could block every election. It therefore alternates between sending and pausing for the length
+/// of an election. With up to three voters, a single follower is enough for a quorum.
+///
+/// openraft's `quorum_loss_probe_interval` pauses as soon as the leader's lease expires. Between
+/// distant nodes, that happens in a healthy cluster too.
+fn must_pause_replication(local: &LocalNode, without_quorum: Duration) -> bool {
+    let voters = local.other_voters().len() as u64 + 1;
+    let latency_ms = local.extra_timeout_ms() + 2 * (voters + 2) * local.max_voter_rtt_ms();
+    let period_ms = 4 * local.settings.election_max_ms + latency_ms;
+    voters > 3 && without_quorum.as_millis() / u128::from(period_ms) % 2 == 1
+}
+
 /// Triggers an election whenever the timer expires. Runs until openraft stops.
 pub(crate) async fn run(local: Arc<LocalNode>, leadership: Arc<Leadership>) {
     let local_id = local.node_id();
@@ -153,6 +170,12 @@ pub(crate) async fn run(local: Arc<LocalNode>, leadership: Arc<Leadership>) {
         let since_contact = state
             .last_contact
             .map_or(Duration::ZERO, |last_contact| last_contact.elapsed());
+        let acked_at = raft.metrics().borrow_watched().last_quorum_acked;
+        let without_quorum = acked_at.map_or(since_contact, |at| at.elapsed().min(since_contact));
+        let must_pause = state.is_leader && must_pause_replication(&local, without_quorum);
+        local
+            .is_replication_paused
+            .store(must_pause, Ordering::Relaxed);
         // openraft elects a sole voter as soon as this is enabled.
         let can_self_elect =
             state.is_only_voter && !state.is_leader && leadership.may_campaign(since_contact);

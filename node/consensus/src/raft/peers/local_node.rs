@@ -124,6 +124,8 @@ pub(crate) struct LocalNode {
     pub(crate) stalls: ReplicationStalls,
     /// Log entries below this index are purged even if a member is still receiving them.
     pub(crate) retention_floor: AtomicU64,
+    /// Set while this leader sends no appends, so that its followers can vote for another node.
+    pub(crate) is_replication_paused: AtomicBool,
     pub(crate) known_peers: KnownPeers,
     pub(crate) backoff: Backoff,
     pub(crate) round_trips: RoundTripTimes,
@@ -167,6 +169,7 @@ impl LocalNode {
             snapshot_receivers: SnapshotReceivers::default(),
             stalls: ReplicationStalls::default(),
             retention_floor: AtomicU64::new(0),
+            is_replication_paused: AtomicBool::new(false),
             known_peers: KnownPeers::default(),
             backoff: Backoff::default(),
             round_trips: RoundTripTimes::default(),

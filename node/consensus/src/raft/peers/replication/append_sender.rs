@@ -146,6 +146,10 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
     }
 
     async fn queue(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), WireError> {
+        let is_paused = &self.sender.local.is_replication_paused;
+        if is_paused.load(Ordering::Relaxed) {
+            return Err(WireError::Closed);
+        }
         let append = AppendRequest {
             vote: to_store_vote(&request.vote),
             prev: request.prev_log_id.as_ref().map(to_log_pos),
