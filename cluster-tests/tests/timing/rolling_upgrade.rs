@@ -12,7 +12,7 @@
 //!    the log. It works again on the current release.
 //!
 //! The earlier release is either the current binary with an older peer protocol, or the binary in
-//! `CURFEW_EARLIER_BIN`, which is a debug build of commit `70f2a7d`.
+//! `CURFEW_EARLIER_BIN`, which `scripts/interop upgrade` builds from the previous release.
 
 use cluster_tests::client::WriteOutcome;
 use cluster_tests::clock;
@@ -51,7 +51,7 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
     cluster.wait_all_fresh();
     let client = cluster.client("test");
     let change_policy = |node: u64| {
-        let body = json!({"session_data_max_bytes": 1024});
+        let body = json!({"session_data_max_bytes": 1024, "session_max_age_seconds": 31_536_000});
         client.admin_write(node, "PATCH", "/admin/v1/policy", Some(&body))
     };
     let assert_change_rejected = |node: u64| {
@@ -125,7 +125,7 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
     cluster.start(4);
     // The earlier release's binary exits when it reads its data directory.
     let (rejecting_node, reason) = match old_binary {
-        Some(_) => (4, "has the store format"),
+        Some(_) => (4, "format level"),
         None => (1, "node 4 speaks peer protocols"),
     };
     wait_until("node 4 is rejected", || {
