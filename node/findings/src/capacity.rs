@@ -29,7 +29,10 @@ pub(super) fn check_capacity(
     };
     let (unit, rejected, remedy) = describe(resource);
     let limit = resource.limit_name();
-    let mut effect = format!("At the limit, {rejected} fail.");
+    let mut effect = format!(
+        "At the limit, {rejected} fail. If several applications share the cluster, the largest one is stopped earlier."
+    );
+    let mut is_full = percent >= FULL_PERCENT;
     if let Some(largest) = &capacity.largest_consumer {
         let name = match is_shown(&largest.application) {
             true => format!("`{}`", largest.application),
@@ -40,12 +43,13 @@ pub(super) fn check_capacity(
             largest.used
         );
         if largest.has_reached_share {
+            is_full |= is_shown(&largest.application);
             effect += " It has reached its share, so its writes are being rejected to keep room for other applications.";
         }
     }
-    let title = format!("The cluster has used {percent}% of `{limit}` ({used} of {max} {unit})");
+    let title = format!("The cluster has used {percent}% of {limit} ({used} of {max} {unit})");
     let mut finding = check.finding(title, effect).step(remedy);
-    if check == Check::CapacityLow && percent >= FULL_PERCENT {
+    if check == Check::CapacityLow && is_full {
         finding.level = Level::Failure;
     }
     Some(finding.with_summary(match resource {

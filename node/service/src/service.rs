@@ -5,6 +5,7 @@ use crate::actors::Actors;
 use crate::error::{Kind, Problem, problems};
 use crate::outbound::OutboundClient;
 use crate::rejections::RejectionCounts;
+use crate::stored::ClosedSessions;
 use arc_swap::ArcSwapOption;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
@@ -37,6 +38,7 @@ pub struct Service {
     pub logged_lifetime_caps: Mutex<BTreeSet<(String, &'static str)>>,
     pub rejections: RejectionCounts,
     pub key_locks: KeyLocks,
+    pub closed_sessions: ClosedSessions,
     pub outbound: OutboundClient,
     pub provider_keys: ProviderKeys,
     pub provider_limits: ProviderLimits,

@@ -38,6 +38,8 @@ pub(crate) const IDEMPOTENT_WRITES_MAX: usize = if cfg!(test) { 20 } else { 2_00
 pub(crate) const IDEMPOTENCY_RESERVE_PERCENT: u64 = 5;
 /// The number of console sessions, including ended ones, that may exceed the capacity limits.
 pub(crate) const CONSOLE_SESSIONS_RESERVED: u64 = 1_000;
+/// The number of locks per application up to which a lock on a new key may exceed those limits.
+pub(crate) const LOCKS_RESERVED: u64 = 1_000;
 /// Idempotent writes are retained for at least this long, regardless of policy and load.
 pub const IDEMPOTENCY_RETENTION_MIN_MS: u64 = 600_000;
 /// The assumed maximum delay between timestamping an entry and committing it.

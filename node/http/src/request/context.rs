@@ -125,6 +125,7 @@ impl ApiContext {
                 logged_lifetime_caps: Mutex::default(),
                 rejections: RejectionCounts::default(),
                 key_locks: Default::default(),
+                closed_sessions: Default::default(),
                 outbound: OutboundClient::new(deps.outbound),
                 provider_keys: Default::default(),
                 provider_limits: Default::default(),

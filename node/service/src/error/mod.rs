@@ -54,7 +54,7 @@ kinds! {
     SessionNotFound = 401 "session_not_found" "No such session";
     /// The session was revoked, or evicted by a newer one.
     SessionRevoked = 401 "session_revoked" "The session was revoked";
-    /// The session has reached its idle timeout or its absolute lifetime.
+    /// The session has reached its idle timeout, lifetime, or maximum age.
     SessionExpired = 401 "session_expired" "The session has expired";
     /// The session is active, but an update has invalidated this JWT.
     SessionChanged = 401 "session_changed" "The session has changed";

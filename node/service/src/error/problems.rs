@@ -233,7 +233,7 @@ pub fn mint_failed(error: MintError) -> Problem {
         MintError::NoSigningKey => signing_keys_unavailable(),
         MintError::Expired => Problem::new(
             Kind::SessionExpired,
-            "the session has reached its absolute lifetime",
+            "the session has reached its lifetime or maximum age",
         ),
         MintError::TooLarge(bytes) => Problem::invalid_field(format!(
             "user_id, claims, and audience are too large combined: the JWT would have {bytes} bytes, and at most {MINTED_JWT_MAX_BYTES} are allowed"
@@ -295,7 +295,7 @@ fn session_expired(idle: bool, at: Timestamp) -> Problem {
     let limit = if idle {
         "idle timeout"
     } else {
-        "absolute lifetime"
+        "lifetime or maximum age"
     };
     Problem::new(
         Kind::SessionExpired,
@@ -361,6 +361,10 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             format!(
                 "the user has {max} active sessions, the maximum that sessions_per_user_max allows; revoke one first"
             ),
+        ),
+        Rejection::Overloaded(StateLimit::Sessions) => Problem::new(
+            Kind::Overloaded,
+            "the limit sessions_max has been reached; no changes were made. Retry later, or raise that policy setting",
         ),
         Rejection::Overloaded(StateLimit::SessionBytes) => Problem::new(
             Kind::Overloaded,

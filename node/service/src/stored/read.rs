@@ -2,6 +2,7 @@
 
 use super::handle::fields_changed_error;
 use super::handle::{StoredSessions, hash_key, locked_key};
+use super::recent_reads::Read;
 use super::transaction_draft::StoredValue;
 use crate::error::Problem;
 use crate::scope::ApiScope;
@@ -31,6 +32,7 @@ impl StoredSessions<'_> {
 
     pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         let token = hash_key(key)?;
+        let at = self.call.service.clock.boot();
         self.catch_up().await?;
         // Don't let a command with many keys starve other connections.
         tokio::task::coop::consume_budget().await;
@@ -63,7 +65,11 @@ impl StoredSessions<'_> {
         };
         if let Some(reads) = self.recent_reads.filter(|_| locked_key(key).is_none()) {
             let index = session.as_ref().map_or(next_index, |session| session.rev);
-            reads.borrow_mut().record(token, index);
+            let user = session
+                .as_ref()
+                .and_then(|session| session.user_id.as_deref());
+            let user = user.map(|user_id| self.hash_user(user_id));
+            reads.borrow_mut().record(token, Read { index, at, user });
         }
         match session {
             Some(session) => self.touch(&session).await,

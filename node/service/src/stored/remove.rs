@@ -33,7 +33,11 @@ impl StoredSessions<'_> {
                 session_keys.push(*key);
             }
         }
+        let read = tokens.first().and_then(|token| self.last_read(token));
         let mut removed = self.remove_sessions(&tokens).await?;
+        if let Some(read) = read {
+            self.record_close(read);
+        }
         if removed < tokens.len() as u64 {
             // After catching up, this node may classify some of these as non-session keys.
             for key in session_keys {

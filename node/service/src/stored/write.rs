@@ -14,10 +14,9 @@ use curfew_model::command::{
     SetValue, StoreSession, ValueError, WriteMetadata,
 };
 use curfew_model::domain::{
-    Blob, DropReason, LogIndex, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
+    Blob, DropReason, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
 };
 use curfew_platform::random;
-use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_telemetry::names;
 use curfew_values::{ParseStatus, StoredHash, Writer, has_database_fallback};
 
@@ -164,6 +163,9 @@ impl StoredSessions<'_> {
         if is_late {
             self.report_late_write(key, last_dropped_save());
         }
+        if let Some(read) = self.last_read(&token).filter(|read| read.user.is_some()) {
+            self.record_close(read);
+        }
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }
 
@@ -191,27 +193,25 @@ impl StoredSessions<'_> {
         Ok(self.call.state().ends_login(&put, now))
     }
 
-    /// Whether the write locks an active login, as some frameworks must do before they can end it.
+    /// Whether the write locks a login, as some frameworks must do before they can end it.
     fn is_login_lock(self, key: &[u8], value: &[u8]) -> bool {
-        let locked = locked_key(key).and_then(|key| self.find_active(&hash_key(key).ok()?).ok()?);
-        locked.is_some_and(|active| active.session.user_id.is_some())
+        let Some(locked) =
+            locked_key(key).and_then(|key| self.find_active(&hash_key(key).ok()?).ok())
+        else {
+            return false;
+        };
+        let is_login = match locked {
+            Some(active) => active.session.user_id.is_some(),
+            // A logout may first move the login to a new key. Only session keys count as locks.
+            None => {
+                self.may_be_regenerating()
+                    && !self.is_non_session_key(key)
+                    && self.call.state().has_lock_reserve(self.application())
+            }
+        };
+        is_login
             && value.len() <= LOCK_MAX_BYTES
             && self.call.state().has_level(FAIR_CAPACITY_LEVEL)
-    }
-
-    /// Returns the login that PHP's `session_regenerate_id()` is moving to this key. A PHP connection
-    /// serves one request at a time, so that is the session that it read before the new key.
-    fn regenerated_login(self, token: &TokenHash) -> Option<LogIndex> {
-        let (old_token, rev) = self.recent_reads?.borrow().latest_except(token)?;
-        let now = self.call.now();
-        let state = self.call.state();
-        state.policy().session_max_age_ms?;
-        let login = state.session_by_rev(rev)?;
-        // A persistent connection also remembers the reads of earlier requests.
-        let ended_at = login.ended.as_ref().map_or(login.expires_at, |end| end.at);
-        let is_recent = now.ms_since(ended_at) < REQUEST_DURATION_MAX_MS;
-        let is_new_key = !state.has_session_history(token, self.application());
-        (login.token == old_token && is_recent && is_new_key).then_some(rev)
     }
 
     /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.
@@ -371,8 +371,10 @@ impl StoredSessions<'_> {
             is_remembered: inspection.is_remembered
                 && self.call.state().has_level(QUARANTINE_LEVEL),
             is_login_lock: user_id.is_none() && self.is_login_lock(key, value),
-            continues: match inspection.writer {
-                Writer::ReadsBeforeWrite => self.regenerated_login(&token),
+            continues: match (inspection.writer, &user_id) {
+                (Writer::ReadsBeforeWrite, Some(user_id)) => {
+                    self.regenerated_login(&token, user_id)
+                }
                 _ => None,
             },
             ..WriteMetadata::default()
@@ -411,9 +413,7 @@ impl StoredSessions<'_> {
                 Writer::Unknown => SessionWriter::Unknown,
             },
             user_id,
-            last_read: self
-                .recent_reads
-                .map_or(0, |reads| reads.borrow().get(&token)),
+            last_read: self.last_read(&token).map_or(0, |read| read.index),
             metadata: if supports_metadata {
                 metadata
             } else {

@@ -1,7 +1,7 @@
 //! Decides which writes may use the capacity that is reserved for logouts.
 
 use super::Resource;
-use crate::limits::CONSOLE_SESSIONS_RESERVED;
+use crate::limits::{CONSOLE_SESSIONS_RESERVED, LOCKS_RESERVED};
 use crate::{DiskUse, State};
 use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{Command, NonSessionChange, Start, StoreSession, StoredWrite};
@@ -25,6 +25,12 @@ impl State {
             _ => false,
         };
         is_needed_for_logout || self.disk_use(command, now) <= DiskUse::PossibleLogout
+    }
+
+    /// Whether the application may exceed the limits to lock a key that has no session yet.
+    #[must_use]
+    pub fn has_lock_reserve(&self, application: &str) -> bool {
+        self.indexes.usage.login_locks(application) < LOCKS_RESERVED
     }
 
     pub(crate) fn is_logout(&self, write: &StoredWrite, now: Timestamp) -> bool {

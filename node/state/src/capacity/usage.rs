@@ -44,6 +44,7 @@ type Amounts = [Amount; Resource::ALL.len()];
 struct ApplicationUsage {
     amounts: Amounts,
     evictable: AnonymousSessions,
+    login_locks: u64,
 }
 
 #[derive(Clone, Default, PartialEq)]
@@ -108,11 +109,18 @@ impl Usage {
                 *part = count(*part, size as u64);
             }
         });
-        if let Some(rank) = eviction_rank(session)
-            && let Some(usage) = self.by_application.get_mut(&session.client_id)
-        {
-            index(&mut usage.evictable, rank);
+        if let Some(usage) = self.by_application.get_mut(&session.client_id) {
+            usage.login_locks = count(usage.login_locks, is_login_lock(session).into());
+            if let Some(rank) = eviction_rank(session) {
+                index(&mut usage.evictable, rank);
+            }
         }
+    }
+
+    pub(crate) fn login_locks(&self, application: &str) -> u64 {
+        self.by_application
+            .get(application)
+            .map_or(0, |usage| usage.login_locks)
     }
 
     pub(crate) fn resize_data(&mut self, session: &Session, old_bytes: usize, new_bytes: usize) {
@@ -171,9 +179,12 @@ impl Usage {
     }
 }
 
-fn eviction_rank(session: &Session) -> Option<EvictionRank> {
-    let is_lock = session
+fn is_login_lock(session: &Session) -> bool {
+    session
         .stored_key
-        .is_some_and(|key| key.metadata.is_login_lock);
-    EvictionRank::for_session(session).filter(|_| !is_lock)
+        .is_some_and(|key| key.metadata.is_login_lock)
+}
+
+fn eviction_rank(session: &Session) -> Option<EvictionRank> {
+    EvictionRank::for_session(session).filter(|_| !is_login_lock(session))
 }

@@ -82,6 +82,19 @@ fn full_cluster_ends_a_login_however_it_is_overwritten() {
 }
 
 #[test]
+fn full_cluster_lets_a_logout_lock_a_regenerated_key() {
+    const LOGIN: &str = r#"__id|s:3:"ada";"#;
+    let (node, _stopper) = start_node_with("redis-full-regenerate", with_redis);
+    let mut redis = node.redis_as(ROOT_KEY);
+    assert_eq!(redis.call(&["SET", "old", LOGIN]), OK);
+    set_policy(&node, &json!({"sessions_max": 1}));
+    assert!(redis.run("SET new_LOCK 1 NX").starts_with("-OOM"));
+    assert_eq!(redis.run("GET old"), bulk(LOGIN));
+    assert_eq!(redis.call(&["SET", "old", LOGIN]), OK);
+    assert_eq!(redis.run("SET new_LOCK 1 NX"), OK);
+}
+
+#[test]
 fn new_key_does_not_restart_the_maximum_age() {
     const LOGIN: &str = r#"__id|s:3:"ada";"#;
     let (node, _stopper) = start_node_with("redis-max-age", with_redis);
@@ -94,25 +107,21 @@ fn new_key_does_not_restart_the_maximum_age() {
         let reply = node.redis_as(ROOT_KEY).call(&["TTL", key]);
         reply[1..].trim().parse().expect("the key exists")
     };
-    // This is what `session_regenerate_id(true)` sends.
-    for command in [
-        "GET first",
-        "DEL first",
-        "GET second",
-        "GET second_LOCK",
-        &format!("SETEX second 86400 {LOGIN}"),
-    ] {
-        assert!(!redis.run(command).starts_with('-'));
-    }
+    // `session_regenerate_id()` reconnects between the two keys.
+    let regenerate = |old: &str, close: &str, new: &str| {
+        let (mut before, mut after) = (node.redis_as(ROOT_KEY), node.redis_as(ROOT_KEY));
+        assert!(before.call(&["GET", old]).starts_with('$'));
+        assert!(!before.run(close).starts_with('-'));
+        assert_eq!(after.call(&["GET", new]), NIL);
+        assert_eq!(after.call(&["SETEX", new, "86400", LOGIN]), OK);
+    };
+    regenerate("first", &format!("SETEX first 86400 {LOGIN}"), "copy");
+    regenerate("copy", "DEL copy", "second");
     assert!(ttl("second") <= 600);
     assert_eq!(redis.run("RENAME second third"), OK);
     assert_eq!(redis.run("EXPIRE third 86400"), ":1\r\n");
     assert!(ttl("third") <= 600);
-    assert_eq!(
-        node.redis_as(ROOT_KEY)
-            .run(&format!("SETEX other 86400 {LOGIN}")),
-        OK
-    );
+    regenerate("anonymous", "DEL anonymous", "other");
     assert!(ttl("other") > 600);
 }
 

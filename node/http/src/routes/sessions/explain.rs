@@ -219,7 +219,7 @@ impl DecidingRule {
         let (name, rule) = if deadline.idle {
             ("idle", "the idle timeout")
         } else {
-            ("absolute", "the absolute lifetime")
+            ("absolute", "the lifetime or maximum age")
         };
         Self {
             name,

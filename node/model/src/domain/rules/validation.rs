@@ -119,7 +119,7 @@ impl PolicyValidator<'_> {
         if let Some(cap) = cap.filter(|cap| *cap < min) {
             self.reject(
                 "idle_timeout_max_seconds",
-                format!("{cap} is less than twice jwt_ttl_seconds: set at least {min}"),
+                format!("{cap} is less than twice jwt_ttl_seconds: set at least {min}, or lower jwt_ttl_seconds"),
             );
         }
         if let Some(idle) = self.policy.idle_timeout_ms.map(|ms| ms / 1000) {
@@ -130,7 +130,7 @@ impl PolicyValidator<'_> {
             if idle < min {
                 self.reject(
                     "idle_timeout_seconds",
-                    format!("{idle} is less than twice jwt_ttl_seconds: set at least {min}"),
+                    format!("{idle} is less than twice jwt_ttl_seconds: set at least {min}, or lower jwt_ttl_seconds"),
                 );
             } else if idle > max {
                 self.reject(

@@ -93,7 +93,7 @@ impl State {
             let jitter_ms = (u128::from_be_bytes(session.id.0) % u128::from(age_ms / 2 + 1)) as u64;
             // An expired session can't be revoked, so it must outlast the JWTs that it already has.
             let jwt_ttl_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
-            let grace_ms = (age_ms - jitter_ms).max(jwt_ttl_ms);
+            let grace_ms = (age_ms / 2).max(jwt_ttl_ms).saturating_add(jitter_ms);
             self.lower_max_age(&session, deadline.max(entry.at.plus_ms(grace_ms)));
         }
     }

@@ -158,7 +158,11 @@ fn shortened_session_outlasts_its_jwts() {
     env.start("ada", 1);
     env.set_max_age(MINUTE);
     env.delete_expired();
-    assert_eq!(env.session(1).expires_at, env.now.plus_ms(5 * MINUTE));
+    let grace_ms = env.session(1).expires_at.ms_since(env.now);
+    assert!(
+        (5 * MINUTE..=5 * MINUTE + MINUTE / 2).contains(&grace_ms),
+        "{grace_ms}"
+    );
 }
 
 #[test]
