@@ -22,6 +22,9 @@ export type SessionHandler<Context> = (request: NextRequest, session: RequestSes
 
 export type ProtectOptions = GuardOptions;
 
+/** Limits JWT renewals in case Next.js never runs the `after` callback. */
+const HANDLER_MAX_MS = 3_600_000;
+
 /** Next.js loads this module several times into one process. All copies share one verifier. */
 const shared = globalThis as unknown as Record<symbol, { settings?: WebSettings; sessions?: Sessions; hasWarned?: boolean } | undefined>;
 const SHARED = Symbol.for("curfew.next");
@@ -63,8 +66,11 @@ async function openSession(): Promise<RequestSession> {
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   after(() => {
+    session.endHandler();
     session.close();
   });
+  session.beginHandler();
+  session.endHandler(HANDLER_MAX_MS);
   return session;
 }
 

@@ -100,6 +100,25 @@ def handler_never_gets_an_expired_jwt(shop: Shop) -> None:
     assert claims_of(shop.ask("GET /jwt", cookie).expect(200).text)["exp"] > sent_at
 
 
+@row("sessions", "network")
+def slow_handler_gets_a_renewed_jwt_without_activity(shop: Shop) -> None:
+    active, revoked = (shop.start(idle_timeout_seconds=20) for _ in range(2))
+    claims = claims_of(active.jwt)
+    wait_seconds = claims["exp"] - claims["iat"] + 5
+    request = f"GET /jwt?wait={wait_seconds * 1000}"
+    sent_at = time.time()
+    with shop.send(request, active.cookie) as slow, shop.send(request, revoked.cookie) as interrupted:
+        wait_for_time(sent_at + 3)
+        seen_at = last_seen(shop, active)
+        shop.call("POST", "/v1/sessions/revoke", {"session_id": revoked.session_id})
+        jwt = slow.response().expect(200).text
+        assert time.time() > claims["exp"], "the handler did not outlast its first JWT"
+        assert claims_of(jwt)["exp"] > sent_at + wait_seconds, "the handler got an expired JWT"
+        interrupted.head()
+    assert last_seen(shop, active) == seen_at, "a renewal counted as activity"
+    shop.ask("GET /me", revoked.cookie).expect(401)
+
+
 @row("sessions", "network", alone=True)
 def renewal_is_early_shared_and_delays_no_page(shop: Shop) -> None:
     cookie = shop.start(idle_timeout_seconds=IDLE_SECONDS).cookie

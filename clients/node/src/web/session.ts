@@ -11,6 +11,7 @@ import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.j
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
 import { fromRefreshToken, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
 import type { Identity, PresentedCredential } from "./identity/identify.js";
+import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
 import { NEW_LOGIN_REASON } from "./identity/rejection-cache.js";
@@ -77,6 +78,7 @@ export class RequestSession {
   #watch: SessionWatch | null = null;
   /** The latest login reported by the watch. */
   #renewed: Login | null = null;
+  #inFlight: InFlightRequest | null = null;
   #ended: AbortController | null = null;
 
   /** Obtain instances from `Sessions` instead of calling this constructor. */
@@ -329,6 +331,18 @@ export class RequestSession {
     this.#isLongLived = true;
   }
 
+  /** @internal Keeps `jwt` current until `endHandler` is called. */
+  beginHandler(): void {
+    this.#inFlight ??= this.#services.checker.track(this.#login);
+  }
+
+  /** @internal Stops renewing the handler's JWT, either now or after `delayMs`. */
+  endHandler(delayMs = 0): void {
+    if (this.#inFlight === null) return;
+    if (delayMs > 0) this.#inFlight.deadlineMs = performance.now() + delayMs;
+    else this.#services.checker.untrack(this.#inFlight);
+  }
+
   /** Stops watching the session. Adapters call this when the response or connection closes. */
   close(): void {
     this.#watch?.close();
@@ -408,6 +422,7 @@ export class RequestSession {
 
   #setLogin(token: string | null, session: ActiveSession): void {
     this.#login = { credential: token === null ? { kind: "jwt", value: session.jwt } : { kind: "token", value: token }, session };
+    if (this.#inFlight !== null) this.#inFlight.login = this.#login;
     this.#hadUser = true;
     if (this.#ended?.signal.aborted === true) this.#ended = null;
     if (this.#ended !== null) this.#startWatch();
@@ -428,6 +443,7 @@ export class RequestSession {
       return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
     });
     this.#login = null;
+    if (this.#inFlight !== null) this.#inFlight.login = null;
     this.#rejection = null;
     this.#presented = [];
     this.#wasRead = true;

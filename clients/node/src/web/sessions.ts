@@ -128,6 +128,7 @@ export class Sessions {
 
   /** Stops following the cluster. */
   close(): void {
+    this.#services.checker.close();
     this.#services.verifier.close();
   }
 

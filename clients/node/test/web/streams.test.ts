@@ -4,6 +4,7 @@ import type { IncomingMessage } from "node:http";
 import { after, before, describe, mock, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
+import { InFlightRequests } from "../../src/web/identity/in-flight.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
@@ -114,6 +115,15 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     await cluster.revoke({ user_id: "old" });
     await waitUntil("the stream ends", () => session.ended.aborted);
     assert.deepEqual(authenticate.mock.calls.map((call) => call.arguments[0].touch), [undefined, false, undefined]);
+  });
+
+  test("finished and failed handlers leave no renewal behind", async (t) => {
+    const added = t.mock.method(InFlightRequests.prototype, "add").mock;
+    const deleted = t.mock.method(InFlightRequests.prototype, "delete").mock;
+    await login();
+    await assert.rejects(sessions.fetch(new Request("http://localhost/"), () => Promise.reject(new Error("failed"))), /failed/);
+    const finished = new Set(deleted.calls.map((call) => call.arguments[0]));
+    assert.deepEqual(added.calls.map((call) => finished.has(call.arguments[0])), [true, true]);
   });
 
   test("finished requests leave no watch behind", async () => {

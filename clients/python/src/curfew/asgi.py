@@ -95,7 +95,11 @@ class CurfewMiddleware:
         session = AsyncSession(self._web, state, self._web.async_nodes)
         scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
         if scope["type"] == "http":
-            await Response(session, self._app, scope, receive, send).serve()
+            self._web.begin_handler(state)
+            try:
+                await Response(session, self._app, scope, receive, send).serve()
+            finally:
+                self._web.end_handler(state)
             return
         socket = Socket(session, send)
         try:

@@ -110,7 +110,11 @@ class CurfewMiddleware:
             curfew_request = self._attach_session(request, run(self._web.enter(_request(request), self._web.nodes)))
         except CurfewError as error:
             curfew_request = self._attach_rejected_session(request, error)
-        return self._finish_response(curfew_request, self._get_response(request))
+        self._web.begin_handler(curfew_request.curfew.state)
+        try:
+            return self._finish_response(curfew_request, self._get_response(request))
+        finally:
+            self._web.end_handler(curfew_request.curfew.state)
 
     async def _serve(self, request: HttpRequest) -> HttpResponseBase:
         try:
@@ -119,7 +123,11 @@ class CurfewMiddleware:
             )
         except CurfewError as error:
             curfew_request = self._attach_rejected_session(request, error)
-        return self._finish_response(curfew_request, await self._get_response(request))
+        self._web.begin_handler(curfew_request.curfew.state)
+        try:
+            return self._finish_response(curfew_request, await self._get_response(request))
+        finally:
+            self._web.end_handler(curfew_request.curfew.state)
 
     def _attach_session(self, request: HttpRequest, state: LoginState) -> Request:
         curfew_request = cast("Request", request)

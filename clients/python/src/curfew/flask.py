@@ -70,6 +70,7 @@ class Curfew:
         # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
         app.url_value_preprocessors.setdefault(None, []).insert(0, lambda *_: g.pop("curfew", None))
         app.before_request(self._before_request)
+        app.teardown_request(_end_handlers)
         app.teardown_request(_disconnect_rejected_socket)
         app.after_request(self._after_request)
         app.register_error_handler(CurfewError, self._handle_error)
@@ -104,6 +105,12 @@ class Curfew:
         web = self._web()
         self._check_app()
         g.curfew = Session(web, run(web.enter(_request(), web.nodes)))
+        self._begin_handler(g.curfew.state)
+
+    def _begin_handler(self, state: LoginState) -> None:
+        # Nested requests can share `g`, so the request itself records what its teardown must end.
+        vars(request).setdefault("_curfew_handlers", []).append((self._web(), state))
+        self._web().begin_handler(state)
 
     def _session(self, app_globals: Any) -> Session:
         """Implements ``g.curfew``. Flask-SocketIO events reuse the handshake request and skip ``before_request``."""
@@ -121,6 +128,7 @@ class Curfew:
                 raise
             state.has_begun = state.ends_cleanly = True
             event.curfew = Session(web, state)
+            self._begin_handler(state)
         return cast("Session", event.curfew)
 
     def _after_request(self, response: Response) -> Response:
@@ -154,6 +162,11 @@ class Curfew:
         if error_response is None:
             raise error
         return _response(error_response)
+
+
+def _end_handlers(_error: BaseException | None) -> None:
+    for web, state in vars(request).pop("_curfew_handlers", ()):
+        web.end_handler(state)
 
 
 def _is_socket_event() -> bool:

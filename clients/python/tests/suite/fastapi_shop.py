@@ -20,7 +20,8 @@ app.get("/strong", dependencies=[require(**common.STEP_UP_OPTIONS)])(lambda: Res
 
 
 @app.get("/jwt")
-async def jwt(session: Session) -> Response:
+async def jwt(request: Request, session: Session) -> Response:
+    await asyncio.sleep(common.seconds(request.query_params))
     return Response(session.jwt)
 
 

@@ -87,6 +87,10 @@ pub(crate) async fn open(
     uri: String,
     body: String,
 ) -> Result<Page, Error> {
+    if uri.starts_with("/jwt") {
+        // Identify the user before the wait, as an extractor would.
+        session.user().await?;
+    }
     let (path, parameters) = parse_and_wait(&uri).await;
     match path {
         "/login" | "/callback" => {

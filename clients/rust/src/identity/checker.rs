@@ -2,6 +2,7 @@
 
 use super::activity::BearerActivity;
 use super::cache::{Cache, TokenHash, hash};
+use super::in_flight::InFlight;
 use super::jwt::Jwt;
 use super::schedule::{self, Trigger};
 use crate::client::SessionResponse;
@@ -37,6 +38,7 @@ pub(crate) struct Checker {
     /// Limits the load that open streams put on the nodes while the verifier is stale.
     pub(super) stream_checks: Semaphore,
     pub(super) bearer_activity: BearerActivity,
+    pub(super) in_flight: Mutex<InFlight>,
     /// On the boot clock.
     omit_touch_until_ms: AtomicU64,
     caches: Mutex<Caches>,
@@ -49,7 +51,7 @@ struct Caches {
     /// Each rejection with its expiration time on the boot clock, in milliseconds.
     rejections: Cache<(Error, u64)>,
     /// One per [`Trigger`], because a request that joined a stream's call wouldn't count as activity.
-    renewals: [Cache<Weak<OnceCell<CheckResult>>>; 2],
+    renewals: [Cache<Weak<OnceCell<CheckResult>>>; 3],
 }
 
 impl Checker {
@@ -64,6 +66,7 @@ impl Checker {
             verifier,
             caches,
             bearer_activity: BearerActivity::new(),
+            in_flight: Mutex::default(),
             omit_touch_until_ms: AtomicU64::new(0),
             stream_checks: Semaphore::new(STREAM_CHECKS_MAX),
             mismatch_warning: Once::new(),
@@ -195,7 +198,7 @@ impl Checker {
         match self.verify_fresh(&jwt.encoded) {
             Ok((_, now_ms)) if now_ms < schedule::usable_until_ms(&jwt.claims, trigger) => {
                 if jwt.due(trigger).claim(now_ms) {
-                    self.renew_in_background(token, jwt.clone(), trigger);
+                    self.renew_in_background(token, Some(jwt.clone()), trigger);
                 }
                 return Ok(Some(jwt));
             }
@@ -210,12 +213,25 @@ impl Checker {
         Ok(None)
     }
 
-    fn renew_in_background(self: &Arc<Self>, token: &str, jwt: Arc<Jwt>, trigger: Trigger) {
+    /// Renews the JWT of a running handler. Returns `false` if a node has rejected the token.
+    pub(super) fn renew_if_due(self: &Arc<Self>, token: &str) -> bool {
+        let key = &hash(token);
+        match self.cached_jwt(key) {
+            Some(jwt) if !jwt.due(Trigger::Handler).claim(self.now_ms()) => {}
+            None if lock(&self.caches).rejections.get(key).is_some() => return false,
+            jwt => self.renew_in_background(token, jwt, Trigger::Handler),
+        }
+        true
+    }
+
+    fn renew_in_background(self: &Arc<Self>, token: &str, jwt: Option<Arc<Jwt>>, trigger: Trigger) {
         let (checker, token) = (self.clone(), token.to_owned());
         tokio::spawn(async move {
             if let Err(error) = checker.renew_shared(&token, trigger).await {
                 log::debug!(target: "curfew_sessions", "cannot renew a JWT: {error}");
-                jwt.due(trigger).set(checker.now_ms() + schedule::RETRY_MS);
+                if let Some(jwt) = jwt {
+                    jwt.due(trigger).set(checker.now_ms() + schedule::RETRY_MS);
+                }
             }
         });
     }
@@ -346,8 +362,14 @@ impl Checker {
         }
     }
 
-    async fn authenticate(&self, body: Value, trigger: Trigger) -> Result<SessionResponse, Error> {
-        if trigger == Trigger::Stream
+    async fn authenticate(
+        &self,
+        mut body: Value,
+        trigger: Trigger,
+    ) -> Result<SessionResponse, Error> {
+        if trigger == Trigger::Handler {
+            body["touch"] = false.into();
+        } else if trigger == Trigger::Stream
             && self.boot_ms() >= self.omit_touch_until_ms.load(Ordering::Relaxed)
         {
             let mut body = body.clone();

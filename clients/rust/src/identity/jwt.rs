@@ -10,7 +10,7 @@ pub(crate) struct Jwt {
     pub(crate) encoded: String,
     pub(crate) claims: Claims,
     /// When each [`Trigger`] next renews this JWT, if it is cached for a session token.
-    due: [DueTime; 2],
+    due: [DueTime; 3],
 }
 
 /// The JWTs that have replaced a user's expired one. The list only grows, because callers may still
@@ -40,6 +40,7 @@ impl Jwt {
         }
         self.due(Trigger::Request).set(renewal_ms.min(touch_ms));
         self.due(Trigger::Stream).set(renewal_ms);
+        self.due(Trigger::Handler).set(renewal_ms);
     }
 
     /// Returns `None` unless this is a Curfew JWT for `audience`. The signature, issuer, and

@@ -3,6 +3,7 @@
 mod activity;
 mod cache;
 pub(crate) mod checker;
+mod in_flight;
 pub(crate) mod jwt;
 mod schedule;
 pub(crate) mod user;

@@ -18,6 +18,8 @@ const EXPIRY_MARGIN_MAX_MS: u64 = 2_000;
 pub(super) enum Trigger {
     Request,
     Stream,
+    /// A handler is still running.
+    Handler,
 }
 
 /// The time of the next background call.
@@ -64,7 +66,7 @@ pub(super) fn usable_until_ms(claims: &Claims, trigger: Trigger) -> u64 {
         Trigger::Request => {
             expiry_ms(claims) - (lifetime_ms(claims) / 10).min(EXPIRY_MARGIN_MAX_MS)
         }
-        Trigger::Stream => expiry_ms(claims),
+        Trigger::Stream | Trigger::Handler => expiry_ms(claims),
     }
 }
 

@@ -94,8 +94,8 @@ impl User {
 
     /// Returns the JWT, for requests to your other services. Don't log it.
     ///
-    /// The JWT stays current during a streaming response, and while you wait for
-    /// [`ended`](Self::ended). In other work that takes minutes, call [`reload`](Self::reload) first.
+    /// If the request has a session token, the JWT is renewed in the background for as long as this
+    /// value exists, so call this method again for each use.
     #[must_use]
     pub fn jwt(&self) -> &str {
         let replace = |jwt: &Jwt| self.checker.find_successor(&self.credential, jwt);

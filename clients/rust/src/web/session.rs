@@ -4,7 +4,7 @@
 use super::cookie::CookiePolicy;
 use super::request::Request;
 use crate::client::{new_request, transport::Access};
-use crate::identity::checker::Checker;
+use crate::identity::checker::{Checker, is_session_token};
 use crate::identity::jwt::{Jwt, Successors};
 use crate::{Error, User, lock};
 use curfew_verifier::timeout;
@@ -78,10 +78,14 @@ impl Session {
 
 impl Context {
     pub(super) fn new_user(&self, credential: &str, jwt: Arc<Jwt>, uses_cookie: bool) -> User {
+        let credential: Arc<str> = credential.into();
+        if is_session_token(&credential) {
+            self.checker.keep_current(&credential);
+        }
         User {
             checker: self.checker.clone(),
             jwt,
-            credential: credential.into(),
+            credential,
             uses_cookie,
             successors: Successors::default(),
         }

@@ -17,6 +17,7 @@ export async function handleFetch(
   let session: RequestSession | null = null;
   try {
     session = await sessions.open(request, forwarded);
+    session.beginHandler();
     const response = await handler(session);
     if (!isHandshake(fromFetch(request))) return finalizeResponse(response, session);
     session.mayStayOpen();
@@ -29,6 +30,8 @@ export async function handleFetch(
     if (!(error instanceof CurfewError)) throw error;
     const response = errorResponse(error, new Headers(sessions.corsHeaders(request.headers.get("origin"))));
     return session === null ? response : finalizeResponse(response, session);
+  } finally {
+    session?.endHandler();
   }
 }
 

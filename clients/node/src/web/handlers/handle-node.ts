@@ -8,6 +8,9 @@ import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.j
 import type { RequestSession } from "../session.js";
 import type { Sessions } from "../sessions.js";
 
+/** How long to keep renewing a JWT after the client has disconnected, because the handler may never respond. */
+const ABANDONED_HANDLER_MS = 300_000;
+
 /** See `Sessions.handle`. */
 export async function handleNode<Result>(
   sessions: Sessions,
@@ -43,6 +46,7 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
   // During a handshake, Socket.IO passes a stub response that isn't an event emitter.
   (response as Partial<ServerResponse>).once?.("close", () => {
     isClosed = true;
+    session.endHandler(response.headersSent ? 0 : ABANDONED_HANDLER_MS);
     session.close();
     // If the client disconnected early, the handler is still running and keeps its identity.
     if (response.writableEnded) session.mayStayOpen();
@@ -53,10 +57,14 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
     warnAboutMissingReset("a server on a Unix socket or with TLS");
   }
   const isWebSocket = session.hasUser && isHandshake(fromNode(request));
+  // The response to an upgrade may never close.
+  if ("once" in response && (request.headers.upgrade === undefined || !isHandshake(fromNode(request)))) session.beginHandler();
+  if (isClosed) session.endHandler(ABANDONED_HANDLER_MS);
   if (isWebSocket && !socket.destroyed) closeWithSession(socket, session);
   const writeHead = response.writeHead.bind(response) as (status: number, message?: string) => ServerResponse;
   response.writeHead = (requestedStatus: number, ...rest: (string | HeadersArgument | undefined)[]): ServerResponse => {
     if (response.headersSent) return writeHead(requestedStatus);
+    session.endHandler();
     setHeaders(response, rest.find((argument) => typeof argument === "object") ?? {});
     const header = (name: string): string | null => response.getHeader(name)?.toString() ?? null;
     const status = header(NODE_STATUS_HEADER) === String(requestedStatus) ? 500 : requestedStatus;

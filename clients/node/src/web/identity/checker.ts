@@ -7,6 +7,7 @@ import { checkNodeVerdict } from "../../verifier/node-verdict.js";
 import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
 import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
 import { CircuitBreaker } from "./circuit-breaker.js";
+import { type InFlightRequest, InFlightRequests } from "./in-flight.js";
 import { JwtCache, cacheKey } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
 import { OutageFallback } from "./outage-fallback.js";
@@ -23,7 +24,7 @@ const EXPLAIN_TIMEOUT_MS = 500;
 const TOUCH_UNSUPPORTED_MS = 60_000;
 
 /** What caused a check. Only a request counts as activity. */
-type Trigger = "request" | "stream";
+type Trigger = "request" | "stream" | "handler";
 
 export interface Credential {
   readonly kind: "token" | "jwt";
@@ -67,6 +68,7 @@ export class SessionChecker {
   readonly #fallback: OutageFallback;
   /** A serverless platform would freeze a call that outlasts its request. */
   readonly #awaitsBackgroundCalls = isServerless();
+  readonly #inFlight = new InFlightRequests((login) => this.#renewIfDue(login));
   #canReportJwts = true;
   #omitTouchUntilMs = 0;
 
@@ -131,6 +133,32 @@ export class SessionChecker {
   async renew(token: string, current: ActiveSession): Promise<ActiveSession | null> {
     const key = cacheKey(token);
     return this.#jwts.get(key) === current.jwt ? this.#renewShared(key, token, "stream") : this.check({ kind: "token", value: token }, "stream");
+  }
+
+  /** Keeps the cached JWT of a request current while its handler runs. */
+  track(login: Login | null): InFlightRequest {
+    // Workers cancel a timer when the request that created it ends, so requests can't share one.
+    const owner = this.#awaitsBackgroundCalls ? new InFlightRequests((current) => this.#renewIfDue(current)) : this.#inFlight;
+    const request = { owner, login, deadlineMs: Infinity };
+    owner.add(request);
+    return request;
+  }
+
+  untrack(request: InFlightRequest): void {
+    if (request.owner === this.#inFlight) request.owner.delete(request);
+    else request.owner.clear();
+  }
+
+  close(): void {
+    this.#inFlight.clear();
+  }
+
+  async #renewIfDue({ credential, session }: Login): Promise<void> {
+    const nowMs = this.#verifier.core.nowMs();
+    if (credential.kind === "jwt" || nowMs < renewalMs(session.claims)) return;
+    const key = cacheKey(credential.value);
+    if (this.#rejections.get(key) !== null || nowMs < renewalMs(readJwt(this.#jwts.get(key) ?? session.jwt).claims)) return;
+    await this.#coalesce(`handler${key}`, () => this.#renew(key, credential.value, "handler"));
   }
 
   /** Returns a login's JWT, or its cached replacement if the handler has outlasted it. */
@@ -325,7 +353,7 @@ export class SessionChecker {
   async #authenticate(request: AuthenticateRequest, trigger: Trigger): Promise<AuthenticatedSession> {
     const send = (body: AuthenticateRequest): Promise<AuthenticatedSession> => this.breaker.run((options) => this.#client.authenticate(body, options));
     const skipsTouch = trigger === "stream" && performance.now() >= this.#omitTouchUntilMs;
-    const response = await send(skipsTouch ? { ...request, touch: false } : request).catch((error: unknown) => {
+    const response = await send(skipsTouch || trigger === "handler" ? { ...request, touch: false } : request).catch((error: unknown) => {
       // Nodes before 0.5.0 count every check as activity.
       if (!(skipsTouch && error instanceof CurfewError && error.code === "unknown_field")) throw error;
       this.#omitTouchUntilMs = performance.now() + TOUCH_UNSUPPORTED_MS;

@@ -8,14 +8,17 @@ from __future__ import annotations
 import functools
 import logging
 import re
+import sys
 import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Literal, cast
 
+from .. import _process
 from .._process import PerProcess, is_lambda, is_serverless
 from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import FeedlessVerifier, LazyVerifier
+from ._in_flight import InFlightRequests
 from .connection import CutWarning
 from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
@@ -115,6 +118,7 @@ class Web(WebSettings):
         flights = Flights(is_enabled=self.has_feed)  # Without the feed, a shared response could predate a revocation.
         nodes = self.nodes = BlockingNodes(flights, client_options)
         self._identifier = PerProcess(lambda: Identifier(verifier, settings, nodes))
+        self._in_flight = PerProcess(InFlightRequests)
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
 
@@ -134,6 +138,19 @@ class Web(WebSettings):
     def identifier(self) -> Identifier:
         """This process's credential validator."""
         return self._identifier.get()
+
+    def begin_handler(self, state: LoginState) -> None:
+        """Keeps a request's JWT current until :meth:`end_handler` is called."""
+        # A test may remove its fake cluster at any time, and Cloudflare Workers have no threads.
+        if not _process.fake_cluster and sys.platform != "emscripten":
+            self._in_flight.get().add(state, self._renew_if_due)
+
+    def end_handler(self, state: LoginState) -> None:
+        """Stops renewing a request's JWT."""
+        self._in_flight.get().discard(state)
+
+    def _renew_if_due(self, identity: Identity) -> None:
+        self.identifier.renew_if_due(self.nodes, identity)
 
     async def close_connections(self) -> None:
         """Closes the connections to the nodes when an event loop ends. A later request opens new ones."""

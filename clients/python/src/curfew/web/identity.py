@@ -21,6 +21,7 @@ from ._outage_fallback import OutageFallback
 from ._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS, Schedule, is_usable, next_touch, renewal_time
 from .cookie_ends import CookieEnds
 from .memory import Held, JwtMemory, Refusal, key_of
+from .nodes import run
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -78,6 +79,7 @@ class Identifier:
         self.breaker = CircuitBreaker(settings.timeout, lambda: verifier.status.fresh)
         self.fallback = OutageFallback(verifier, accepts_while_stale=bool(settings.accept_seconds))
         self._schedule = Schedule()
+        self._handler_schedule = Schedule()
         self._background = BackgroundCalls(background_nodes)
         self._can_report_jwts = True
         self._omit_touch_until = -math.inf
@@ -86,7 +88,11 @@ class Identifier:
         async with self.breaker.guard(nodes.sleep):
             return await call(*arguments, **fields)
 
-    async def _authenticate(self, nodes: Nodes, *, touch: bool, **fields: str) -> SessionAnswer:
+    async def _authenticate(
+        self, nodes: Nodes, *, touch: bool, allows_old_nodes: bool = True, **fields: str
+    ) -> SessionAnswer:
+        if not allows_old_nodes:
+            return await self._ask(nodes, nodes.client.authenticate, touch=touch, **fields)
         if not touch and time.monotonic() >= self._omit_touch_until:
             try:
                 return await self._ask(nodes, nodes.client.authenticate, touch=False, **fields)
@@ -190,6 +196,27 @@ class Identifier:
             return await self._renew_shared(nodes, identity.token, is_revoked=False, touch=False)
         return await self.by_token(nodes, identity.token, touch=False)
 
+    def renew_if_due(self, nodes: BlockingNodes, identity: Identity) -> None:
+        """Keeps the cached JWT of a running handler current."""
+        now = self._verifier.now()
+        if identity.token is None or now < renewal_time(peek_claims(identity.session)):
+            return
+        key = key_of(identity.token)
+        cached = self.memory.find(key)
+        if cached and (cached.refusal or now < renewal_time(_decode_unverified(cached.jwt).claims)):
+            return
+        if self._handler_schedule.claim(key, now):
+            run(self._background.submit(nodes, functools.partial(self._renew_for_handler, identity.token, cached)))
+
+    async def _renew_for_handler(self, token: str, cached: Held | None, nodes: Nodes) -> None:
+        try:
+            await self._renew(nodes, token, cached, is_revoked=False, touch=False, allows_old_nodes=False)
+        except CurfewError as error:
+            _log.debug("cannot renew a JWT: %s", error)
+            if not isinstance(error, Unavailable):
+                return
+        self._handler_schedule.set(key_of(token), 0.0, self._verifier.now())
+
     def current_jwt(self, identity: Identity) -> str:
         """Returns the user's JWT, or its cached replacement if the handler has outlasted it."""
         if identity.token is None or is_usable(peek_claims(identity.session), self._verifier.now()):
@@ -272,9 +299,18 @@ class Identifier:
             return Identity(session, cached.jwt, token)
 
     async def _renew(
-        self, nodes: Nodes, token: str, previous: Held | None, *, is_revoked: bool, touch: bool
+        self,
+        nodes: Nodes,
+        token: str,
+        previous: Held | None,
+        *,
+        is_revoked: bool,
+        touch: bool,
+        allows_old_nodes: bool = True,
     ) -> Identity:
-        authenticate = functools.partial(self._authenticate, nodes, touch=touch, session_token=token)
+        authenticate = functools.partial(
+            self._authenticate, nodes, touch=touch, allows_old_nodes=allows_old_nodes, session_token=token
+        )
         try:
             if is_revoked:
                 raise _credential_error("session_revoked")
