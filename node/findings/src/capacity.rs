@@ -32,7 +32,7 @@ pub(super) fn check_capacity(
     let mut effect = format!(
         "At the limit, {rejected} fail. If several applications share the cluster, the largest one is stopped earlier."
     );
-    let mut is_full = percent >= FULL_PERCENT;
+    let mut is_full = check == Check::CapacityLow && percent >= FULL_PERCENT;
     if let Some(largest) = &capacity.largest_consumer {
         let name = match is_shown(&largest.application) {
             true => format!("`{}`", largest.application),
@@ -49,7 +49,7 @@ pub(super) fn check_capacity(
     }
     let title = format!("The cluster has used {percent}% of {limit} ({used} of {max} {unit})");
     let mut finding = check.finding(title, effect).step(remedy);
-    if check == Check::CapacityLow && is_full {
+    if is_full {
         finding.level = Level::Failure;
     }
     Some(finding.with_summary(match resource {
@@ -63,14 +63,14 @@ fn describe(resource: Resource) -> (&'static str, &'static str, &'static str) {
     match resource {
         Resource::Sessions => (
             "sessions",
-            "new logins",
+            "new logins and moves to a new session key",
             "Raise the limit with `curfew policy set sessions_max=N`. An ended session counts toward \
              the limit for one more minute, or for an hour if it was stored through the \
-             Redis-compatible endpoint.",
+             Redis-compatible endpoint. Revoking a whole application doesn't free capacity right away.",
         ),
         Resource::SessionBytes => (
             "bytes",
-            "new logins",
+            "new logins and moves to a new session key",
             "Store smaller attributes and claims, or run `curfew policy set sessions_max=N`, which \
              allows 1 KiB per session.",
         ),

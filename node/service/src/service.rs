@@ -2,10 +2,10 @@
 
 use super::provider_keys::ProviderKeys;
 use crate::actors::Actors;
+use crate::closed_sessions::ClosedSessions;
 use crate::error::{Kind, Problem, problems};
 use crate::outbound::OutboundClient;
 use crate::rejections::RejectionCounts;
-use crate::stored::ClosedSessions;
 use arc_swap::ArcSwapOption;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;

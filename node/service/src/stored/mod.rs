@@ -30,7 +30,6 @@ pub use import::{ImportOutcome, ImportRun, ImportedValue};
 pub use key_conversion::ConversionCounts;
 pub use list::ListedKey;
 pub use recent_reads::RecentReads;
-pub use regeneration::ClosedSessions;
 pub use reindex::reindex_while_leading;
 pub use transaction::WatchedKeys;
 pub use transaction_draft::StoredValue;

@@ -2,8 +2,8 @@
 
 use super::handle::fields_changed_error;
 use super::handle::{StoredSessions, hash_key, locked_key};
-use super::recent_reads::Read;
 use super::transaction_draft::StoredValue;
+use crate::closed_sessions::Read;
 use crate::error::Problem;
 use crate::scope::ApiScope;
 use curfew_model::command::{ApplicationRead, Command};

@@ -1,22 +1,13 @@
 //! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
 //! from a request that read the session before it was revoked.
 
-use curfew_model::domain::{LogIndex, TokenHash};
-use curfew_platform::clock::BootTime;
+use crate::closed_sessions::Read;
+use curfew_model::domain::TokenHash;
 use std::collections::VecDeque;
 
 /// Maximum keys tracked per connection. A PHP process has its own connection and uses only a few
 /// keys per page. For pooled connections, read order is meaningless anyway.
 const KEYS_MAX: usize = 16;
-
-#[derive(Clone, Copy)]
-pub(super) struct Read {
-    /// The session's start index, or the next log index if the key had no session.
-    pub(super) index: LogIndex,
-    pub(super) at: BootTime,
-    /// A hash of the application and the user, if the session was a login.
-    pub(super) user: Option<u64>,
-}
 
 /// The last read of each recently used key.
 #[derive(Default)]
@@ -44,6 +35,7 @@ impl RecentReads {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use curfew_platform::clock::BootTime;
 
     #[test]
     fn retains_only_most_recent_reads() {

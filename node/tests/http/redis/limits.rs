@@ -83,7 +83,7 @@ fn full_cluster_ends_a_login_however_it_is_overwritten() {
 
 #[test]
 fn full_cluster_lets_a_logout_lock_a_regenerated_key() {
-    const LOGIN: &str = r#"__id|s:3:"ada";"#;
+    const LOGIN: &str = r#"__id|s:3:"ada";__authKey|N;"#;
     let (node, _stopper) = start_node_with("redis-full-regenerate", with_redis);
     let mut redis = node.redis_as(ROOT_KEY);
     assert_eq!(redis.call(&["SET", "old", LOGIN]), OK);
@@ -96,7 +96,7 @@ fn full_cluster_lets_a_logout_lock_a_regenerated_key() {
 
 #[test]
 fn new_key_does_not_restart_the_maximum_age() {
-    const LOGIN: &str = r#"__id|s:3:"ada";"#;
+    const LOGIN: &str = r#"__id|s:3:"ada";__authKey|N;"#;
     let (node, _stopper) = start_node_with("redis-max-age", with_redis);
     set_policy(&node, &json!({"session_max_age_seconds": 600}));
     let mut redis = node.redis_as(ROOT_KEY);
