@@ -81,6 +81,12 @@ impl<'a> BackupSource<'a> {
         })
     }
 
+    pub(super) fn has_archive(&self, id: ClusterId) -> bool {
+        self.inventory
+            .cluster(id)
+            .is_some_and(|cluster| cluster.archived_at.is_some())
+    }
+
     /// Asks for confirmation with `confirm`, and fails if the cluster writes to the destination
     /// before or during that prompt. Takes up to 15 seconds.
     pub(super) fn confirm_while_stopped<T>(
@@ -132,7 +138,7 @@ impl<'a> BackupSource<'a> {
     fn ensure_stopped(&self, id: ClusterId) -> Result<(), CliError> {
         if self.activity.is_running(id)? {
             return Err(CliError::Rejected(format!(
-                "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first",
+                "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first. To replace one of its machines, use `curfew cluster invite`. To test a backup, use `curfew restore --drill`",
                 self.destination.path.display()
             )));
         }

@@ -83,6 +83,11 @@ fn run_as_owner(
         }
     };
     let (retained_state, fence) = match (args.replace, &source) {
+        // Once started, the restored cluster fences the old one and discards its later logouts.
+        (false, Some(source)) if !args.drill && source.has_archive(old_cluster) => (
+            source.confirm_while_stopped(console, old_cluster, choose_retained_state)?,
+            None,
+        ),
         (false, _) => (choose_retained_state(console)?, None),
         (true, Some(source)) => {
             let fence = (

@@ -91,8 +91,9 @@ pub(super) fn measure_restore(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
     nodes.wipe(1);
 
     let mut command = Command::new(&bench.options.node);
+    // A drill does the same work, but doesn't wait to see whether the old cluster has stopped.
     clear_curfew_env(&mut command)
-        .args(["restore", &destination, "--yes", "--config"])
+        .args(["restore", &destination, "--drill", "--config"])
         .arg(nodes.config_file(1))
         .arg("--data-dir")
         .arg(nodes.data_dir(1));

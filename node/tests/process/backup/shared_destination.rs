@@ -216,9 +216,13 @@ fn restore_applies_revocations_from_both_clusters() {
     create_api_key(&old, "leaked");
     let old_backup = destination.back_up(&old);
     destination.wait_until_archived(&old, 3);
+    let output = destination.restore("new", &["--yes"], false);
+    assert!(output.contains("is still writing"), "{output}");
+    drop(old);
     destination.restore("new", &["--yes"], true);
 
-    // The old cluster keeps running after the restore.
+    // The old cluster comes back before the new one starts.
+    let old = destination.start_node("old", "7");
     old.run(&["api-keys", "revoke", "leaked"], 0);
     old.run(&["api-keys", "rotate", "changed"], 0);
     revoke(&old.root(), "ada");
