@@ -1,4 +1,4 @@
-//! Tests how `curfew api-keys` handles a failure to save the new key.
+//! Tests how `curfew api-keys` saves a new key.
 
 use crate::node::{CommandExt as _, curfew, curfew_with_shell_setup, serve};
 use std::path::Path;
@@ -65,4 +65,36 @@ fn key_is_printed_if_it_cannot_be_saved() {
         run(&["list", "--key-file", "shown.key"]).status.success(),
         "the key is still valid"
     );
+}
+
+#[test]
+fn rotation_keeps_the_other_variables_of_an_environment_file() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = serve(&dir.path().join("curfew-data"));
+    let run = |args: &[&str]| run_api_keys(&node, dir.path(), curfew(), args);
+    let file = dir.path().join("shop.env");
+    let rotate = |contents: &str| {
+        std::fs::write(&file, contents).expect("write file");
+        let output = run(&["rotate", "shop", "--out", "shop.env"]);
+        (
+            output.status.code(),
+            std::fs::read_to_string(&file).expect("read file"),
+        )
+    };
+    let environment = |key: &str| {
+        format!(
+            "# Shop\r\nexport CURFEW_API_KEY=\"{key}\"\r\nREDIS_URL=redis://:{key}@host\r\nPORT=80\r\n"
+        )
+    };
+    let old_key = run(&["create", "shop", "--scope", "admin:read"]).stdout;
+    let old_key = std::str::from_utf8(&old_key)
+        .expect("the key is text")
+        .trim();
+
+    assert_eq!(rotate("PORT=80\n"), (Some(2), "PORT=80\n".to_owned()));
+    let (status, contents) = rotate(&format!("\u{feff}{}", environment(old_key)));
+    let new_key = contents.split('"').nth(1).expect("the key is quoted");
+    assert_ne!(new_key, old_key);
+    assert_eq!((status, &contents), (Some(0), &environment(new_key)));
+    assert!(run(&["list", "--key-file", "shop.env"]).status.success());
 }

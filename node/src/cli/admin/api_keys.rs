@@ -9,8 +9,9 @@ use crate::cli::args::{
     ApiKeysArgs, ApiKeysCommand, CreateKeyArgs, ListKeysArgs, RotateKeyArgs, ServeArgs, TargetArgs,
 };
 use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
-use crate::cli::client::target::{ROOT_KEY_VARIABLE, read_variable};
+use crate::cli::client::target::{API_KEY_VARIABLE, ROOT_KEY_VARIABLE, read_file, read_variable};
 use crate::cli::error::CliError;
+use crate::cli::terminal::env_file::{find_variable, has_variables};
 use crate::cli::terminal::render::{self, format_value};
 use curfew_crypto::tokens;
 use curfew_http::types::{
@@ -69,7 +70,7 @@ fn create(
         .as_ref()
         .ok()
         .map(NodeResponse::parse::<ApiKeySecretResponse>);
-    deliver_key(console, output, response, recovery_hint)?;
+    deliver_key(console, output, None, response, recovery_hint)?;
     let can_access_all_sessions = issued_key.transpose()?.is_some_and(|issued_key| {
         !issued_key.api_key.own_sessions
             && args
@@ -94,12 +95,19 @@ fn rotate(
 ) -> Result<(), CliError> {
     let client = admin_client(target)?;
     let output = KeyOutput::open(console, args.output.out.as_deref(), target, false)?;
+    let template = output.read_template(Some(API_KEY_VARIABLE))?;
     let path = format!("{}/rotate", resolve_key_path(&client, &args.id_or_name)?);
     let body = RotateKeyRequest {
         overlap_seconds: Some(args.overlap_seconds),
     };
     let recovery_hint = "the API key may have been rotated without its new secret being delivered: if the old secret is rejected, rotate the key again";
-    deliver_key(console, output, client.post(&path, &body), recovery_hint)
+    deliver_key(
+        console,
+        output,
+        template,
+        client.post(&path, &body),
+        recovery_hint,
+    )
 }
 
 fn revoke(
@@ -231,6 +239,31 @@ impl KeyOutput {
         }
         Ok(Self::File(path.to_owned(), file))
     }
+
+    /// If the output is an environment file, returns the text around each use of the API key that is
+    /// assigned to `variable`. Fails if there is no such key, because writing would erase the file.
+    pub(crate) fn read_template(
+        &self,
+        variable: Option<&str>,
+    ) -> Result<Option<Vec<String>>, CliError> {
+        let Self::File(path, _) = self else {
+            return Ok(None);
+        };
+        let text = read_file(path)?;
+        if !has_variables(&text) {
+            return Ok(None);
+        }
+        let old_key = variable.and_then(|name| find_variable(&text, name));
+        let old_key = old_key.filter(|key| key.starts_with(tokens::API_KEY_PREFIX)).ok_or_else(|| {
+            CliError::Usage(format!(
+                "no changes were made: writing the secret would erase the variables in {}; pass a different file to --out",
+                path.display()
+            ))
+        })?;
+        // The writer adds the final newline.
+        let text = text.strip_suffix('\n').unwrap_or(&text);
+        Ok(Some(text.split(old_key).map(str::to_owned).collect()))
+    }
 }
 
 /// Writes the key in `response` to `output`. Prints `recovery_hint` if the request failed but may
@@ -238,6 +271,7 @@ impl KeyOutput {
 fn deliver_key(
     console: &mut Console<'_>,
     output: KeyOutput,
+    template: Option<Vec<String>>,
     response: Result<NodeResponse, CliError>,
     recovery_hint: &str,
 ) -> Result<(), CliError> {
@@ -268,7 +302,8 @@ fn deliver_key(
             .print(&describe(Some(format_value(&key))))
             .map_err(|error| print_unsaved_key(console, key, &error)),
         KeyOutput::File(path, file) => {
-            save_key(console, key, &path, file)?;
+            let contents = template.map_or_else(|| key.to_owned(), |parts| parts.join(key));
+            save_contents(console, key, contents, &path, file)?;
             console.print(&describe(Some(format!("in {}", path.display()))))
         }
     };
@@ -283,7 +318,17 @@ pub(crate) fn save_key(
     path: &Path,
     file: SecretWriter,
 ) -> Result<(), CliError> {
-    file.write(&Secret::new(key.to_owned())).map_err(|error| {
+    save_contents(console, key, key.to_owned(), path, file)
+}
+
+fn save_contents(
+    console: &mut Console<'_>,
+    key: &str,
+    contents: String,
+    path: &Path,
+    file: SecretWriter,
+) -> Result<(), CliError> {
+    file.write(&Secret::new(contents)).map_err(|error| {
         let reason = format!("{} cannot be written: {error}", path.display());
         print_unsaved_key(console, key, &reason)
     })

@@ -53,6 +53,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         }
         WebhooksCommand::Rotate { name, out } => {
             let output = KeyOutput::open(console, out.as_deref(), &target, false)?;
+            output.read_template(None)?;
             return deliver_secret(console, output, post(&name, "rotate"));
         }
         WebhooksCommand::List => {

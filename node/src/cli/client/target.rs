@@ -19,7 +19,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
+pub(crate) const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
 pub(crate) const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
 /// Fallbacks for `--url`, `--admin-url`, and `--ca-file`.
 const URL_VARIABLE: &str = "CURFEW_URL";

@@ -60,6 +60,13 @@ pub(crate) fn find_variable<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
+/// Returns whether any line assigns a value. The padding of a Base64 secret doesn't count.
+pub(crate) fn has_variables(text: &str) -> bool {
+    let is_padding = |character: char| character.is_whitespace() || "=\"'".contains(character);
+    text.lines()
+        .any(|line| line.trim_end_matches(is_padding).contains('='))
+}
+
 /// Strips surrounding quotes and any trailing comment.
 fn unquote(text: &str) -> &str {
     let text = text.trim();
