@@ -503,6 +503,12 @@ fn session_stays_active_until_its_last_idle_expiry() {
 fn revocation_warns_about_a_malformed_session_id() {
     let node = node();
     let session = node.create_session("mistaken-id");
+    let response = node.post("/v1/sessions/revoke", &json!({"session_token": session.id}));
+    assert!(
+        response
+            .json_string("/warnings/0")
+            .contains("send it as session_id")
+    );
     for (id, is_malformed) in [
         ("mistaken-id", true),
         (session.token.as_str(), true),

@@ -3,6 +3,7 @@
 use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
 use super::revoke_response::{
     RevocationSummary, confirm_and_respond, respond_without_confirmation, session_id_warning,
+    session_token_warning,
 };
 use super::store_report::StoreReport;
 use super::validation;
@@ -290,7 +291,11 @@ impl RevokeParams {
             ));
         }
         Ok(Self {
-            warning: body.session_id.as_deref().and_then(session_id_warning),
+            warning: body
+                .session_id
+                .as_deref()
+                .and_then(session_id_warning)
+                .or_else(|| session_token_warning(body.session_token.as_deref()?)),
             target: parse_target(body)?,
             reason,
             confirm,

@@ -107,6 +107,13 @@ pub(super) fn session_id_warning(id: &str) -> Option<&'static str> {
     )
 }
 
+/// Returns a warning if `token` is really a session ID.
+pub(super) fn session_token_warning(token: &str) -> Option<&'static str> {
+    token.parse::<SessionId>().is_ok().then_some(
+        "session_token contains a session ID, so that session was not revoked; send it as session_id",
+    )
+}
+
 /// The result of a confirmation and the position of its receipt, if one will be stored.
 type ConfirmOutcome = Result<(ConfirmResult, Option<Position>), Problem>;
 
