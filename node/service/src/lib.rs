@@ -20,7 +20,6 @@ pub mod audit;
 pub mod auth;
 pub mod call;
 pub mod caller;
-mod closed_sessions;
 pub mod confirmation;
 pub mod consistency;
 pub mod console;

@@ -3,9 +3,9 @@
 use super::handle::fields_changed_error;
 use super::handle::{StoredSessions, hash_key, locked_key};
 use super::transaction_draft::StoredValue;
-use crate::closed_sessions::Read;
 use crate::error::Problem;
 use crate::scope::ApiScope;
+use crate::service::closed_sessions::Read;
 use curfew_model::command::{ApplicationRead, Command};
 use curfew_model::domain::TokenHash;
 

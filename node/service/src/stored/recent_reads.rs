@@ -1,7 +1,7 @@
 //! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
 //! from a request that read the session before it was revoked.
 
-use crate::closed_sessions::Read;
+use crate::service::closed_sessions::Read;
 use curfew_model::domain::TokenHash;
 use std::collections::VecDeque;
 

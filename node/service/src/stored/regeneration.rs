@@ -5,7 +5,7 @@
 //! logins its clients have just closed.
 
 use super::handle::StoredSessions;
-use crate::closed_sessions::{RECONNECT_MAX_MS, Read};
+use crate::service::closed_sessions::{RECONNECT_MAX_MS, Read};
 use curfew_model::domain::{LogIndex, TokenHash};
 use curfew_state::REQUEST_DURATION_MAX_MS;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

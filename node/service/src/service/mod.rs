@@ -1,12 +1,14 @@
 //! The node components that the service depends on.
 
+pub(crate) mod closed_sessions;
+
 use super::provider_keys::ProviderKeys;
 use crate::actors::Actors;
-use crate::closed_sessions::ClosedSessions;
 use crate::error::{Kind, Problem, problems};
 use crate::outbound::OutboundClient;
 use crate::rejections::RejectionCounts;
 use arc_swap::ArcSwapOption;
+use closed_sessions::ClosedSessions;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
