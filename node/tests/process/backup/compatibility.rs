@@ -63,6 +63,7 @@ fn older_formats_restore_only_active_credentials() {
                 .status,
             401
         );
+        drop(new);
         assert!(
             destination
                 .restore("third", &["--yes"], true)
