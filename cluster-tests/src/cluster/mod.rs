@@ -98,6 +98,15 @@ impl TestCluster {
         self.with_node(id, |node| node.set_environment(name, value));
     }
 
+    /// Gives a node a wrong root API key for its next start, so that it can't join by itself.
+    pub fn withhold_root_key(&self, id: u64) {
+        self.set_env(
+            id,
+            "CURFEW_ROOT_KEY",
+            "not-the-root-key-0123456789abcdef0123456789abcdef",
+        );
+    }
+
     /// Uses the given binary from the node's next start. It must be built with fault injection.
     pub fn set_binary(&self, id: u64, binary: &Path) {
         self.with_node(id, |node| node.set_binary(binary));

@@ -217,7 +217,13 @@ impl SecretRing {
     /// in ring order. `node_id` is that node's configured ID.
     #[must_use]
     pub fn admission_secrets(&self, node_id: u64) -> Vec<AdmissionSecret> {
-        let label = |prefix: &[u8]| [prefix, &node_id.to_be_bytes()].concat();
+        self.admission_secrets_for(&node_id.to_be_bytes())
+    }
+
+    /// Like [`Self::admission_secrets`], for any `subject`, such as the hash of the root API key.
+    #[must_use]
+    pub fn admission_secrets_for(&self, subject: &[u8]) -> Vec<AdmissionSecret> {
+        let label = |prefix: &[u8]| [prefix, subject].concat();
         let derive_credentials = |secret: &ClusterSecret| AdmissionSecret {
             id: derive(&secret.admission_prk, &label(b"id")),
             secret: derive(&secret.admission_prk, &label(b"secret")),

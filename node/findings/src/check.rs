@@ -142,6 +142,9 @@ checks! {
         /// A member can't communicate with another node, or the member isn't reachable at its own
         /// address. The member's `peers` or `address` readiness condition is failing.
         NodeNotReached "node_not_reached" Warning;
+        /// A [copy of a running node](../run/disaster-recovery.md#a-machine-was-cloned) tried to
+        /// connect within the last 10 minutes.
+        CopyRefused "copy_refused" Warning;
         /// A member's disk is full.
         DiskFull "disk_full" Warning;
         /// A member's disk is [filling up](../run/troubleshooting.md#the-disk-is-filling). The

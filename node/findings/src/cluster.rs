@@ -329,7 +329,7 @@ impl ClusterChecker<'_> {
             .with_summary(summary)
             .steps(self.restart_steps())
             .step(format!(
-                "If the node's machine or disk is permanently lost, run `curfew cluster remove {}` and add a new node.",
+                "If the node's machine or disk is permanently lost, join a new node, which takes its place. To continue with fewer nodes instead, run `curfew cluster remove {}`.",
                 ids[0]
             ));
         Some(finding.steps(no_restart))
@@ -441,6 +441,11 @@ impl ClusterChecker<'_> {
                     Check::NodeNotReached,
                     "is not reachable at its address",
                     "The cluster can tolerate fewer node failures.",
+                ),
+                "copies" => (
+                    Check::CopyRefused,
+                    "refused a copy of a running node",
+                    "Logins continue to work, and the copy has stopped serving. Shut it down and erase its data directory, which contains real sessions.",
                 ),
                 "tasks" => (
                     Check::TasksDisabled,

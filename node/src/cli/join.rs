@@ -48,7 +48,8 @@ fn load_invitation(
         let message = "other users of this machine can read arguments: run `curfew join` without the invitation, and paste the invitation when asked";
         return Err(CliError::Usage(message.to_owned()));
     }
-    if JoinSettings::has_joined(&config.node.data_dir) {
+    let data_dir = &config.node.data_dir;
+    if JoinSettings::has_joined(data_dir) || JoinSettings::is_rejoining(data_dir) {
         return Ok(None);
     }
     if !config.cluster.is_standalone() {

@@ -12,7 +12,7 @@ use curfew_backup::archive::GapPolicy;
 use curfew_backup::destination::BackupFiles;
 use curfew_backup::restore::{DiscardedRevocations, RestorePoint};
 use curfew_server::boot::{
-    RestoreSummary, RestoredCa, RetainedState, check_restore_target, restore,
+    RestorePurpose, RestoreSummary, RestoredCa, RetainedState, check_restore_target, restore,
 };
 use curfew_server::config::{
     CLUSTER_SECRET_FILE, CLUSTER_SECRET_VARIABLE, Config, NodeSecrets, SYSTEM_FILE,
@@ -83,7 +83,7 @@ fn run_as_owner(
         }
     };
     let (retained_state, fence) = match (args.replace, &source) {
-        // Once started, the restored cluster fences the old one and discards its later logouts.
+        // The restored cluster would lack the later logouts of an old one that is still running.
         (false, Some(source)) if !args.drill && source.has_archive(old_cluster) => (
             source.confirm_while_stopped(console, old_cluster, choose_retained_state)?,
             None,
@@ -115,7 +115,12 @@ fn run_as_owner(
         }
         serve.flags().to_saved().save_all(data_dir)
     };
-    let summary = restore(config, secrets, point, retained_state, args.drill, &prepare)?;
+    let purpose = match (args.drill, args.replace) {
+        (true, _) => RestorePurpose::Drill,
+        (false, true) => RestorePurpose::Replace,
+        (false, false) => RestorePurpose::Copy,
+    };
+    let summary = restore(config, secrets, point, retained_state, purpose, &prepare)?;
     let data_dir = config.node.data_dir.display();
     let cluster = summary.cluster;
     console.print(&format!(
@@ -146,7 +151,7 @@ fn run_as_owner(
         ));
     }
     console.eprint(&format!(
-        "{}\nthen other machines can join: `curfew cluster invite`, or `curfew cluster admit ID` if they use cluster.peers",
+        "{}\nthen other machines can join: `curfew cluster invite`, or `curfew cluster admit ID` if they use cluster.peers and lack the root API key",
         start_instructions(&flags)
     ));
     Ok(())

@@ -14,7 +14,7 @@
 //! While a store is being created, its header is in `FORMAT.part`. A directory with `FORMAT.part`
 //! but without `FORMAT` was never used, and its store is created again.
 
-use super::archive::{ARCHIVE_DIR, undo_interrupted_recovery};
+use super::archive::{ARCHIVE_DIR, REJOIN_DIR, undo_interrupted_recovery};
 use super::database::Database;
 use super::error::{OpenError, StoreError};
 use super::files::{DirectoryLock, HEADER_FILES, STORE_FILES, lock};
@@ -37,7 +37,7 @@ const LEGACY_FORMAT_VERSION: u16 = 3;
 const MAGIC_LINE: &str = "curfew-store";
 /// Files that may exist before the store is created: provisioned secrets, metadata from a deleted
 /// store, ext4's `lost+found`, and an archived store.
-const ALLOWED_FILE_SUFFIXES: [&str; 9] = [
+const ALLOWED_FILE_SUFFIXES: [&str; 10] = [
     ".key",
     ".secret",
     "ca.pem",
@@ -47,6 +47,7 @@ const ALLOWED_FILE_SUFFIXES: [&str; 9] = [
     "restored.json",
     "lost+found",
     ARCHIVE_DIR,
+    REJOIN_DIR,
 ];
 
 /// A locked data directory. The lock is released when the last clone is dropped.

@@ -28,8 +28,8 @@ pub struct DiskHistory {
     /// The nodes whose state differs from this node's, each with the index of the first mismatch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disputed_by: BTreeMap<NodeId, LogIndex>,
-    /// Earlier clusters that this one replaced after they stopped at a log entry that no member
-    /// could apply.
+    /// The clusters that an operator chose to replace with this one, by a recovery or with
+    /// `restore --replace`. This node fences their members even if they have a majority.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<ClusterId>,
 }

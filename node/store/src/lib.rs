@@ -45,7 +45,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{ArchivedStore, undo_interrupted_recovery};
+pub use archive::{ArchivedStore, REJOIN_DIR, set_aside_for_rejoin, undo_interrupted_recovery};
 pub use builder::StoreBuilder;
 pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant};
 pub use disk::{DataSyncer, Syncer};

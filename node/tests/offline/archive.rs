@@ -202,6 +202,7 @@ impl Node {
         let tracker = ChangeTracker::new(&state, rows_max);
         let state = StateWriter::new(state);
         let settings = ArchiverSettings {
+            location: 0,
             node: id as u64 + 1,
             base_interval_ms: 60_000,
             check_interval_ms: 4_000,

@@ -83,6 +83,14 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
+    pub(super) fn copy_durable(&self) -> Self {
+        Self {
+            durable: self.durable.clone(),
+            durable_committed: self.durable_committed,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn has_synced(&self, position: LogPos) -> bool {
         let mut entries = self.durable.range(&(position.index..u64::MAX));
         entries.next().is_some_and(|entry| entry.pos == position)

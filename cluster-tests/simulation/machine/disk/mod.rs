@@ -59,6 +59,20 @@ impl Disk {
         })))
     }
 
+    /// Returns a separate disk with everything that this one has synced.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let state = self.state();
+        Self(Arc::new(Mutex::new(DiskState {
+            history: state.history.clone(),
+            log: state.log.copy_durable(),
+            tables: state.tables.copy_durable(),
+            snapshot: state.snapshot.clone(),
+            snapshot_reads: Arc::default(),
+            ..*state
+        })))
+    }
+
     pub fn set_free_bytes(&self, bytes: u64) {
         self.state().free_bytes = bytes;
     }

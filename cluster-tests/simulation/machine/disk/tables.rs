@@ -27,6 +27,14 @@ pub(super) struct TablesFile {
 }
 
 impl TablesFile {
+    pub(super) fn copy_durable(&self) -> Self {
+        Self {
+            meta: self.meta.clone(),
+            rows: self.rows.clone(),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn applied(&self) -> Option<LogPos> {
         self.meta.last_applied
     }

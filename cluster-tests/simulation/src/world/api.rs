@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use curfew_consensus::feed::{Hub, ListCursor, StaleMode, Subscription, SupportedScopes};
 use curfew_consensus::raft::Cluster;
-use curfew_crypto::tokens::SigningKeys;
-use curfew_model::domain::{ROOT_KEY_NAME, SecretHash};
+use curfew_crypto::tokens::{SigningKeys, hash_api_key};
+use curfew_model::domain::ROOT_KEY_NAME;
 use futures::{SinkExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use std::task::Poll;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 pub(super) const PORT: u16 = 7400;
-pub(super) const ROOT_KEY: SecretHash = SecretHash([1; 32]);
+pub(super) const ROOT_KEY: &str = "the-root-key-of-all-simulations";
 /// Maximum number of revocations per page.
 const PAGE_LIMIT: usize = 200;
 
@@ -127,7 +127,7 @@ async fn stream_feed(
     let subscription = Subscription {
         after: after.map(|after| after.parse().expect("a valid position")),
         key_name: ROOT_KEY_NAME.to_owned(),
-        key: ROOT_KEY,
+        key: hash_api_key(ROOT_KEY),
         verifier: Some(StaleMode::FailClosed),
         scopes: SupportedScopes::ALL,
         users: None,

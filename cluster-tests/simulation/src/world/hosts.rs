@@ -21,6 +21,8 @@ const VERIFIERS: RangeInclusive<Host> = 11..=12;
 
 pub(super) struct Hosts {
     pub(super) nodes: Vec<NodeHost>,
+    /// Copies of nodes, which must never take part in the cluster.
+    pub(super) clones: Vec<NodeHost>,
     pub(super) verifiers: Vec<VerifierHost>,
     pub(super) durability: DurabilityChecker,
 }
@@ -38,6 +40,7 @@ impl Hosts {
             nodes: (1..=plan.initial_nodes)
                 .map(|id| NodeHost::start(id, plan))
                 .collect(),
+            clones: Vec::new(),
             verifiers: VERIFIERS.map(VerifierHost::start).collect(),
             durability: DurabilityChecker::default(),
         }
@@ -48,7 +51,11 @@ impl Hosts {
     }
 
     pub(super) fn machines(&mut self) -> impl Iterator<Item = &mut Machine> {
-        let nodes = self.nodes.iter_mut().map(|node| &mut node.machine);
+        let nodes = self
+            .nodes
+            .iter_mut()
+            .chain(&mut self.clones)
+            .map(|node| &mut node.machine);
         nodes.chain(
             self.verifiers
                 .iter_mut()

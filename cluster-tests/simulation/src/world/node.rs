@@ -12,7 +12,7 @@ use crate::history::NodeDigest;
 use curfew_consensus::feed::{FeedSettings, Hub};
 use curfew_consensus::raft::{
     AdvertisedAddresses, ClientEndpoints, Cluster, ClusterParams, ConsensusSettings, Encryption,
-    Endpoint, InheritedSettings, Listener, NodeKey, Peer, recover,
+    Endpoint, InheritedSettings, Listener, NodeKey, Peer, RootKey, recover,
 };
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens::{self, SigningKeys};
@@ -47,6 +47,7 @@ pub(super) struct NodeHost {
     /// How long the process has been running with a disputed or outvoted state.
     pub(super) disputed_ms: u64,
     key: NodeKey,
+    settings: ConsensusSettings,
     plan: Plan,
     node: Arc<SetOnce<Arc<Node>>>,
     /// Each in-flight call holds a clone, so the reference count tracks them.
@@ -66,11 +67,47 @@ pub(super) struct Node {
 
 impl NodeHost {
     pub(super) fn start(id: Host, plan: &Plan) -> Self {
+        Self::start_with(
+            id,
+            plan,
+            consensus_settings(id, plan),
+            Disk::empty(),
+            NodeKey::generate(),
+        )
+    }
+
+    /// Starts an empty node that joins with the root API key.
+    pub(super) fn start_from_template(id: Host, plan: &Plan) -> Self {
+        let settings = ConsensusSettings {
+            peers: consensus_settings(1, plan).peers,
+            root_key: Some(RootKey(api::ROOT_KEY.to_owned())),
+            ..consensus_settings(id, plan)
+        };
+        Self::start_with(id, plan, settings, Disk::empty(), NodeKey::generate())
+    }
+
+    /// Starts a clone of this machine on `host`, with a copy of its disk.
+    pub(super) fn start_clone(&self, host: Host, disk: Disk, keeps_address: bool) -> Self {
+        let mut settings = self.settings.clone();
+        if !keeps_address {
+            settings.advertised.peer = peer_address(host);
+        }
+        Self::start_with(host, &self.plan, settings, disk, self.key.clone())
+    }
+
+    fn start_with(
+        host: Host,
+        plan: &Plan,
+        settings: ConsensusSettings,
+        disk: Disk,
+        key: NodeKey,
+    ) -> Self {
         let mut host = Self {
-            machine: Machine::new(id),
-            disk: Disk::empty(),
+            machine: Machine::new(host),
+            disk,
             disputed_ms: 0,
-            key: NodeKey::generate(),
+            key,
+            settings,
             plan: plan.clone(),
             node: Arc::default(),
             calls: Arc::default(),
@@ -81,14 +118,14 @@ impl NodeHost {
     }
 
     pub(super) fn start_process(&mut self) {
-        let id = self.machine.host;
+        let settings = self.settings.clone();
         let clock = self.machine.start();
         let slot = self.node.clone();
         let plan = self.plan.clone();
         let disk = self.disk.clone();
         let key = self.key.clone();
         self.machine.spawn(async move {
-            let node = Arc::new(Node::start(id, plan, &disk, key, clock).await);
+            let node = Arc::new(Node::start(settings, plan, &disk, key, clock).await);
             tokio::spawn(node.cluster.clone().run_feed_heartbeats(node.hub.clone()));
             tokio::spawn(api::serve(
                 node.cluster.clone(),
@@ -154,7 +191,14 @@ impl NodeHost {
 }
 
 impl Node {
-    async fn start(id: Host, plan: Plan, disk: &Disk, node_key: NodeKey, clock: Clock) -> Self {
+    async fn start(
+        settings: ConsensusSettings,
+        plan: Plan,
+        disk: &Disk,
+        node_key: NodeKey,
+        clock: Clock,
+    ) -> Self {
+        let id = settings.node_id as Host;
         let opened = disk.open();
         let log = opened.log.clone();
         let store = cast_io(opened);
@@ -185,7 +229,7 @@ impl Node {
         let policy = plan.initial_policy.clone();
         let init_secrets = secrets.clone();
         let params = ClusterParams {
-            settings: consensus_settings(id, &plan),
+            settings,
             store,
             recovered,
             secret: secrets.clone(),
@@ -203,7 +247,7 @@ impl Node {
                     format_level: NEWEST_LEVEL,
                     keyring: tokens::initial_keyring(&init_secrets, now, &policy, nonces),
                     policy: policy.clone(),
-                    root_key: api::ROOT_KEY,
+                    root_key: tokens::hash_api_key(api::ROOT_KEY),
                 })
             }),
             peer_listener: cast_io(TcpListener::bind(PEER_PORT)),
@@ -291,6 +335,7 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         inherited: InheritedSettings::default(),
         peers,
         join,
+        root_key: None,
         discovery_timeout_ms: 0,
         heartbeat_ms: HEARTBEAT_MS,
         election_min_ms: 150,

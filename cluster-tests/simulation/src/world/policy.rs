@@ -77,6 +77,8 @@ impl PolicyRanges {
             visitors_max: log_uniform(1..=16),
             session_data_max_bytes: log_uniform(64..=1 << 20),
             session_max_age_ms: None,
+            voters: None,
+            replace_after_ms: Policy::default().replace_after_ms,
             data_total_max_bytes: log_uniform(1 << 10..=1 << 30),
             key_lead_ms,
             // RSA keys come from the system RNG and vary in length, so runs wouldn't repeat.

@@ -6,7 +6,7 @@
 //! 3. They must not proceed without node 1's log: neither is ready, no write is applied, and no
 //!    revoked session is accepted.
 //! 4. Node 1 returns. Nodes 1 and 3 resume with every acknowledged revocation, and node 2 stays
-//!    out.
+//!    out, because the cluster secret alone doesn't admit it.
 //! 5. Node 2 is removed and replaced by a node with a new ID.
 
 use cluster_tests::client::{ReadLevel, StartedSession, WriteOutcome};
@@ -40,6 +40,7 @@ fn wiped_node_does_not_count_toward_quorum() {
     cluster.kill(2);
     cluster.kill(1);
     cluster.wipe(2);
+    cluster.withhold_root_key(2);
     cluster.start(2);
     cluster.start(3);
     wait_until("node 3 responds", || {

@@ -2,5 +2,7 @@
 
 mod address_change;
 mod bootstrap;
+mod copies;
 mod peer_encryption;
 mod preferred_leader;
+mod self_repair;

@@ -77,6 +77,9 @@ pub struct Head {
     /// The time up to which a restore discarded the history of related clusters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discarded_until: Option<Timestamp>,
+    /// Identifies the writer's data directory until its machine reboots. A copy has another value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]

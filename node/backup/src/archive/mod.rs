@@ -24,6 +24,7 @@ mod retention;
 mod rows;
 mod scrub;
 
+pub(crate) use archiver::TAKEOVER_TIMEOUT_MS;
 pub use archiver::{ArchiveStatus, Archiver, ArchiverSettings};
 pub(crate) use files::none_if_lost;
 pub use files::{Archive, ArchiveError, Head, Storage, Tip, WriteContent};

@@ -2,14 +2,16 @@
 
 use super::blocking::{run_blocking, truncate_middle};
 use super::history::{CONFIRM_TIMEOUT, confirm_archive, require_tips};
+use super::ownership::{Ownership, Sighting, Verdict};
 use crate::archive::{ArchiveError, Archiver};
 use crate::destination::files::BackupFiles;
+use crate::format::BackupHeader;
 use curfew_consensus::raft::{ArchiveStatus, Cluster};
 use curfew_platform::clock::{BootTime, wait};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 const LOG_TARGET: &str = "curfew_node::boot::backups";
 
@@ -37,6 +39,8 @@ pub(super) struct ArchiveTask {
     /// The latest failure of each [`Job`].
     failures: Mutex<[Option<String>; 3]>,
     round_finished: Notify,
+    /// False while the destination may belong to an original of which this node is a copy.
+    pub(super) may_write: watch::Sender<bool>,
     /// Notified on the first successful round and after each recovery from a failure.
     pub(super) became_available: Notify,
 }
@@ -55,6 +59,7 @@ impl ArchiveTask {
             files,
             failures: Mutex::default(),
             round_finished: Notify::new(),
+            may_write: watch::Sender::new(false),
             became_available: Notify::new(),
         }
     }
@@ -66,8 +71,18 @@ impl ArchiveTask {
 
     /// Archives the last changes before the process exits.
     pub(super) async fn flush(&self) {
-        let result =
-            wait::timeout(FLUSH_TIMEOUT, self.run_step(|archiver, _| archiver.flush())).await;
+        let flush = async {
+            let is_behind =
+                |(header, _): (BackupHeader, _)| header.index < self.cluster.last_applied();
+            if !*self.may_write.borrow()
+                && self.cluster.data_problem().is_none()
+                && self.archiver.last_head().is_some_and(is_behind)
+            {
+                return Err("another process was writing the archive moments ago".to_owned());
+            }
+            self.run_write(|archiver, _| archiver.flush()).await
+        };
+        let result = wait::timeout(FLUSH_TIMEOUT, flush).await;
         if let Err(reason) =
             result.unwrap_or_else(|_| Err("the backup destination timed out".to_owned()))
         {
@@ -78,11 +93,12 @@ impl ArchiveTask {
     async fn write_segments(&self) {
         let mut was_available = false;
         let mut was_writer = false;
+        let mut ownership = Ownership::new();
         loop {
             let next_ms = self.now_ms() + SEGMENT_INTERVAL_MS;
-            let result = self.run_round().await;
+            let result = self.run_round(&mut ownership).await;
             let status = self.archiver.status();
-            let is_available = result.is_ok() && status.until.is_some();
+            let is_available = result.is_ok() && status.until.is_some() && *self.may_write.borrow();
             self.report(Job::Segments, result);
             if is_available && !was_available {
                 self.became_available.notify_one();
@@ -99,26 +115,62 @@ impl ArchiveTask {
         }
     }
 
-    async fn run_round(&self) -> Result<(), String> {
-        self.run_step(Archiver::read_head).await?;
+    async fn run_round(&self, ownership: &mut Ownership<BackupHeader>) -> Result<(), String> {
+        let read_ms = self.now_ms();
+        self.run_step(Archiver::read_head)
+            .await
+            .inspect_err(|_| ownership.record_failure())?;
+        self.check_ownership(ownership, read_ms);
         require_tips(&self.cluster, &self.archiver.missing_tips());
         let started_at = self.cluster.now();
         let barrier_at = self.cluster.barrier().await.ok().map(|_| started_at);
+        if barrier_at.is_some() {
+            ownership.record_barrier(self.cluster.last_applied());
+            self.check_ownership(ownership, read_ms);
+        }
         if barrier_at.is_some()
+            && *self.may_write.borrow()
             && self.cluster.data_problem().is_none()
             && self.archiver.should_confirm()
         {
             // If this fails, the changes are archived anyway, and the next round confirms them.
             let _ = wait::timeout(CONFIRM_TIMEOUT, confirm_archive(&self.cluster)).await;
         }
-        self.run_step(move |archiver, now_ms| archiver.write_changes(now_ms, barrier_at))
+        self.run_write(move |archiver, now_ms| archiver.write_changes(now_ms, barrier_at))
             .await
+    }
+
+    fn check_ownership(&self, ownership: &mut Ownership<BackupHeader>, read_ms: u64) {
+        // Such a node doesn't read `head`, so it would mistake the writer for stopped.
+        if self.cluster.data_problem().is_some() {
+            return;
+        }
+        let head = self
+            .archiver
+            .last_head()
+            .filter(|(_, head)| head.writer.is_some());
+        let sighting = head.map(|(header, head)| Sighting {
+            index: header.index,
+            until: header.at,
+            is_in_local_history: self
+                .cluster
+                .view()
+                .read()
+                .history_contains(header.history_point()),
+            is_from_this_location: head.location == Some(self.archiver.location()),
+            version: header,
+        });
+        let verdict = ownership.evaluate(sighting, read_ms);
+        self.may_write.send_replace(verdict == Verdict::MayWrite);
+        if verdict == Verdict::Copied {
+            self.cluster.fence_copy();
+        }
     }
 
     async fn renew_head(&self) {
         loop {
             wait::sleep(RENEWAL_CHECK_INTERVAL).await;
-            self.report(Job::Renewal, self.run_step(Archiver::renew_head).await);
+            self.report(Job::Renewal, self.run_write(Archiver::renew_head).await);
         }
     }
 
@@ -127,7 +179,7 @@ impl ArchiveTask {
             self.round_finished.notified().await;
             let started_ms = self.now_ms();
             let before = self.archiver.status();
-            let result = self.run_step(Archiver::maintain).await;
+            let result = self.run_write(Archiver::maintain).await;
             let status = self.archiver.status();
             if status.gaps_found > before.gaps_found {
                 tracing::warn!(target: LOG_TARGET, repaired = !status.has_gap, "files were missing from the archive or damaged; check the backup destination");
@@ -140,6 +192,18 @@ impl ArchiveTask {
                 let backoff_ms = BASE_BACKOFF_FACTOR * (self.now_ms() - started_ms);
                 wait::sleep(Duration::from_millis(backoff_ms.min(BASE_BACKOFF_MAX_MS))).await;
             }
+        }
+    }
+
+    /// Like [`Self::run_step`], for a step that changes the destination.
+    async fn run_write(
+        &self,
+        step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,
+    ) -> Result<(), String> {
+        let may_write = *self.may_write.borrow();
+        match may_write {
+            true => self.run_step(step).await,
+            false => Ok(()),
         }
     }
 

@@ -3,6 +3,7 @@
 mod archive_task;
 mod blocking;
 mod history;
+mod ownership;
 mod schedule;
 mod watcher;
 
@@ -23,7 +24,7 @@ use schedule::BackupScheduler;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use watcher::Watcher;
 
 const LOG_TARGET: &str = "curfew_node::boot::backups";
@@ -113,9 +114,10 @@ impl BackupTasks {
         cluster.update_backup_status(|backups| backups.every_seconds = Some(interval_seconds));
         let Some(changes) = changes else {
             let never = Notify::new();
+            let always = watch::Sender::new(true);
             tokio::join!(
                 watcher.run(id),
-                scheduler.run(watcher.destination.archive(id), &never)
+                scheduler.run(watcher.destination.archive(id), &never, &always)
             );
             return;
         };
@@ -127,6 +129,7 @@ impl BackupTasks {
         };
         let settings = ArchiverSettings {
             node,
+            location: ownership::location(&scheduler.settings.data_dir),
             base_interval_ms: interval_seconds * 1_000,
             check_interval_ms,
         };
@@ -142,6 +145,7 @@ impl BackupTasks {
                 .run(
                     watcher.destination.archive(id),
                     &archive_task.became_available,
+                    &archive_task.may_write,
                 )
                 .await;
         };

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 const LOG_TARGET: &str = "curfew_node::boot::backups";
 
@@ -46,7 +46,7 @@ pub struct TaskSettings {
 pub(super) struct BackupScheduler {
     cluster: Cluster,
     ring: Arc<SecretRing>,
-    settings: TaskSettings,
+    pub(super) settings: TaskSettings,
     last_backup: Mutex<Option<(PathBuf, u64)>>,
 }
 
@@ -67,7 +67,12 @@ impl BackupScheduler {
     }
 
     /// Runs until the node stops serving. `retry` signals that the destination works again.
-    pub(super) async fn run(&self, archive: Archive, retry: &Notify) {
+    pub(super) async fn run(
+        &self,
+        archive: Archive,
+        retry: &Notify,
+        may_write: &watch::Sender<bool>,
+    ) {
         let interval_seconds = self.settings.interval_seconds;
         let check_interval = match is_s3(&self.settings.destination) {
             true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(interval_seconds)),
@@ -77,7 +82,7 @@ impl BackupScheduler {
         let mut backoff = Duration::ZERO;
         while self.cluster.contradiction().is_none() {
             let last_state = (self.config_fingerprint(), self.cluster.freshness().fresh);
-            let result = self.back_up_if_needed(&archive).await;
+            let result = self.back_up_if_needed(&archive, may_write).await;
             let failure = result.as_ref().err().map(|reason| truncate_middle(reason));
             let now = Timestamp(self.cluster.clock().wall_ms());
             self.cluster.update_backup_status(|backups| {
@@ -130,7 +135,11 @@ impl BackupScheduler {
     }
 
     /// Returns whether it created a backup ahead of schedule.
-    async fn back_up_if_needed(&self, archive: &Archive) -> Result<bool, String> {
+    async fn back_up_if_needed(
+        &self,
+        archive: &Archive,
+        may_write: &watch::Sender<bool>,
+    ) -> Result<bool, String> {
         let directory = BackupDirectory {
             files: BackupFiles::new(self.settings.s3.clone()),
             path: self.settings.destination.clone(),
@@ -158,6 +167,7 @@ impl BackupScheduler {
             return Ok(false);
         }
         check_may_back_up(&self.cluster, archive.clone()).await?;
+        let _ = may_write.subscribe().wait_for(|may_write| *may_write).await;
         self.create_backup(directory).await?;
         Ok(!is_due)
     }

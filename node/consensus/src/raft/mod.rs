@@ -30,6 +30,7 @@ pub use cluster::handle::Cluster;
 pub use cluster::leadership::ObservedLeader;
 pub use cluster::members::bootstrap::InitError;
 pub use cluster::members::membership::NewMember;
+pub use cluster::members::rejoin::Restart;
 pub use cluster::membership_error::MembershipError;
 pub use cluster::reads::pair_read::{PairLeaderState, PairVote};
 pub use cluster::reads::{BarrierError, CatchUpError, Freshness, Lease, LeaseRequest};
@@ -51,7 +52,7 @@ pub use peers::join::invitation_code::{
     InvalidInvitation, InvitationCode, PREFIX as INVITATION_PREFIX,
 };
 pub use peers::join::{JoinError, JoinGrant, JoinPreflight, JoinPreview, NewNode, join};
-pub use peers::local_node::{AdvertisedAddresses, ConsensusSettings, Peer};
+pub use peers::local_node::{AdvertisedAddresses, ConsensusSettings, Peer, RootKey};
 pub use peers::tls::NodeKey;
 pub use peers::wire::{
     ArchiveStatus, BackupStatus, MemberHealth, ProductionReadiness, RedisEndpoint,

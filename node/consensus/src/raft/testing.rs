@@ -312,6 +312,7 @@ impl TestNode {
         };
         let parts = ClusterParams {
             settings: ConsensusSettings {
+                root_key: None,
                 node_id: options.id,
                 commit: "a3d5782a",
                 advertised: AdvertisedAddresses {

@@ -196,6 +196,22 @@ const GROUPS = [
       },
     },
   ],
+  [
+    'Members',
+    {
+      voters: {
+        label: 'Intended voters',
+        about: 'Additional nodes wait as spares.',
+        none: 'Every new node votes',
+        effect: 'Spares are promoted up to this number. Voters over it are removed once they stay unreachable.',
+      },
+      replace_after_seconds: {
+        label: 'Wait before replacing a voter',
+        about: 'How long a voter must be unreachable before a new node takes its place.',
+        effect: AT_ONCE,
+      },
+    },
+  ],
 ];
 
 /** Groups the settings that the node reports, merging the node's fields with the descriptions above. */

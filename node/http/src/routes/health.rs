@@ -288,6 +288,8 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     conditions.extend(task_warning.map(|reason| Condition::informational("tasks", Err(reason))));
     let stall = cluster.replication_problem();
     conditions.extend(stall.map(|reason| Condition::informational("replication", Err(reason))));
+    let copy = cluster.refused_copy();
+    conditions.extend(copy.map(|reason| Condition::informational("copies", Err(reason))));
     let other_cluster = cluster.other_cluster().map(|other| other.to_string());
     conditions
         .extend(other_cluster.map(|reason| Condition::informational("one_cluster", Err(reason))));

@@ -121,6 +121,8 @@ pub const APPLICATION_CUTOFF_LEVEL: u32 = 24;
 pub const FAIR_CAPACITY_LEVEL: u32 = 25;
 /// From this level on, a session can have a maximum age.
 pub const MAX_AGE_LEVEL: u32 = 25;
+/// Handshakes identify the process, so that members can refuse a copy of a running node.
+pub const COPY_CHECK_LEVEL: u32 = 25;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

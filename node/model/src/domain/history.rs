@@ -29,4 +29,6 @@ pub enum Fence {
     /// The cluster was rolled back. Holds a point that is in the backup archive but missing from
     /// the cluster's history.
     RolledBack(HistoryPoint),
+    /// This node is a copy, and found its original running. Never sent to peers.
+    Copied,
 }

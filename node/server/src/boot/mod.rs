@@ -31,13 +31,13 @@ pub use recovery::recover_quorum::{
 };
 pub use recovery::reset_root::ResetRootRequest;
 pub use recovery::restore::{
-    RestoreSummary, RestoredCa, RetainedState, check_restore_target, count_encrypted,
-    open_destination, read_backup, restore,
+    RestorePurpose, RestoreSummary, RestoredCa, RetainedState, check_restore_target,
+    count_encrypted, open_destination, read_backup, restore,
 };
 
 use crate::config::{Config, ListenerCertificates};
 use crate::tasks::event_listener::{EventListener, SigningKeyWatcher};
-use crate::tasks::{certificate_issuer, metrics, production_readiness};
+use crate::tasks::{certificate_issuer, metrics, production_readiness, voters_file};
 use arc_swap::ArcSwapOption;
 use curfew_backup::tasks::BackupTasks;
 use curfew_connection::certificate_tracker::CertificateTracker;
@@ -196,7 +196,7 @@ impl Node {
         let raft = DedicatedRuntime::new("raft")?;
         let handshakes = DedicatedRuntime::new("handshakes")?;
         let parts = ClusterParams {
-            settings: raft_settings(&config, addresses)?,
+            settings: raft_settings(&config, addresses, &data_dir.root_key)?,
             store,
             recovered,
             secret: data_dir.ring.clone(),
@@ -386,6 +386,13 @@ async fn start_tasks(
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;
     runtime.spawn(recovery::reset_root::watch(cluster.clone(), path.clone()));
     production_readiness::register(cluster, config);
+    if let Some(file) = config.cluster.voters_file.clone() {
+        runtime.spawn(voters_file::watch(
+            cluster.clone(),
+            file,
+            config.node_timing(),
+        ));
+    }
     runtime.spawn(persist_cluster_metadata(cluster.clone(), path));
     runtime.spawn(log_setting_mismatches(
         cluster.clone(),

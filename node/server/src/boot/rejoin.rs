@@ -1,49 +1,52 @@
-//! Restarts an empty node that the cluster has admitted under a new ID, because openraft cannot
-//! change the ID of a running node.
+//! Restarts a node that needs a new ID, because openraft cannot change the ID of a running node.
 
 use super::Node;
 use super::error::fail;
-use crate::config::{JoinSettings, MEMBERS_MAX};
-use curfew_consensus::raft::JoinGrant;
+use crate::config::{ClusterMetadata, JoinSettings, MEMBERS_MAX};
+use curfew_consensus::raft::Restart;
+use curfew_store::{REJOIN_DIR, set_aside_for_rejoin};
 use curfew_telemetry::{FlushOnDrop, log_format};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 const LOG_TARGET: &str = "curfew_node::boot::rejoin";
 
-/// Saves the new ID, stops the node, and re-executes the current command. Returns only on failure.
-pub(super) async fn restart_with_new_id(node: Node, admission: JoinGrant) -> u8 {
-    let JoinGrant {
-        node_id, members, ..
-    } = admission;
-    tracing::info!(
-        target: LOG_TARGET,
-        node = node_id,
-        "the cluster has admitted this node under a new id; the node is restarting"
-    );
-    let members = members
-        .iter()
-        .filter_map(|member| member.parse().ok())
-        .take(MEMBERS_MAX)
-        .collect();
+/// Stops the node, prepares its data directory, and re-executes the current command. Returns only
+/// on failure.
+pub(super) async fn restart(node: Node, restart: Restart) -> u8 {
     let path = node.data_dir.path.clone();
-    if let Err(error) = (JoinSettings {
+    let (node_id, members) = match &restart {
+        Restart::Admitted(grant) => {
+            tracing::info!(target: LOG_TARGET, node = grant.node_id, "the cluster has admitted this node under a new id; the node is restarting");
+            (grant.node_id, &grant.members)
+        }
+        Restart::Replaced(members) => {
+            tracing::warn!(target: LOG_TARGET, old_data = %path.join(REJOIN_DIR).display(), "the cluster removed this node while it was unreachable; it is moving its data aside and joining again");
+            (node.cluster.node_id(), members)
+        }
+    };
+    let members = members.iter().filter_map(|member| member.parse().ok());
+    let settings = JoinSettings {
         node_id,
-        members,
-        advertise: None,
-    })
-    .save(&path)
-    {
+        members: members.take(MEMBERS_MAX).collect(),
+        advertise: JoinSettings::saved_advertise(&path),
+    };
+    if let Err(reason) = node.stop().await {
+        return fail(1, &reason);
+    }
+    // The settings come first, because they keep an empty node from forming a new cluster.
+    let mut result = ClusterMetadata::remove(&path).and_then(|()| settings.save(&path));
+    if matches!(restart, Restart::Replaced(_)) {
+        result = result.and_then(|()| set_aside_for_rejoin(&path));
+    }
+    if let Err(error) = result {
         return fail(
             1,
             &format!(
-                "the new id of this node cannot be written to {}: {error}",
+                "{} cannot be prepared for a new id: {error}",
                 path.display()
             ),
         );
-    }
-    if let Err(reason) = node.stop().await {
-        return fail(1, &reason);
     }
     drop(FlushOnDrop::new(log_format()));
     let error = match std::env::current_exe() {

@@ -5,7 +5,7 @@ use crate::config::{
     CLUSTER_SECRET_FILE, Config, NodeSecrets, ROOT_KEY_FILE, Secret, create_secret_file,
     read_saved_secret, replace_secret_file, restrict_permissions,
 };
-use curfew_consensus::raft::NodeKey;
+use curfew_consensus::raft::{NodeKey, RootKey};
 use curfew_crypto::secret::{self, ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
 use curfew_model::domain::SecretHash;
@@ -30,7 +30,7 @@ pub(super) fn load_or_generate(
         .iter()
         .for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
     if let Some(problem) = node_secrets.root_key_problem {
-        if !has_cluster && config.cluster.join.is_empty() {
+        if !has_cluster && (config.cluster.join.is_empty() || !config.cluster.peers.is_empty()) {
             return Err(BootError::Secret(problem.to_string()));
         }
         tracing::warn!(target: LOG_TARGET, "{problem}");
@@ -118,6 +118,11 @@ impl LocalRootKey {
             .unwrap_or_else(PoisonError::into_inner)
             .as_ref()
             .map(|key| tokens::hash_api_key(key.reveal()))
+    }
+
+    pub(super) fn for_joining(&self) -> Option<RootKey> {
+        let key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        key.as_ref().map(|key| RootKey(key.reveal().to_owned()))
     }
 
     /// Returns the key's hash, first generating and saving a key if there is none.

@@ -1,9 +1,8 @@
 //! Runs a node or sidecar until it receives a shutdown signal.
 
 use super::error::fail;
-use super::rejoin::restart_with_new_id;
 use super::runtimes::run_on_thread;
-use super::{BootError, DRAIN_NOTICE_MS, Node, banner, join};
+use super::{BootError, DRAIN_NOTICE_MS, Node, banner, join, rejoin};
 use crate::config::{Config, Flags};
 use crate::sidecar::{Sidecar, SidecarSettings};
 use curfew_consensus::raft::InvitationCode;
@@ -93,9 +92,9 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
     let cluster = node.cluster.clone();
     let outcome = tokio::select! {
         signal = signals.next() => Ok(signal),
-        admission = cluster.wait_for_admission() => {
+        restart = cluster.wait_for_restart() => {
             banner.abort();
-            return restart_with_new_id(node, admission).await;
+            return rejoin::restart(node, restart).await;
         }
         reason = &mut node.fatal_error => Err(reason.unwrap_or_else(|_| "the Raft runtime stopped".to_owned())),
     };

@@ -142,6 +142,7 @@ pub(super) fn actor_settings(config: &Config) -> actors::ActorSettings {
 pub(super) fn raft_settings(
     config: &Config,
     bound: ListenAddresses,
+    root_key: &LocalRootKey,
 ) -> Result<raft::ConsensusSettings, BootError> {
     // If the configured port is 0, advertise the port that the OS assigned.
     let effective_address = |advertised: String, bound: SocketAddr| {
@@ -171,6 +172,7 @@ pub(super) fn raft_settings(
             api,
         },
         peers: peers.collect(),
+        root_key: root_key.for_joining(),
         discovery_timeout_ms: discovery_wait_ms(config),
         has_backup_destination: config.backup.directory.is_some(),
         join: config
@@ -229,7 +231,7 @@ fn discovery_wait_ms(config: &Config) -> u64 {
     let address = config.peer_address();
     match config.has_peer_address() && !address.as_str().ends_with(":0") {
         false => 0,
-        true if address.is_loopback() => 300,
+        true if address.is_loopback() && config.cluster.peers.len() <= 1 => 300,
         true => 700,
     }
 }
@@ -280,6 +282,12 @@ pub(super) async fn log_setting_mismatches(
         .peers
         .iter()
         .filter(|peer| !members.contains_key(&peer.id))
+        // A node that joined again has another ID.
+        .filter(|peer| {
+            members
+                .values()
+                .all(|address| address != peer.peer.as_str())
+        })
     {
         tracing::warn!(
             target: LOG_TARGET,

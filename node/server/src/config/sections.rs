@@ -257,6 +257,8 @@ pub struct ClusterSettings {
     /// decrypt.
     pub secret_file: Option<PathBuf>,
     pub root_key_file: Option<PathBuf>,
+    /// A file with the intended number of voters, which the leader copies to the policy.
+    pub voters_file: Option<PathBuf>,
 }
 
 /// An entry in `cluster.peers`.

@@ -6,3 +6,4 @@ pub(crate) mod event_listener;
 pub(crate) mod huge_pages;
 pub(crate) mod metrics;
 pub(crate) mod production_readiness;
+pub(crate) mod voters_file;

@@ -440,3 +440,4 @@ fn first_scheduled_backup_runs_immediately() {
         .contains("intact and fully readable")
     );
 }
+mod clones;

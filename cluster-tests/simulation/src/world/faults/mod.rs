@@ -2,7 +2,9 @@
 
 pub(super) mod corruption;
 pub(super) mod liveness;
+mod machines;
 pub(super) mod scenarios;
+mod steps;
 
 use super::hosts::{Hosts, NODES};
 use super::machine::JUMP_MIN_MS;

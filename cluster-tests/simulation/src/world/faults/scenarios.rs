@@ -1,11 +1,13 @@
 //! Scripted faults with deadlines. Random faults are repaired before the simulator checks for
 //! progress, so they can't show that a cluster recovers quickly, or while a fault persists.
 
-use super::{corruption, limit_bandwidth};
+use super::steps::{
+    advance_time, pick_leader_or_follower, run_on_leader, stop_follower, wait_for_leader,
+};
+use super::{corruption, limit_bandwidth, machines};
 use crate::history::{NewSession, Request};
 use crate::world::hosts::Hosts;
 use crate::world::invariants::require;
-use crate::world::node::Node;
 use crate::world::plan::Plan;
 use crate::world::{RECOVERY_MAX_MS, policy, recorder, workload, writes};
 use curfew_model::command::{Command, DeleteExpired, Start};
@@ -13,8 +15,7 @@ use curfew_model::domain::Policy;
 use futures::future::join_all;
 use history_checker::Violation;
 use simulated_machine::network::{self, Host};
-use simulated_machine::rng::{log_uniform, one_in, pick, uniform};
-use std::sync::Arc;
+use simulated_machine::rng::{log_uniform, one_in, uniform};
 use std::time::Duration;
 
 /// Time allowed to detect a corrupt row or report a stalled follower.
@@ -37,6 +38,10 @@ pub(in crate::world) enum Scenario {
     SnapshotRebuild,
     /// A follower needs a snapshot, but has no disk space for it.
     SnapshotWithoutSpace,
+    /// Copies of running nodes start on other machines.
+    Clones,
+    /// A voter dies, and an empty node starts before or after that.
+    Replacement,
 }
 
 impl Scenario {
@@ -46,6 +51,8 @@ impl Scenario {
         Self::SlowCatchUp,
         Self::SnapshotRebuild,
         Self::SnapshotWithoutSpace,
+        Self::Clones,
+        Self::Replacement,
     ];
 
     pub(in crate::world) fn run(self, plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
@@ -68,6 +75,8 @@ impl Scenario {
             Self::SlowCatchUp => run_slow_catch_up(hosts),
             Self::SnapshotRebuild => run_snapshot_rebuild(hosts),
             Self::SnapshotWithoutSpace => run_snapshot_without_space(hosts),
+            Self::Clones => machines::run_clones(plan, hosts),
+            Self::Replacement => machines::run_replacement(plan, hosts),
         }
     }
 }
@@ -200,43 +209,6 @@ fn login_params() -> NewSession {
     }
 }
 
-fn wait_for_leader(hosts: &mut Hosts) -> Result<Arc<Node>, Violation> {
-    hosts.run_until("a leader is elected", RECOVERY_MAX_MS, |hosts| {
-        hosts.leader().is_some()
-    })?;
-    Ok(hosts.leader().expect("a leader was elected"))
-}
-
-fn pick_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
-    let leader = wait_for_leader(hosts)?.id;
-    let ids = hosts.started_nodes().map(|node| node.id);
-    let followers: Vec<_> = ids.filter(|id| *id != leader).collect();
-    Ok(*pick(&followers).expect("a majority is running"))
-}
-
-fn pick_leader_or_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
-    match one_in(2) {
-        true => Ok(wait_for_leader(hosts)?.id),
-        false => pick_follower(hosts),
-    }
-}
-
-fn stop_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
-    let id = pick_follower(hosts)?;
-    hosts.node(id).kill();
-    Ok(id)
-}
-
-/// Runs a task on the leader until it completes.
-fn run_on_leader<F>(hosts: &mut Hosts, task: impl FnOnce(Arc<Node>) -> F) -> Result<(), Violation>
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let id = wait_for_leader(hosts)?.id;
-    hosts.node(id).call(task);
-    hosts.run_until("all calls complete", RECOVERY_MAX_MS, Hosts::are_idle)
-}
-
 /// Makes the running nodes purge entries that a stopped follower lacks.
 fn purge_log(hosts: &mut Hosts, stopped: Host) -> Result<(), Violation> {
     run_on_leader(hosts, async |node| {
@@ -299,8 +271,4 @@ fn wait_for_catch_up(hosts: &mut Hosts, id: Host, timeout_ms: u64) -> Result<(),
             .started_nodes()
             .any(|node| node.id == id && node.cluster.last_applied() >= index)
     })
-}
-
-fn advance_time(hosts: &mut Hosts, ms: u64) -> Result<(), Violation> {
-    (0..ms).try_for_each(|_| hosts.tick())
 }

@@ -13,4 +13,5 @@ mod progress;
 mod writer;
 
 pub use progress::ArchiveStatus;
+pub(crate) use writer::TAKEOVER_TIMEOUT_MS;
 pub use writer::{Archiver, ArchiverSettings};

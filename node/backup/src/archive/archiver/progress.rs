@@ -1,6 +1,6 @@
 //! What one node knows about the archive.
 
-use crate::archive::files::Tip;
+use crate::archive::files::{Head, Tip};
 use crate::archive::layout::ArchiveFile;
 use crate::archive::scrub::Scrubber;
 use crate::format::BackupHeader;
@@ -51,6 +51,7 @@ pub(super) struct Progress {
     /// Snapshots are checked separately, so that a large one doesn't delay checking the segments.
     pub(super) base_scrubber: Scrubber,
     pub(super) segment_scrubber: Scrubber,
+    pub(super) last_head: Option<(BackupHeader, Head)>,
 }
 
 impl Progress {

@@ -14,13 +14,15 @@ const HEAD_INTERVAL_MS: u64 = 3_000;
 /// During a long upload, the writer rewrites the `head` file this often to show that it is alive.
 const HEAD_RENEWAL_MS: u64 = 4_500;
 /// A standby takes over if `head` hasn't changed for this long.
-const TAKEOVER_TIMEOUT_MS: u64 = 7_000;
+pub(crate) const TAKEOVER_TIMEOUT_MS: u64 = 7_000;
 /// The largest segment that a standby uploads before it knows that it has won the takeover.
 const CONTESTED_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ArchiverSettings {
     pub node: NodeId,
+    /// See [`Head::location`].
+    pub location: u64,
     /// The maximum time between full snapshots.
     pub base_interval_ms: u64,
     /// How often the writer lists the archive and reads part of it back.
@@ -64,6 +66,15 @@ impl Archiver {
         self.progress().status
     }
 
+    /// Returns the `head` file that [`Self::read_head`] last found, if it was readable.
+    pub(crate) fn last_head(&self) -> Option<(BackupHeader, Head)> {
+        self.progress().last_head.clone()
+    }
+
+    pub(crate) fn location(&self) -> u64 {
+        self.settings.location
+    }
+
     /// Returns the archive's end positions that this node hasn't applied. If an authenticated
     /// position is still missing after a read barrier, the cluster was rolled back.
     pub fn missing_tips(&self) -> Vec<Tip> {
@@ -104,6 +115,7 @@ impl Archiver {
     /// Reads `head` to update the archived state and determine whether this node is the writer.
     pub fn read_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let head = none_if_lost(self.archive.head())?;
+        self.progress().last_head = head.clone().flatten();
         let known_tips = self.progress().tips.clone();
         // Detects a `head` file that this node wrote but doesn't remember. That happens when a VM
         // is rolled back together with its memory.
@@ -317,6 +329,7 @@ impl Archiver {
         let state = self.view.read();
         let head = Head {
             writer,
+            location: Some(self.settings.location),
             sessions: state.active_session_count(),
             lineage: state.lineage(),
             discarded_until: state.cluster().and_then(|cluster| cluster.discarded_until),

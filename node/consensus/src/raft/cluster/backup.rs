@@ -50,6 +50,17 @@ impl Cluster {
         self.0.local.consistency.fence(Fence::Replaced(successor));
     }
 
+    /// Stops this node from serving requests because it is a copy of a running cluster.
+    pub fn fence_copy(&self) {
+        self.0.local.consistency.fence(Fence::Copied);
+    }
+
+    /// Describes the copy of a running member that this node recently refused, if any.
+    #[must_use]
+    pub fn refused_copy(&self) -> Option<String> {
+        self.0.local.holders.refused_copy(self.0.local.clock.boot())
+    }
+
     /// Stops this node at its next contact with a quorum, unless its history then contains `point`.
     /// The point must come from an authenticated archive file.
     pub fn require_history(&self, point: HistoryPoint) {

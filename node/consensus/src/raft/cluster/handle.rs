@@ -4,7 +4,7 @@ use super::confirm::{ConfirmOutcome, ConfirmPermit, ConfirmProgress, ConfirmTarg
 use super::core::ClusterCore;
 use super::members::bootstrap::InitError;
 use super::members::membership::NewMember;
-use super::members::rejoin::admit;
+use super::members::rejoin::{Restart, admit};
 use super::membership_error::MembershipError;
 use super::reads::{BarrierError, CatchUpError, Freshness};
 use super::rewrap::{
@@ -13,7 +13,6 @@ use super::rewrap::{
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, FreshnessFields};
 use crate::propose::{CommittedWrite, ProposeError, WriteDeadline};
-use crate::raft::peers::join::JoinGrant;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
 use curfew_model::command::Command;
@@ -419,17 +418,23 @@ impl Cluster {
         let result = self
             .0
             .runtime
-            .spawn(
-                async move { admit(&core.local, &core.writes, configured_id, admitted_by).await },
-            )
+            .spawn(async move {
+                admit(
+                    &core.local,
+                    &core.writes,
+                    &core.calls,
+                    configured_id,
+                    admitted_by,
+                )
+                .await
+            })
             .await;
         result.unwrap_or(Err(MembershipError::Unknown))
     }
 
-    /// Waits until this node is readmitted under a new ID after losing its data. The node must then
-    /// restart with that ID.
-    pub async fn wait_for_admission(&self) -> JoinGrant {
-        self.0.bootstrap.wait_for_admission().await
+    /// Waits until this node has to restart in order to become a member.
+    pub async fn wait_for_restart(&self) -> Restart {
+        self.0.bootstrap.wait_for_restart().await
     }
 
     /// Promotes a learner to voter.

@@ -95,6 +95,8 @@ impl Cluster {
             time,
         ));
         let calls = Arc::new(PeerCalls::new(local.clone()));
+        let membership = decode_membership(&recovered.membership.1)?;
+        let recorded = membership.get_node(&local.node_id()).cloned();
         let (machine, applied, member_history) = build_state_machine(&local, recovered, listener)?;
         match local.consistency.stop_reason() {
             Some(reason) => {
@@ -112,6 +114,9 @@ impl Cluster {
         serve_peers(&core, peer_listener, &handshake_runtime)?;
         if local.consistency.stop_reason().is_none() {
             tokio::spawn(run_bootstrap(core.bootstrap.clone()));
+            if let Some(member) = recorded {
+                tokio::spawn(announce::look_for_original(local.clone(), member.peer));
+            }
         }
         tokio::spawn(persist_disk_history(local.clone(), core.reads.clone()));
         tokio::spawn(watch_leader(core.changes.leadership.clone()));

@@ -250,12 +250,20 @@ fn describe_fence(fence: Fence) -> String {
              docs/run/disaster-recovery.md"
         ),
         Fence::RolledBack(HistoryPoint { index, .. }) => format!(
-            "this node's disk was rolled back: the backup archive has changes up to log entry {index} \
-             that this node lacks, so it could accept revoked sessions. If a majority of the nodes \
-             have newer disks, replace only this node. Otherwise, stop all nodes, move their data \
+            "the backup archive has changes up to log entry {index} that this node lacks, so it could \
+             accept revoked sessions. Either this node's disk was rolled back, or the cluster and a \
+             copy of it share the backup destination. If this node is the copy, stop it. If a copy \
+             wrote those changes, stop the copy and follow \"A copy used the backup destination\" in \
+             docs/run/disaster-recovery.md; don't restore. After a rollback, replace only this node \
+             if a majority of the nodes have newer disks. Otherwise, stop all nodes, move their data \
              directories aside, and run `curfew restore DESTINATION --replace`. To keep the \
-             rolled-back state instead, run `curfew recover quorum --accept-resurrection`. See \"The \
-             disks were rolled back\" in docs/run/disaster-recovery.md"
+             rolled-back state instead, run `curfew recover quorum --accept-resurrection`"
         ),
+        Fence::Copied => "this node's data is a copy, and the original was running when the copy \
+             started, so this node doesn't serve requests. To add this machine to the cluster, move \
+             its data directory aside and join it. For a test environment, use `curfew restore \
+             --drill`. If this copy should take the original's place, stop both, move the file \
+             `fenced` out of this data directory, and start the copy"
+            .to_owned(),
     }
 }

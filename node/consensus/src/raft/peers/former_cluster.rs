@@ -73,7 +73,7 @@ pub(crate) struct ForeignMember {
 #[derive(Default)]
 pub(crate) struct FormerCluster {
     inbound_member: Mutex<Option<ForeignMember>>,
-    dialed_cluster: Mutex<Option<ClusterId>>,
+    existing_cluster: Mutex<Option<ClusterId>>,
     /// The other cluster that was seen most recently, and when.
     other_cluster: Mutex<Option<(BootTime, OtherCluster)>>,
 }
@@ -91,10 +91,10 @@ impl FormerCluster {
         }
     }
 
-    /// Records an outbound connection to a node that proved it has the cluster secret.
-    pub(crate) fn record_outbound(&self, hello: &Hello) {
+    /// Records a connection with a node that proved it has the cluster secret.
+    pub(crate) fn record_authenticated(&self, hello: &Hello) {
         if let Some(cluster) = formed_cluster_id(hello) {
-            *lock(&self.dialed_cluster) = Some(cluster);
+            *lock(&self.existing_cluster) = Some(cluster);
         }
     }
 
@@ -111,8 +111,8 @@ impl FormerCluster {
         *lock(&self.inbound_member)
     }
 
-    pub(crate) fn dialed_cluster(&self) -> Option<ClusterId> {
-        *lock(&self.dialed_cluster)
+    pub(crate) fn existing_cluster(&self) -> Option<ClusterId> {
+        *lock(&self.existing_cluster)
     }
 }
 

@@ -5,6 +5,7 @@ use super::addresses::AddressOverrides;
 use super::backoff::Backoff;
 use super::disk_history::DiskHistory;
 use super::former_cluster::{FormerCluster, OldCluster, OtherCluster};
+use super::holders::{Holders, ProcessId};
 use super::known_peers::{KnownPeers, PeerInfo, SnapshotReceivers};
 use super::latency::{RoundTripTimes, extra_timeout_ms, write_latency_us};
 use super::peer_warnings::WarningThrottle;
@@ -24,6 +25,7 @@ use curfew_model::command::DisabledTasks;
 use curfew_model::domain::{ClusterId, DiskState, NodeId, StoreUuid};
 use curfew_platform::clock::{BootTime, Clock, ClusterClock};
 use curfew_platform::faults;
+use curfew_platform::random;
 use curfew_state::View;
 use curfew_store::{OpenStore, Vote};
 use openraft::RaftState;
@@ -51,6 +53,8 @@ pub struct ConsensusSettings {
     /// Seed addresses. A new node waits to be added to their cluster, and a member uses them to
     /// find peers whose addresses have changed.
     pub join: Vec<String>,
+    /// Lets an empty node join without an operator.
+    pub root_key: Option<RootKey>,
     /// The heartbeat interval.
     pub heartbeat_ms: u64,
     /// The minimum election timeout.
@@ -81,8 +85,23 @@ pub struct ConsensusSettings {
 }
 
 impl ConsensusSettings {
+    /// Whether this node is one of a new cluster's initial members.
+    pub(crate) fn is_founder(&self) -> bool {
+        self.join.is_empty() || self.peers.iter().any(|peer| peer.node_id == self.node_id)
+    }
+
     pub(crate) fn forms_single_node_cluster(&self) -> bool {
         self.join.is_empty() && self.peers.iter().all(|peer| peer.node_id == self.node_id)
+    }
+}
+
+/// The root API key.
+#[derive(Clone)]
+pub struct RootKey(pub String);
+
+impl std::fmt::Debug for RootKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RootKey")
     }
 }
 
@@ -117,6 +136,10 @@ pub(crate) struct LocalNode {
     pub(crate) time: ClusterClock,
     /// When this process started.
     pub(crate) started_at: BootTime,
+    pub(crate) process: ProcessId,
+    pub(crate) holders: Holders,
+    /// Whether a member has rejected this node because its ID is retired.
+    pub(crate) was_removed: AtomicBool,
     pub(crate) draining: AtomicBool,
     /// Whether an openraft shutdown was requested.
     pub(crate) is_stopped: AtomicBool,
@@ -164,6 +187,9 @@ impl LocalNode {
             started_at: clock.boot(),
             clock,
             time,
+            process: random::bytes(),
+            holders: Holders::default(),
+            was_removed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             snapshot_receivers: SnapshotReceivers::default(),

@@ -5,6 +5,7 @@ pub(crate) mod backoff;
 pub(crate) mod disk_history;
 pub(crate) mod former_cluster;
 pub(crate) mod handshake;
+pub(crate) mod holders;
 pub(crate) mod join;
 pub(crate) mod known_peers;
 pub(crate) mod latency;

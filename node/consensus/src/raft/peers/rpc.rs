@@ -1,7 +1,8 @@
 //! Requests to other nodes. One connection per node multiplexes many requests, and responses can
 //! arrive in any order. Large writes use a second connection so that they do not delay votes.
 
-use super::handshake::dial_member;
+use super::handshake::dial_with_backoff;
+use super::holders::RemoteProcess;
 use super::local_node::LocalNode;
 use super::wire::{
     ConnectionKind, Envelope, PeerRequest, PeerResponse, Pong, WireError, write_queued,
@@ -37,6 +38,7 @@ pub(crate) enum PeerCallError {
 type PendingCalls = Arc<Mutex<BTreeMap<u64, oneshot::Sender<PeerResponse>>>>;
 
 struct PeerConnection {
+    process: Arc<RemoteProcess>,
     outbox: mpsc::Sender<Bytes>,
     pending: PendingCalls,
     /// Counts the responses, to distinguish a dead connection from a slow response.
@@ -46,6 +48,7 @@ struct PeerConnection {
 /// A request awaiting its response. Dropping it removes its entry from `pending`, so that a late
 /// response is discarded.
 struct InFlightRequest {
+    process: Arc<RemoteProcess>,
     request_id: u64,
     response: oneshot::Receiver<PeerResponse>,
     response_count: u64,
@@ -112,6 +115,7 @@ impl PeerCalls {
         let address = address.ok_or_else(|| not_sent("it is not a member"))?;
         let timeout_ms = timeout_ms + self.local.round_trips.extra_timeout_ms(target);
         let channel = self.channel(target, request.is_large());
+        let pinged_at = matches!(request, PeerRequest::Ping).then(|| self.local.clock.boot());
         let generation = channel.generation.load(Ordering::Relaxed);
         let deadline = Deadline::after(Duration::from_millis(timeout_ms));
         let result = timeout(
@@ -122,7 +126,14 @@ impl PeerCalls {
         let result = result.map_err(|_| not_sent("connecting took too long"))?;
         let mut in_flight = result.map_err(|error| PeerCallError::NotSent(target, error))?;
         match timeout_at(deadline, &mut in_flight.response).await {
-            Ok(Ok(response)) => Ok(response),
+            Ok(Ok(response)) => {
+                if let (Some(sent_at), PeerResponse::Pong(_)) = (pinged_at, &response) {
+                    self.local
+                        .holders
+                        .record_answer(target, in_flight.process.clone(), sent_at);
+                }
+                Ok(response)
+            }
             Ok(Err(_)) => Err(PeerCallError::NoResponse(target)),
             Err(_) => {
                 // Keep a connection opened after the request began, because it hasn't had the full
@@ -211,9 +222,17 @@ impl PeerCalls {
         let local = self.local.clone();
         let generation = channel.generation.clone();
         let connect_task = tokio::spawn(async move {
-            let frames = dial_member(&local, target, &address, ConnectionKind::Calls).await?;
+            let dialed_at = local.clock.boot();
+            let peer = dial_with_backoff(&local, target, &address, ConnectionKind::Calls).await?;
+            let process = Arc::new(RemoteProcess {
+                id: peer.hello.process(),
+                ..RemoteProcess::default()
+            });
+            local
+                .holders
+                .record_answer(target, process.clone(), dialed_at);
             generation.fetch_add(1, Ordering::Relaxed);
-            *connection = Some(PeerConnection::spawn(frames));
+            *connection = Some(PeerConnection::spawn(peer.frames, process));
             Ok(connection)
         });
         connect_task.await.unwrap_or(Err(WireError::Closed))
@@ -223,6 +242,7 @@ impl PeerCalls {
 impl PeerConnection {
     fn spawn<T: AsyncRead + AsyncWrite + Send + 'static>(
         frames: Framed<T, LengthDelimitedCodec>,
+        process: Arc<RemoteProcess>,
     ) -> Self {
         let (sink, source) = frames.split();
         let (outbox, outbox_rx) = mpsc::channel::<Bytes>(OUTBOX_MAX);
@@ -230,13 +250,17 @@ impl PeerConnection {
         let response_count = Arc::new(AtomicU64::new(0));
         let callers = pending.clone();
         let count = response_count.clone();
+        let remote = process.clone();
         tokio::spawn(async move {
             // The outbox closes when either branch finishes, so later requests are reported as not
             // sent.
-            tokio::select! {
-                _ = write_queued(sink, outbox_rx) => {}
-                () = dispatch_responses(source, &callers, &count) => {}
-            }
+            let has_disconnected = tokio::select! {
+                result = write_queued(sink, outbox_rx) => result.is_err(),
+                () = dispatch_responses(source, &callers, &count) => true,
+            };
+            remote
+                .has_disconnected
+                .store(has_disconnected, Ordering::Relaxed);
             // Dropping the senders fails all pending requests immediately.
             callers
                 .lock()
@@ -244,6 +268,7 @@ impl PeerConnection {
                 .clear();
         });
         Self {
+            process,
             outbox,
             pending,
             response_count,
@@ -257,6 +282,7 @@ impl PeerConnection {
             .unwrap_or_else(PoisonError::into_inner)
             .insert(request_id, sender);
         let in_flight = InFlightRequest {
+            process: self.process.clone(),
             request_id,
             response,
             response_count: self.response_count.load(Ordering::Relaxed),
@@ -321,7 +347,7 @@ mod tests {
     #[tokio::test]
     async fn large_request_and_large_response_do_not_deadlock() {
         let (client, server) = tokio::io::duplex(4_096);
-        let connection = PeerConnection::spawn(framed(client));
+        let connection = PeerConnection::spawn(framed(client), Arc::default());
         let mut first = connection.enqueue(1, Bytes::from_static(b"first")).unwrap();
         let mut second = connection.enqueue(2, Bytes::from(vec![0; LARGE])).unwrap();
         let serve = async move {
@@ -350,7 +376,7 @@ mod tests {
     #[tokio::test]
     async fn request_fails_when_outbox_is_full() {
         let (client, _server) = tokio::io::duplex(64);
-        let connection = PeerConnection::spawn(framed(client));
+        let connection = PeerConnection::spawn(framed(client), Arc::default());
         let results: Vec<_> = (0..=OUTBOX_MAX as u64)
             .map(|request_id| connection.enqueue(request_id, Bytes::from_static(b"q")))
             .collect();

@@ -1,6 +1,7 @@
 //! The peer protocol's messages, sent as length-prefixed frames. Enum tags are part of the wire
 //! format.
 
+use super::holders::ProcessId;
 use crate::machine::TcpStream;
 use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
@@ -72,6 +73,8 @@ pub(crate) enum WireError {
     /// The next connection attempt is not due yet. Contains the previous error.
     #[error("{0}")]
     BackingOff(String),
+    #[error("this node has reached itself")]
+    ReachedSelf,
 }
 
 impl WireError {
@@ -160,6 +163,7 @@ pub(crate) struct Hello {
     pub(crate) store_uuid: StoreUuid,
     /// The hash of the sender's TLS key.
     pub(crate) key: NodeKeyHash,
+    /// Starts with the sender's process ID in protocol 25 and later.
     pub(crate) nonce: [u8; 32],
     /// The IDs of the sender's cluster secrets. The first secret wraps keys.
     pub(crate) secret_ids: Vec<[u8; 8]>,
@@ -169,6 +173,13 @@ pub(crate) struct Hello {
     pub(crate) configured_peers: Vec<(NodeId, String)>,
     /// The sender's effective membership.
     pub(crate) members: Vec<(NodeId, StoreUuid)>,
+}
+
+impl Hello {
+    pub(crate) fn process(&self) -> Option<ProcessId> {
+        let process = self.nonce.first_chunk().copied();
+        process.filter(|_| self.protocol >= codec::COPY_CHECK_LEVEL)
+    }
 }
 
 /// The cluster secrets required by a node's copy of the keyring.
@@ -193,6 +204,9 @@ pub(crate) struct DiskReport {
     pub(crate) sender_disk: DiskState,
     /// The sender's last known state of the receiver's disk.
     pub(crate) receiver_disk: Option<KnownDisk>,
+    /// Whether the sender is part of a live majority.
+    #[serde(with = "codec::Since::<25>")]
+    pub(crate) is_serving: bool,
 }
 
 tagged! {
@@ -202,6 +216,8 @@ tagged! {
         2 => Rejected(String),
         /// A rejection by a fenced node, for peers that may be unable to read the backups.
         3 => Fenced((String, Fence)),
+        /// The initiator is a copy of a node that is running. Added in protocol 25.
+        4 => Copied(String),
     }
 }
 

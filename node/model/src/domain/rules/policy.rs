@@ -101,8 +101,16 @@ pub struct Policy {
     /// How long a login can last after its last authentication, however often it is extended.
     #[serde(with = "Since::<25>")]
     pub session_max_age_ms: Option<u64>,
+    /// The intended number of voters. If `None`, every new node becomes a voter.
+    #[serde(with = "Since::<25>")]
+    pub voters: Option<u64>,
+    /// How long a voter must be unreachable before the leader replaces it.
+    #[serde(with = "SinceOr::<25, REPLACE_AFTER_MS>")]
+    pub replace_after_ms: u64,
 }
 
+/// The default for policies stored before `replace_after_ms` existed.
+const REPLACE_AFTER_MS: u64 = 20_000;
 /// The default for policies stored before `session_data_max_bytes` existed.
 const SESSION_DATA_MAX_BYTES: u64 = 64 * 1024;
 /// The default for policies stored before `visitor_ttl_ms` existed.
@@ -143,6 +151,8 @@ impl Policy {
             visitors_max: ANONYMOUS_SESSIONS_MAX,
             data_total_max_bytes: DATA_TOTAL_MAX_BYTES,
             session_max_age_ms: (preset != Preset::Aal1).then_some(session_ttl_ms),
+            voters: None,
+            replace_after_ms: REPLACE_AFTER_MS,
         }
     }
 

@@ -51,6 +51,7 @@ pub enum SettingUnit {
     Milliseconds,
     Sessions,
     Bytes,
+    Nodes,
 }
 
 impl SettingUnit {
@@ -62,6 +63,7 @@ impl SettingUnit {
             Self::Milliseconds => "milliseconds",
             Self::Sessions => "sessions",
             Self::Bytes => "bytes",
+            Self::Nodes => "nodes",
         }
     }
 }
@@ -155,6 +157,18 @@ pub static SETTINGS: &[Setting] = &[
     number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime of an anonymous session"),
     number!("visitors_max", visitors_max, Sessions, 0..=50_000_000, "Maximum number of anonymous sessions; at the limit, a new one evicts the oldest that was never modified"),
     number!("data_total_max_bytes", data_total_max_bytes, Bytes, 1_048_576..=1_099_511_627_776, "Maximum total size of the data attached to all sessions"),
+    Setting {
+        name: "voters",
+        help: "Intended number of voters; additional nodes wait as spares",
+        number: Some(NumberSetting {
+            unit: SettingUnit::Nodes,
+            range: 1..=9,
+            is_nullable: true,
+            get: |policy| policy.voters,
+            set: |policy, voters| policy.voters = voters,
+        }),
+    },
+    number!("replace_after_seconds", replace_after_ms * 1000, Seconds, 2..=TEN_YEARS_SECONDS, "How long a voter must be unreachable before a new node takes its place"),
     non_numeric("acr", "The combinations of factors that satisfy each assurance level"),
 ];
 

@@ -62,6 +62,7 @@ impl Policy {
         validator.check_staleness(timing);
         validator.check_key_rotation();
         validator.check_acr();
+        validator.check_voters();
         validator.violations
     }
 }
@@ -96,6 +97,13 @@ impl PolicyValidator<'_> {
             {
                 self.check_range(setting.name, value, number.range.clone());
             }
+        }
+    }
+
+    fn check_voters(&mut self) {
+        if self.policy.voters == Some(2) {
+            let message = "cannot be 2, because such a cluster stops if either voter fails";
+            self.reject("voters", message.to_owned());
         }
     }
 

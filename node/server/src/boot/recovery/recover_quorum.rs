@@ -8,7 +8,7 @@
 //! is acknowledged only after it is applied, so the state contains every acknowledged write and the
 //! sessions are kept (G5).
 
-use super::restore::{Origin, RestoreSummary, RetainedState, create_cluster_from_state};
+use super::restore::{Origin, RestoreSummary, RetainedState, ancestors, create_cluster_from_state};
 use crate::boot::BootError;
 use crate::boot::settings::store_settings;
 use crate::config::Config;
@@ -196,7 +196,11 @@ pub fn recover_quorum(
         },
         made_at: state.last_applied_at().to_string(),
         is_drill: state.is_drill(),
-        replaces: report.replaces,
+        replaces: report
+            .replaces
+            .into_iter()
+            .chain(ancestors(&state).filter(|_| !state.is_drill()))
+            .collect(),
     };
     let node_secrets = config.secrets()?;
     let old_store = ArchivedStore::create(data_dir)?;

@@ -71,6 +71,22 @@ pub enum RetainedState {
     Applied(Timestamp),
 }
 
+/// How a restored cluster relates to the one that made the backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RestorePurpose {
+    /// It fences the old cluster's nodes.
+    Replace,
+    /// It fences them too, unless they are serving.
+    Copy,
+    /// It never fences them.
+    Drill,
+}
+
+/// Returns the clusters that `state` has belonged to.
+pub(super) fn ancestors(state: &State) -> impl Iterator<Item = ClusterId> + use<> {
+    state.lineage().0.into_iter().map(|(id, _)| id)
+}
+
 /// Checks that a store can be created in the data directory, without modifying it.
 ///
 /// # Errors
@@ -92,12 +108,15 @@ pub fn restore(
     node_secrets: NodeSecrets,
     point: RestorePoint,
     retained: RetainedState,
-    is_drill: bool,
+    purpose: RestorePurpose,
     prepare: &dyn Fn(&Path) -> io::Result<()>,
 ) -> Result<RestoreSummary, BootError> {
     let origin = Origin {
-        replaces: Vec::new(),
-        is_drill,
+        replaces: match purpose {
+            RestorePurpose::Replace => ancestors(&point.state).collect(),
+            RestorePurpose::Copy | RestorePurpose::Drill => Vec::new(),
+        },
+        is_drill: purpose == RestorePurpose::Drill,
         command: "curfew restore",
         from: format!("the backup {}", point.position),
         made_at: point.at.to_string(),
@@ -375,7 +394,7 @@ pub(crate) struct Origin {
     /// Whether the new cluster is a restore drill.
     #[serde(skip)]
     pub(crate) is_drill: bool,
-    /// The replaced clusters that version 0.2.0 recorded on this disk instead of in the state.
+    /// The clusters whose nodes are fenced even if they are serving.
     #[serde(skip)]
     pub(crate) replaces: Vec<ClusterId>,
 }

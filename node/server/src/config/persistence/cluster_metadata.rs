@@ -14,7 +14,7 @@ use crate::config::settings_file::read_config_file;
 use crate::config::{Config, MEMBERS_MAX, NodeAddress, Secret, replace_secret_file, text_file};
 use curfew_consensus::raft::is_loopback;
 use curfew_model::domain::NodeId;
-use curfew_store::belongs_to_cluster;
+use curfew_store::{REJOIN_DIR, belongs_to_cluster};
 use figment::providers::{Format as _, Toml};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,6 +91,14 @@ impl ClusterMetadata {
         self.member_addresses.iter().find(|(id, address)| {
             **id != self.node_id && local_address.is_loopback() && !is_loopback(address)
         })
+    }
+
+    /// Forgets the properties of a member that the data directory no longer belongs to.
+    pub(crate) fn remove(data_dir: &Path) -> io::Result<()> {
+        match std::fs::remove_file(data_dir.join(METADATA_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
     }
 
     /// Returns `None` if the file is missing or unreadable.
@@ -237,6 +245,20 @@ impl JoinSettings {
     #[must_use]
     pub fn has_joined(data_dir: &Path) -> bool {
         data_dir.join(JOIN_SETTINGS_FILE).exists() && belongs_to_cluster(data_dir)
+    }
+
+    /// Whether the node has moved its store aside in order to join again without an invitation.
+    #[must_use]
+    pub fn is_rejoining(data_dir: &Path) -> bool {
+        data_dir.join(REJOIN_DIR).exists()
+    }
+
+    /// Returns the peer address that `curfew join` saved, if any.
+    pub(crate) fn saved_advertise(data_dir: &Path) -> Option<NodeAddress> {
+        let (_, toml) = read_join_layer(data_dir).ok()??;
+        figment::Figment::from(toml)
+            .extract_inner("node.advertise")
+            .ok()
     }
 
     /// Writes the settings to the data directory, durably and atomically.

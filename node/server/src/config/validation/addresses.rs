@@ -268,6 +268,10 @@ impl Validator<'_> {
 
     fn check_local_member(&mut self, config: &Config) {
         let Some(local) = config.cluster.member(config.node.id) else {
+            // This node joins the cluster that the listed ones form.
+            if !config.cluster.join.is_empty() {
+                return;
+            }
             let ids: Vec<_> = config
                 .cluster
                 .peers
@@ -296,9 +300,6 @@ impl Validator<'_> {
 
     pub(super) fn check_join(&mut self, config: &Config) {
         let cluster = &config.cluster;
-        if !cluster.join.is_empty() && !cluster.peers.is_empty() {
-            self.reject("cluster.join", "cannot be set together with cluster.peers: a node either forms a cluster or joins one");
-        }
         if cluster.join.len() > MEMBERS_MAX {
             self.reject(
                 "cluster.join",

@@ -210,10 +210,12 @@ fn member_ids_and_addresses_must_be_unique() {
             config.peer.advertise = Some("127.0.0.1:9999".parse().unwrap());
         },
     );
-    assert_rejected("cannot be set together with cluster.peers", |config| {
+    let unlisted_node_errors = validation_errors(|config| {
         set_loopback_peers(config);
+        config.node.id = 7;
         config.cluster.join = vec!["127.0.0.1:9".parse().unwrap()];
     });
+    assert!(unlisted_node_errors.is_empty(), "{unlisted_node_errors:?}");
     assert_rejected("own address", |config| {
         config.cluster.join = vec!["127.0.0.1:7402".parse().unwrap()]
     });

@@ -6,7 +6,7 @@ mod snapshots;
 
 use super::core::{ClusterCore, InitFactory};
 use super::leadership::slow_disk::SlowDiskDetector;
-use super::members::admission::LearnerPromoter;
+use super::members::repair::MemberRepair;
 use super::reads::Reads;
 use super::status::failure_tolerance::ToleranceLogger;
 use crate::machine;
@@ -36,7 +36,7 @@ pub(crate) async fn run(core: Arc<ClusterCore>, build_init: InitFactory) {
     let mut disk_latency = SlowDiskDetector::default();
     let mut last_snapshot = None;
     let mut unreachable_since = None;
-    let mut learners = LearnerPromoter::new(
+    let mut repair = MemberRepair::new(
         core.local.clone(),
         core.monitor.clone(),
         core.changes.membership.clone(),
@@ -51,7 +51,7 @@ pub(crate) async fn run(core: Arc<ClusterCore>, build_init: InitFactory) {
         snapshot_if_due(&core.local, &mut last_snapshot).await;
         purge_log(&core.local, &core.monitor).await;
         core.changes.membership.finish_joint_change().await;
-        learners.check_learners().await;
+        repair.check().await;
         tolerance_logger.log_changes(&core.local, &core.monitor);
         core.changes.leadership.check_disk_speed(&mut disk_latency);
         core.changes
@@ -218,7 +218,11 @@ pub(crate) async fn persist_disk_history(local: Arc<LocalNode>, reads: Arc<Reads
         let now = local.clock.boot();
         let is_due = now.ms_since(last_saved) >= DISK_HISTORY_INTERVAL_MS
             || local.disks.has_unsaved_restart();
-        if is_due && reads.freshness_at(local.clock.read()).fresh {
+        let is_fresh = reads.freshness_at(local.clock.read()).fresh;
+        if is_fresh {
+            local.holders.record_fresh(now);
+        }
+        if is_due && is_fresh {
             last_saved = now;
             let local = local.clone();
             let _ = machine::spawn_blocking(move || local.disks.save()).await;

@@ -6,17 +6,19 @@
 //! also searches for members that have moved.
 
 use super::membership::{MembershipManager, check_addresses};
+use super::seeds::seed_addresses;
 use crate::machine;
 use crate::raft::cluster::leadership::require_leader;
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::reads::Reads;
 use crate::raft::peers::addresses::{is_loopback, suggest_address_fix};
-use crate::raft::peers::handshake::dial;
+use crate::raft::peers::handshake::{dial, dial_address};
 use crate::raft::peers::join::check_address;
 use crate::raft::peers::local_node::{AdvertisedAddresses, LocalNode};
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
     ANNOUNCE_SINCE, Addresses, AnnounceResponse, ConnectionKind, Hello, PeerRequest, PeerResponse,
+    WireError,
 };
 use curfew_model::domain::{NodeId, NodeKeyHash};
 use curfew_platform::clock::wait;
@@ -40,6 +42,8 @@ const LEADERLESS_ROUNDS: u32 = 2;
 const ISOLATED_ROUNDS: u32 = 5;
 /// How long a member may take to check and record the addresses.
 const ANNOUNCE_TIMEOUT_MS: u64 = 3_000;
+/// The number of rounds in which a node looks for its original while its old address is silent.
+const ORIGINAL_SEARCH_ROUNDS: u32 = 10;
 
 /// Announces this node's addresses and verifies those announced by other members.
 pub(crate) struct Announcer {
@@ -76,6 +80,24 @@ pub(crate) async fn run(announcer: Arc<Announcer>) {
             ROUND_INTERVAL
         })
         .await;
+    }
+}
+
+/// Connects to the `address` that the membership listed for this node at startup. If this node is
+/// a copy and its original responds there, the handshake stops this node.
+pub(crate) async fn look_for_original(local: Arc<LocalNode>, address: String) {
+    for _ in 0..ORIGINAL_SEARCH_ROUNDS {
+        let result = dial_address(
+            &local,
+            Some(local.node_id()),
+            &address,
+            ConnectionKind::Calls,
+        )
+        .await;
+        if !matches!(result, Err(WireError::TimedOut(_) | WireError::Io(_))) {
+            return;
+        }
+        wait::sleep(ROUND_INTERVAL).await;
     }
 }
 
@@ -346,20 +368,12 @@ impl Announcer {
     /// Probes the configured addresses for members, because this node's membership may be out of
     /// date.
     async fn find_members(&self) {
-        let settings = &self.local.settings;
-        let addresses = settings
-            .join
-            .iter()
-            .chain(settings.peers.iter().map(|peer| &peer.peer));
-        let probes = addresses
-            .filter(|address| **address != settings.advertised.peer)
-            .map(|address| async move {
-                if let Ok(connection) =
-                    dial(&self.local, None, address, ConnectionKind::Calls).await
-                {
-                    self.local.record_address(connection.hello.node_id, address);
-                }
-            });
+        let addresses = seed_addresses(&self.local).await;
+        let probes = addresses.iter().map(|address| async move {
+            if let Ok(connection) = dial(&self.local, None, address, ConnectionKind::Calls).await {
+                self.local.record_address(connection.hello.node_id, address);
+            }
+        });
         join_all(probes).await;
     }
 

@@ -6,18 +6,18 @@
 //! log shows how the lists differ.
 //!
 //! An empty node may be a former member that lost its data. If its settings list other nodes, they
-//! reject it, and it asks them for admission (`rejoin.rs`). If its settings list none, it would
-//! form a separate cluster, so it first listens briefly for members that are still trying to
+//! reject it, and it asks them for admission (`rejoin.rs`). Its settings may not list every surviving
+//! member, so before it forms a cluster, it listens briefly for members that are still trying to
 //! connect to its address.
 
-use super::rejoin::{admission_hint, request_admission};
+use super::rejoin::{Restart, admission_hint, request_admission, wait_until_replaced};
+use super::seeds::Survey;
 use crate::machine;
 use crate::raft::engine::types::{Member, Promotion};
 use crate::raft::peers::former_cluster::ForeignMember;
 use crate::raft::peers::handshake::dial;
-use crate::raft::peers::join::JoinGrant;
 use crate::raft::peers::local_node::{AdvertisedAddresses, LocalNode};
-use crate::raft::peers::wire::{ConnectionKind, Hello, WireError};
+use crate::raft::peers::wire::{ConnectionKind, Hello};
 use curfew_crypto::secret::hex;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait;
@@ -50,8 +50,7 @@ pub enum InitError {
 pub(crate) struct Bootstrap {
     local: Arc<LocalNode>,
     blocker: Mutex<Option<String>>,
-    /// Set when the cluster admits this empty node under a new ID.
-    admission: watch::Sender<Option<JoinGrant>>,
+    restart: watch::Sender<Option<Restart>>,
 }
 
 impl Bootstrap {
@@ -59,7 +58,7 @@ impl Bootstrap {
         Self {
             local,
             blocker: Mutex::default(),
-            admission: watch::Sender::new(None),
+            restart: watch::Sender::new(None),
         }
     }
 
@@ -75,15 +74,15 @@ impl Bootstrap {
         *self.blocker.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    /// Waits until the cluster admits this empty node under a new ID.
-    pub(crate) async fn wait_for_admission(&self) -> JoinGrant {
-        let mut receiver = self.admission.subscribe();
+    /// Waits until this node has to restart in order to become a member.
+    pub(crate) async fn wait_for_restart(&self) -> Restart {
+        let mut receiver = self.restart.subscribe();
         let result = receiver
             .wait_for(Option::is_some)
             .await
-            .map(|admission| admission.clone());
+            .map(|restart| restart.clone());
         match result {
-            Ok(Some(admission)) => admission,
+            Ok(Some(restart)) => restart,
             _ => std::future::pending().await,
         }
     }
@@ -94,18 +93,19 @@ impl Bootstrap {
     }
 }
 
-/// Forms the cluster, or waits until another node has formed it.
+/// Forms the cluster, or waits until another node has formed it. Then watches for this node's
+/// replacement.
 pub(crate) async fn run_bootstrap(bootstrap: Arc<Bootstrap>) {
     let mut last_reason = String::new();
     listen_for_members(&bootstrap.local).await;
     while bootstrap.local.members().is_empty() {
         let reason = match bootstrap.try_form_cluster().await {
-            Ok(()) | Err(InitError::AlreadyFormed) => return bootstrap.set_blocker(None),
+            Ok(()) | Err(InitError::AlreadyFormed) => break,
             Err(error) => error.to_string(),
         };
         let reason = match request_admission(&bootstrap.local).await {
-            Ok(Some(admission)) => {
-                bootstrap.admission.send_replace(Some(admission));
+            Ok(Some(restart)) => {
+                bootstrap.restart.send_replace(Some(restart));
                 return;
             }
             Ok(None) => reason,
@@ -119,13 +119,14 @@ pub(crate) async fn run_bootstrap(bootstrap: Arc<Bootstrap>) {
         wait::sleep(Duration::from_millis(RETRY_INTERVAL_MS)).await;
     }
     bootstrap.set_blocker(None);
+    let restart = wait_until_replaced(&bootstrap.local).await;
+    bootstrap.restart.send_replace(Some(restart));
 }
 
-/// Gives the members of an existing cluster time to connect before this node forms a single-node
-/// cluster.
+/// Gives the members of an existing cluster time to connect before this node forms a new one.
 async fn listen_for_members(local: &LocalNode) {
     let settings = &local.settings;
-    if !settings.forms_single_node_cluster() || !local.is_empty() {
+    if !settings.is_founder() || !local.is_empty() {
         return;
     }
     while local.former_cluster.inbound_member().is_none()
@@ -140,7 +141,7 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
         return Err(InitError::AlreadyFormed);
     }
     let settings = &local.settings;
-    if !settings.join.is_empty() {
+    if !settings.is_founder() {
         if let Some(reason) = query_join_status(local).await {
             return Err(InitError::NotReady(reason));
         }
@@ -175,6 +176,9 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
             "node {lowest_id} forms the cluster, because it has the lowest id"
         )));
     }
+    check_no_survivors(local)
+        .await
+        .map_err(InitError::NotReady)?;
     let mut members: BTreeMap<NodeId, Member> = BTreeMap::new();
     let AdvertisedAddresses { peer, api } = settings.advertised.clone();
     members.insert(
@@ -214,28 +218,39 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
 /// Asks the members whether this node was admitted or rejected, and returns a status message.
 /// Returns `None` if an operator has yet to add it.
 async fn query_join_status(local: &LocalNode) -> Option<String> {
-    for address in &local.settings.join {
-        match dial(local, None, address, ConnectionKind::Calls).await {
-            Ok(member)
-                if member
-                    .hello
-                    .members
-                    .contains(&(local.node_id(), local.store_uuid())) =>
-            {
-                return Some(
-                    "the cluster has admitted this node, which is now waiting for the log"
-                        .to_owned(),
-                );
-            }
-            Ok(_) => return None,
-            Err(WireError::Rejected(reason) | WireError::Removed(reason)) => {
-                return Some(format!("{reason}; {}", admission_hint(local)));
-            }
-            // Another member may respond.
-            Err(_) => {}
+    let survey = Survey::take(local).await;
+    if survey.lists(local) {
+        return Some(
+            "the cluster has admitted this node, which is now waiting for the log".to_owned(),
+        );
+    }
+    if let Some(reason) = survey.rejection() {
+        return Some(format!("{reason}; {}", admission_hint(local)));
+    }
+    let silence = survey
+        .silence()
+        .filter(|_| survey.responding_addresses().is_empty())?;
+    Some(format!("this node is waiting to join, but {silence}"))
+}
+
+/// Fails if a node other than the initial members belongs to a cluster, or might.
+async fn check_no_survivors(local: &LocalNode) -> Result<(), String> {
+    if !local.settings.join.is_empty() && local.former_cluster.existing_cluster().is_none() {
+        let survey = Survey::take(local).await;
+        if let Some(reason) = survey.silence().as_deref().or(survey.rejection()) {
+            return Err(format!(
+                "every node in cluster.join must confirm that it is empty, but {reason}"
+            ));
         }
     }
-    None
+    match local.former_cluster.existing_cluster() {
+        None => Ok(()),
+        Some(cluster) => Err(format!(
+            "a member of cluster {cluster} has survived, so this node forms no new cluster. If the \
+             quorum is lost, see docs/run/disaster-recovery.md. To start over, stop that member and \
+             restart this node"
+        )),
+    }
 }
 
 /// Fetches the identity of every configured peer. Fails if any peer is not empty or has a different
@@ -263,7 +278,7 @@ async fn check_peers(local: &LocalNode) -> Result<BTreeMap<NodeId, Hello>, InitE
     for (peer, result) in futures::future::join_all(probes).await {
         let id = peer.node_id;
         let hello = result.map_err(|error| {
-            let advice = if local.former_cluster.dialed_cluster().is_some() {
+            let advice = if local.former_cluster.existing_cluster().is_some() {
                 format!("; {}", admission_hint(local))
             } else {
                 String::new()

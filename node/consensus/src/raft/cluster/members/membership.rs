@@ -14,7 +14,7 @@ use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::{Addresses, ConnectionKind, NewLearner, Replacement};
 use curfew_model::codec::LAST_UNRECORDED_LEVEL;
 use curfew_model::command::{Command, Outcome, RetireNode};
-use curfew_model::domain::{NodeId, NodeKeyHash, StoreUuid};
+use curfew_model::domain::{AuditRecord, NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::clock::wait::{TimedOut, sleep, timeout};
 use curfew_platform::random;
 use openraft::ChangeMembers;
@@ -23,7 +23,7 @@ use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::type_config::alias::StoredMembershipOf;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::task::JoinError;
@@ -83,6 +83,8 @@ pub(crate) struct MembershipManager {
     write_lock: Arc<AsyncMutex<()>>,
     /// Held for the duration of a membership change, including the wait for `write_lock`.
     change_lock: Arc<AsyncMutex<()>>,
+    /// The members that this node removed on its own. An operator's request to remove one succeeds.
+    evicted: Mutex<BTreeSet<NodeId>>,
 }
 
 impl MembershipManager {
@@ -99,6 +101,7 @@ impl MembershipManager {
             monitor,
             write_lock: Arc::default(),
             change_lock: Arc::default(),
+            evicted: Mutex::default(),
         }
     }
 
@@ -299,6 +302,9 @@ impl MembershipManager {
     /// Swaps two members in a single change, so that the number of voters does not temporarily
     /// drop.
     pub(crate) async fn replace(&self, Replacement { old, new }: Replacement) -> MembershipResult {
+        if self.evicted().contains(&old) {
+            return self.promote(new).await;
+        }
         let membership = self.uniform_membership()?;
         let old_member = membership
             .get_node(&old)
@@ -341,6 +347,9 @@ impl MembershipManager {
     /// later step fails. Peers keep talking to the node until it leaves the membership, so that it
     /// can help commit its own removal.
     pub(crate) async fn remove(&self, id: NodeId) -> MembershipResult {
+        if self.evicted().contains(&id) {
+            return Ok(self.applied.get());
+        }
         let membership = self.uniform_membership()?;
         let member = membership
             .get_node(&id)
@@ -378,9 +387,48 @@ impl MembershipManager {
                 peer = new_node.peer,
                 "a new node is replacing an unresponsive member that had the same address"
             );
-            self.remove(id).await?;
+            let reason = format!("a new node has its address, {}", new_node.peer);
+            self.audit(format!("remove node {id}"), reason).await?;
+            self.evict(id, None).await?;
         }
         Ok(())
+    }
+
+    /// Removes a member without an operator's request, and gives its vote to `successor`, if any.
+    pub(super) async fn evict(&self, old: NodeId, successor: Option<NodeId>) -> MembershipResult {
+        let index = match successor {
+            Some(new) => self.replace(Replacement { old, new }).await?,
+            None => self.remove(old).await?,
+        };
+        self.evicted().insert(old);
+        Ok(index)
+    }
+
+    fn evicted(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.evicted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a change that the leader is about to make on its own. The record comes first, so
+    /// that a crash can't leave a change without one.
+    pub(super) async fn audit(&self, change: String, reason: String) -> MembershipResult {
+        let command = Command::Audit(vec![AuditRecord {
+            at: self.local.time.now(),
+            key_name: "-".to_owned(),
+            client: "-".to_owned(),
+            method: "-".to_owned(),
+            path: "automatic membership change".to_owned(),
+            target: Some(change),
+            reason: Some(reason),
+            request_id: "-".to_owned(),
+            status: 202,
+            count: 1,
+            ..AuditRecord::default()
+        }]);
+        Ok(self
+            .writes
+            .propose(random::command_id(), command)
+            .await?
+            .index)
     }
 
     async fn retire(&self, node_id: NodeId, store_uuid: StoreUuid) -> Result<(), MembershipError> {

@@ -6,4 +6,6 @@ pub(crate) mod bootstrap;
 pub(crate) mod changes;
 pub(crate) mod membership;
 pub(crate) mod rejoin;
+pub(crate) mod repair;
 mod replaced_members;
+mod seeds;

@@ -1,21 +1,27 @@
-//! Readmits an empty node that has a member's settings, such as a pod that lost its volume.
+//! Admits an empty node that has the cluster secret, such as a pod that lost its volume.
 //!
-//! Node IDs are never reused, so the node must join under a new ID. Because the cluster secret
-//! alone does not grant membership, an operator admits the node with `curfew cluster admit`. That
-//! command creates an invitation whose secret is derived from the cluster secret and the configured
-//! `node.id`. The empty node knows both, and keeps requesting admission with that invitation until
-//! it exists.
+//! Node IDs are never reused, so the node may have to join under a new ID. The cluster secret alone
+//! does not grant membership, so the node also presents the root API key. Without that key, an
+//! operator runs `curfew cluster admit`. That command creates an invitation whose secret is derived
+//! from the cluster secret and the configured `node.id`. The empty node knows both, and keeps
+//! requesting admission with that invitation until it exists.
 
+use super::seeds::Survey;
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::writes::Writes;
+use crate::raft::engine::types::Promotion;
+use crate::raft::peers::handshake::REMOVED_MARKER;
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::join::{JoinCandidate, JoinError, JoinGrant, try_join_once};
 use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rpc::PeerCalls;
 use curfew_crypto::secret::AdmissionSecret;
+use curfew_crypto::tokens::hash_api_key;
 use curfew_model::command::{Command, CreateInvitation, Outcome};
 use curfew_model::domain::{ClusterId, InvitationId, LogIndex, NodeId};
 use curfew_platform::clock::wait::{Deadline, sleep};
 use curfew_platform::random;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long to wait for the empty node to join.
@@ -23,6 +29,18 @@ const JOIN_TIMEOUT_MS: u64 = 10_000;
 /// The invitation is normally revoked before this TTL expires.
 const INVITATION_TTL_MS: u64 = 60_000;
 const POLL_INTERVAL_MS: u64 = 50;
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The `node.id` of a node whose settings don't choose one.
+const DEFAULT_NODE_ID: NodeId = 1;
+
+/// Why a node has to restart.
+#[derive(Clone)]
+pub enum Restart {
+    /// The cluster has admitted this empty node under a new ID.
+    Admitted(JoinGrant),
+    /// The cluster removed this node in its absence. It can join these members with an empty store.
+    Replaced(Vec<String>),
+}
 
 fn invitation_code(
     AdmissionSecret { id, secret }: AdmissionSecret,
@@ -41,6 +59,7 @@ fn invitation_code(
 pub(crate) async fn admit(
     local: &LocalNode,
     writes: &Writes,
+    calls: &PeerCalls,
     id: NodeId,
     created_by: String,
 ) -> Result<(LogIndex, NodeId), MembershipError> {
@@ -70,12 +89,15 @@ pub(crate) async fn admit(
             "the cluster has too many invitations: revoke one, then run this again".to_owned(),
         ));
     }
-    let new_id = wait_for_join(local, invitation.id).await;
+    let new_id = tokio::select! {
+        new_id = wait_for_join(local, invitation.id) => new_id,
+        new_id = wait_for_listed_member(local, calls, id) => Some(new_id),
+    };
     let index = revoke_invitation(writes, invitation.id).await?;
     new_id.map(|new_id| (index, new_id)).ok_or_else(|| {
         MembershipError::Rejected(format!(
             "no empty node with node.id = {id} was admitted: move its data directory aside, start it with its settings, then run this again. If it \
-             runs, its log says why"
+             runs, its log says why. A node that has the root API key joins by itself, so check `curfew cluster status`"
         ))
     })
 }
@@ -103,6 +125,33 @@ async fn wait_for_join(local: &LocalNode, id: InvitationId) -> Option<NodeId> {
     None
 }
 
+/// Waits until a new member responds at the address that `cluster.peers` lists for `configured_id`.
+/// A node that has the root API key joins without using the invitation.
+async fn wait_for_listed_member(
+    local: &LocalNode,
+    calls: &PeerCalls,
+    configured_id: NodeId,
+) -> NodeId {
+    let listed = local
+        .settings
+        .peers
+        .iter()
+        .find(|peer| peer.node_id == configured_id);
+    loop {
+        for (id, address) in local.newest_addresses() {
+            if listed.is_some_and(|listed| listed.peer == address)
+                && local
+                    .member(id)
+                    .is_some_and(|member| member.promotion != Promotion::Manual)
+                && calls.ping(id).await.is_some()
+            {
+                return id;
+            }
+        }
+        sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+    }
+}
+
 async fn revoke_invitation(writes: &Writes, id: InvitationId) -> MembershipResult {
     Ok(writes
         .propose(random::command_id(), Command::RevokeInvitation(id))
@@ -110,51 +159,88 @@ async fn revoke_invitation(writes: &Writes, id: InvitationId) -> MembershipResul
         .index)
 }
 
-/// Makes one attempt to get this empty node admitted. Returns `None` if no operator has admitted it
-/// yet.
-pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<JoinGrant>, JoinError> {
-    let Some(cluster) = local.former_cluster.dialed_cluster() else {
+/// Makes one attempt to get this empty node admitted. Returns `None` if it has to keep waiting.
+pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<Restart>, JoinError> {
+    let Some(cluster) = local.former_cluster.existing_cluster() else {
         return Ok(None);
     };
+    let survey = Survey::take(local).await;
+    if survey.lists(local) {
+        return Ok(None);
+    }
     let settings = &local.settings;
-    let others = settings
-        .peers
-        .iter()
-        .filter(|peer| peer.node_id != settings.node_id)
-        .map(|peer| peer.peer.clone());
-    let addresses: Vec<_> = others.chain(settings.join.iter().cloned()).collect();
-    let applicant = JoinCandidate {
-        preflight: None,
-        store_uuid: local.store_uuid(),
-        peer: settings.advertised.peer.clone(),
-        api: settings.advertised.api.clone(),
-    };
-    for secret in local.secret.admission_secrets(settings.node_id) {
-        if let Some(admission) = try_join_once(
-            &invitation_code(secret, cluster, addresses.clone()),
-            &applicant,
-            &local.tls,
-        )
-        .await?
-        {
-            let members = admission
-                .members
+    let addresses = survey.responding_addresses();
+    // An operator who chose an unused ID for the node also decides whether it votes.
+    let awaits_operator = settings.peers.is_empty()
+        && settings.node_id != DEFAULT_NODE_ID
+        && survey.rejection().is_none();
+    let mut credentials = Vec::new();
+    if let Some(key) = settings.root_key.as_ref().filter(|_| !awaits_operator) {
+        let secrets = local.secret.admission_secrets_for(&hash_api_key(&key.0).0);
+        credentials.extend(
+            secrets
                 .into_iter()
-                .filter(|member| *member != settings.advertised.peer)
-                .collect();
-            return Ok(Some(JoinGrant {
-                members,
-                ..admission
-            }));
+                .map(|secret| (secret, Some(key.clone()))),
+        );
+    }
+    let secrets = local.secret.admission_secrets(settings.node_id);
+    credentials.extend(secrets.into_iter().map(|secret| (secret, None)));
+    let mut result = Ok(None);
+    for (secret, root_key) in credentials {
+        let uses_root_key = root_key.is_some();
+        let applicant = JoinCandidate {
+            root_key,
+            preflight: None,
+            store_uuid: local.store_uuid(),
+            peer: settings.advertised.peer.clone(),
+            api: settings.advertised.api.clone(),
+        };
+        let code = invitation_code(secret, cluster, addresses.clone());
+        match try_join_once(&code, &applicant, &local.tls).await {
+            Ok(None) => {}
+            Ok(Some(grant)) if uses_root_key && grant.node_id == settings.node_id => {
+                return Ok(None);
+            }
+            Ok(Some(mut grant)) => {
+                grant
+                    .members
+                    .retain(|member| *member != settings.advertised.peer);
+                return Ok(Some(Restart::Admitted(grant)));
+            }
+            Err(error) if uses_root_key && error.to_string().contains(REMOVED_MARKER) => {
+                return Ok(Some(Restart::Replaced(addresses)));
+            }
+            Err(error) => result = Err(error),
         }
     }
-    Ok(None)
+    result
+}
+
+/// Waits until this node learns that it was removed in its absence, and may join again by itself.
+/// A node that witnessed its removal was reachable, so an operator removed it, and it stays out.
+pub(super) async fn wait_until_replaced(local: &LocalNode) -> Restart {
+    let id = local.node_id();
+    loop {
+        sleep(REMOVAL_CHECK_INTERVAL).await;
+        let may_return = local.settings.root_key.is_some() && {
+            let state = local.view.read();
+            state.policy().voters.is_some() && state.retired_store_uuid(id).is_none()
+        };
+        let is_spare = local
+            .member(id)
+            .is_some_and(|member| member.promotion != Promotion::Manual);
+        if may_return && (local.is_voter() || is_spare) && local.was_removed.load(Ordering::Relaxed)
+        {
+            let members = local.newest_addresses().into_iter();
+            return Restart::Replaced(members.map(|(_, address)| address).collect());
+        }
+    }
 }
 
 /// Returns instructions for an operator to admit this empty node.
 pub(crate) fn admission_hint(local: &LocalNode) -> String {
     format!(
-        "to let this empty node join, run `curfew cluster admit {}` on a member",
+        "an empty node joins by itself if it has the cluster's current root API key; otherwise, run `curfew cluster admit {}` on a member",
         local.node_id()
     )
 }

@@ -1,9 +1,11 @@
 //! The handshake step in which two nodes check whether either disk was rolled back (G1).
 
+use super::copy_check::{check_identity_is_free, yield_to_original};
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::{
-    DISK_REPORTS_SINCE, DiskReport, FramedStream, Hello, WireError, receive, send,
+    DISK_REPORTS_SINCE, DiskReport, FramedStream, HandshakeResult, Hello, WireError, receive, send,
 };
+use curfew_model::codec::COPY_CHECK_LEVEL;
 use curfew_model::domain::{DiskState, KnownDisk, LogIndex, NodeId};
 
 pub(super) struct DiskCheck<'a> {
@@ -23,26 +25,39 @@ impl<'a> DiskCheck<'a> {
         }
     }
 
-    /// Exchanges and evaluates the reports. Both nodes must already be authenticated.
+    /// Exchanges and evaluates the reports. Both nodes must already be authenticated. If either is
+    /// a copy, records nothing and returns the rejection.
     pub(super) async fn exchange(
         self,
         frames: &mut FramedStream,
         local_hello: &Hello,
         peer_hello: &Hello,
-    ) -> Result<(), WireError> {
-        if local_hello.protocol.min(peer_hello.protocol) < DISK_REPORTS_SINCE {
-            return Ok(());
+    ) -> Result<Option<HandshakeResult>, WireError> {
+        let local = self.local;
+        let protocol = local_hello.protocol.min(peer_hello.protocol);
+        if protocol < DISK_REPORTS_SINCE {
+            return Ok(None);
         }
         let sent = DiskReport {
-            sender_disk: self.local.disk_state(),
+            sender_disk: local.disk_state(),
             receiver_disk: self.last_known.clone(),
+            is_serving: protocol >= COPY_CHECK_LEVEL
+                && local.holders.is_serving(local.clock.boot()),
         };
         send(frames, &sent).await?;
-        let received = receive(frames).await?;
-        if local_hello.cluster.is_some() && local_hello.cluster == peer_hello.cluster {
+        let received: DiskReport = receive(frames).await?;
+        let Some(cluster) = peer_hello.cluster else {
+            return Ok(None);
+        };
+        if local_hello.cluster != Some(cluster) {
+            let is_live = received.is_serving && local.consistency.stop_reason().is_none();
+            return Ok(is_live.then(|| yield_to_original(local, cluster)).flatten());
+        }
+        let rejection = check_identity_is_free(local, peer_hello, frames);
+        if rejection.is_none() {
             self.evaluate(&sent.sender_disk, received);
         }
-        Ok(())
+        Ok(rejection)
     }
 
     fn evaluate(&self, local_disk: &DiskState, mut report: DiskReport) {
@@ -116,6 +131,7 @@ mod tests {
                 DiskReport {
                     sender_disk,
                     receiver_disk: None,
+                    is_serving: false,
                 },
             );
             let result = local.disks.check_peer(2, 1, &[1], &BTreeSet::new());
@@ -138,6 +154,7 @@ mod tests {
             let report = DiskReport {
                 sender_disk: DiskState::default(),
                 receiver_disk: Some(known_disk(acknowledged)),
+                is_serving: false,
             };
             DiskCheck::begin(local, peer).evaluate(&local.disk_state(), report);
             assert_eq!(

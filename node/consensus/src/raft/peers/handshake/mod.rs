@@ -5,6 +5,7 @@
 //! with a different UUID or key is rejected, because an empty disk under an old ID must not vote or
 //! count toward a quorum, and the cluster secret alone does not grant membership (G1).
 
+mod copy_check;
 mod disk_check;
 
 use super::known_peers::PeerInfo;
@@ -24,6 +25,7 @@ use curfew_platform::random;
 use disk_check::DiskCheck;
 use futures::FutureExt as _;
 use futures::future::select_ok;
+use std::sync::atomic::Ordering;
 
 const LAN_CONNECT_TIMEOUT_MS: u64 = 500;
 const LAN_HANDSHAKE_TIMEOUT_MS: u64 = 1_000;
@@ -35,7 +37,7 @@ pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 =
     LAN_HANDSHAKE_TIMEOUT_MS + extra_timeout_ms(WORST_CASE_RTT_MS);
 /// Handshake rejections have no error code, so [`parse_rejection`] detects a removal by this text.
 /// It is part of the protocol and must not change.
-const REMOVED_MARKER: &str = "was removed from the cluster";
+pub(crate) const REMOVED_MARKER: &str = "was removed from the cluster";
 /// A node stops serving if a rejection from a member's address contains this text. Released
 /// versions match on it, so it must not change.
 const REPLACED_MARKER: &str = "was replaced after an entry that no member could apply";
@@ -88,6 +90,18 @@ pub(crate) async fn dial_member(
     address: &str,
     connection_kind: ConnectionKind,
 ) -> Result<FramedStream, WireError> {
+    Ok(dial_with_backoff(local, id, address, connection_kind)
+        .await?
+        .frames)
+}
+
+/// Like [`dial_member`], but also returns the member's hello.
+pub(crate) async fn dial_with_backoff(
+    local: &LocalNode,
+    id: NodeId,
+    address: &str,
+    connection_kind: ConnectionKind,
+) -> Result<AuthenticatedPeer, WireError> {
     if let Err(reason) = local.backoff.begin_attempt(id) {
         return Err(match local.known_peers.has_reported_removal(id) {
             true => WireError::Removed(reason),
@@ -95,12 +109,11 @@ pub(crate) async fn dial_member(
         });
     }
     let result = dial(local, Some(id), address, connection_kind).await;
-    result
-        .map(|peer| peer.frames)
-        .inspect_err(|error| local.backoff.record_failure(id, error.to_string()))
+    result.inspect_err(|error| local.backoff.record_failure(id, error.to_string()))
 }
 
-async fn dial_address(
+/// Like [`dial`], but tries exactly this address and logs nothing.
+pub(crate) async fn dial_address(
     local: &LocalNode,
     expected_id: Option<NodeId>,
     address: &str,
@@ -176,11 +189,20 @@ async fn initiate(
         binding,
         ..
     } = connection;
+    let seeks_original = expected_id == Some(local.node_id());
+    if seeks_original && tls_key_hash != local.tls.key_hash() {
+        return Err(WireError::Rejected(
+            "another node has this address".to_owned(),
+        ));
+    }
     let mut frames = into_framed(stream);
     let local_hello = build_hello(local, connection_kind);
     let sent_at = local.clock.boot();
     send(&mut frames, &local_hello).await?;
     let peer_hello: Hello = receive(&mut frames).await?;
+    if peer_hello.nonce.starts_with(&local.process) && (seeks_original || expected_id.is_none()) {
+        return Err(WireError::ReachedSelf);
+    }
     let round_trip_us = local.clock.boot().us_since(sent_at);
     let key = derive_shared_key(&local.secret, &local_hello, &peer_hello)?;
     check_key(&peer_hello, tls_key_hash)?;
@@ -196,7 +218,7 @@ async fn initiate(
     local
         .round_trips
         .record_initial(peer_hello.node_id, round_trip_us);
-    local.former_cluster.record_outbound(&peer_hello);
+    local.former_cluster.record_authenticated(&peer_hello);
     local.record_peer_cluster(peer_hello.cluster, false);
     let required_secrets = local_required_secrets(local);
     let tag = key.prove(&transcript.append_proof_input(INITIATOR_LABEL, &required_secrets));
@@ -208,31 +230,13 @@ async fn initiate(
         },
     )
     .await?;
-    disk_check
+    if let Some(HandshakeResult::Rejected(reason) | HandshakeResult::Copied(reason)) = disk_check
         .exchange(&mut frames, &local_hello, &peer_hello)
-        .await?;
-    let result = receive(&mut frames).await?;
-    if let HandshakeResult::Fenced((_, fence)) = result {
-        match fence {
-            Fence::Replaced(_) => local.consistency.fence(fence),
-            Fence::RolledBack(point) => local.consistency.record_rolled_back_peer(
-                peer_hello.node_id,
-                point,
-                &local.other_voters(),
-                &local.view,
-            ),
-        }
+        .await?
+    {
+        return Err(WireError::Rejected(reason));
     }
-    if let HandshakeResult::Rejected(reason) | HandshakeResult::Fenced((reason, _)) = result {
-        // The restored node at a member's address may have any node ID.
-        if reason.contains(REPLACED_MARKER)
-            && expected_id.is_some_and(|id| local.member(id).is_some())
-            && let Some(successor) = peer_hello.cluster
-        {
-            local.consistency.fence(Fence::Replaced(successor));
-        }
-        return Err(parse_rejection(&reason));
-    }
+    handle_result(local, expected_id, &peer_hello, receive(&mut frames).await?)?;
     if expected_id.is_some_and(|id| id != peer_hello.node_id) {
         return Err(WireError::Rejected(format!(
             "another node, node {}, responds at this address",
@@ -248,6 +252,53 @@ async fn initiate(
         &proof.required_secrets,
     )
     .await
+}
+
+/// Fails if the responder rejected this node, and stops the node if the reason requires that.
+fn handle_result(
+    local: &LocalNode,
+    expected_id: Option<NodeId>,
+    peer: &Hello,
+    result: HandshakeResult,
+) -> Result<(), WireError> {
+    let reason = match result {
+        HandshakeResult::Accepted => return Ok(()),
+        HandshakeResult::Rejected(reason) => reason,
+        HandshakeResult::Fenced((reason, Fence::RolledBack(point))) => {
+            local.consistency.record_rolled_back_peer(
+                peer.node_id,
+                point,
+                &local.other_voters(),
+                &local.view,
+            );
+            reason
+        }
+        HandshakeResult::Fenced((reason, fence)) => {
+            local.consistency.fence(fence);
+            reason
+        }
+        HandshakeResult::Copied(reason) => {
+            // A copy would say the same about its original, so a serving node believes only the
+            // process at its own recorded address.
+            let is_serving = local.holders.is_serving(local.clock.boot());
+            if expected_id == Some(peer.node_id) && (peer.node_id == local.node_id() || !is_serving)
+            {
+                local.consistency.fence(Fence::Copied);
+            }
+            reason
+        }
+    };
+    // The restored node at a member's address may have any node ID.
+    if reason.contains(REPLACED_MARKER)
+        && expected_id.is_some_and(|id| local.member(id).is_some())
+        && let Some(successor) = peer.cluster
+    {
+        local.consistency.fence(Fence::Replaced(successor));
+    }
+    if reason.contains(REMOVED_MARKER) {
+        local.was_removed.store(true, Ordering::Relaxed);
+    }
+    Err(parse_rejection(&reason))
 }
 
 fn parse_rejection(message: &str) -> WireError {
@@ -297,9 +348,16 @@ async fn respond(
         return Err(authentication_error(&peer_hello));
     }
     local.record_peer_cluster(peer_hello.cluster, false);
-    disk_check
+    local.former_cluster.record_authenticated(&peer_hello);
+    let rejection = disk_check
         .exchange(&mut frames, &local_hello, &peer_hello)
         .await?;
+    if let Some(result @ (HandshakeResult::Rejected(reason) | HandshakeResult::Copied(reason))) =
+        &rejection
+    {
+        send(&mut frames, result).await?;
+        return Err(WireError::Rejected(reason.clone()));
+    }
     let identity = local_identity(local, required_secrets);
     match check_peer(local, &identity, &peer_hello, &proof.required_secrets).await {
         Ok(()) => send(&mut frames, &HandshakeResult::Accepted).await?,
@@ -307,7 +365,9 @@ async fn respond(
             let shares_fence =
                 peer_hello.cluster == local.cluster_id() && peer_hello.protocol >= TIMELINE_LEVEL;
             let result = match local.consistency.current_fence() {
-                Some(fence) if shares_fence => HandshakeResult::Fenced((reason.clone(), fence)),
+                Some(fence) if shares_fence && fence != Fence::Copied => {
+                    HandshakeResult::Fenced((reason.clone(), fence))
+                }
                 _ => HandshakeResult::Rejected(reason.clone()),
             };
             send(&mut frames, &result).await?;
@@ -407,6 +467,8 @@ fn build_hello(local: &LocalNode, connection_kind: ConnectionKind) -> Hello {
         .map(|peer| (peer.node_id, peer.peer.clone()))
         .collect();
     configured_peers.sort();
+    let mut nonce: [u8; 32] = random::bytes();
+    nonce[..local.process.len()].copy_from_slice(&local.process);
     Hello {
         protocol: local.protocol(),
         oldest_protocol: local.oldest_protocol(),
@@ -416,7 +478,7 @@ fn build_hello(local: &LocalNode, connection_kind: ConnectionKind) -> Hello {
         node_id: local.node_id(),
         store_uuid: local.store_uuid(),
         key: local.tls.key_hash(),
-        nonce: random::bytes(),
+        nonce,
         secret_ids: local.secret.ids(),
         is_empty: local.is_empty(),
         configured_peers,
@@ -574,13 +636,13 @@ fn check_identity(
     }
     if peer.node_id == identity.node_id {
         return Err(format!(
-            "both nodes have the id {}: set another node.id on one of them",
+            "both nodes have the id {}: set another node.id on one of them, unless it is about to join under a new id",
             identity.node_id
         ));
     }
     if member.is_retired {
         return Err(format!(
-            "node {} {REMOVED_MARKER}; an id is never used again, add the node under a new one",
+            "node {} {REMOVED_MARKER}; an id is never used again. To bring the machine back, move its data directory aside and join it as a new node",
             peer.node_id
         ));
     }
@@ -629,7 +691,7 @@ fn check_store_uuid(
 ) -> Result<(), String> {
     match members.iter().find(|(member, _)| *member == id) {
         Some((_, expected)) if *expected != actual => Err(format!(
-            "the cluster knows node {id} with store {expected}, but its data directory now holds store {actual}: remove node {id}, and add this one under a new id"
+            "the cluster knows node {id} with store {expected}, but its data directory now holds store {actual}, which must join under a new id"
         )),
         _ => Ok(()),
     }

@@ -3,11 +3,14 @@
 //! The member first proves that it knows the hash of the invitation's secret, and the new node then
 //! sends the secret. The proof is bound to the TLS connection, so a relay between the two learns
 //! nothing. The new node receives its ID, the cluster secrets, and the settings that it inherits.
+//!
+//! One invitation always exists, and is derived from the cluster secret and the root API key's
+//! hash. Backups contain that hash, so a node that uses this invitation must also send the key.
 
 pub(crate) mod invitation_code;
 
 use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
-use super::local_node::{LocalNode, RELEASE};
+use super::local_node::{LocalNode, RELEASE, RootKey};
 use super::tls::{NodeKey, Tls, TlsConnection};
 use super::wire::{
     FRAME_MAX_BYTES, FramedStream, InheritedSettings, InvitedNode, WireError, into_framed, receive,
@@ -16,6 +19,7 @@ use super::wire::{
 use crate::machine::{BoundListener, TcpListener, TcpStream, prepare};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
+use curfew_crypto::tokens::{hash_api_key, keys_equal};
 use curfew_model::codec;
 use curfew_model::domain::{ClusterId, InvitationId, NodeId, NodeKeyHash, SecretHash, StoreUuid};
 use curfew_model::tagged;
@@ -110,6 +114,17 @@ fn compute_proof(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
     hmac::sign(&key, &[PROOF_LABEL, binding].concat())
 }
 
+/// If `id` is the root API key's invitation, returns the hashes of its secret and of that key.
+pub(crate) fn root_invitation(
+    local: &LocalNode,
+    id: InvitationId,
+) -> Option<(SecretHash, SecretHash)> {
+    let key_hash = *local.view.read().root_key()?;
+    let mut secrets = local.secret.admission_secrets_for(&key_hash.0).into_iter();
+    let invitation = secrets.find(|secret| secret.id == id.0)?;
+    Some((hash_secret(&invitation.secret), key_hash))
+}
+
 /// A connection from an invited node that is waiting for the admission decision.
 pub(crate) struct PendingJoin {
     frames: FramedStream,
@@ -147,11 +162,13 @@ pub(crate) async fn authenticate(
             .await
             .map(|()| None);
     }
+    let (root_hash, root_key_hash) = root_invitation(local, invitation).unzip();
     let Some(hash) = local
         .view
         .read()
         .invitation(invitation)
         .map(|invitation| invitation.hash)
+        .or(root_hash)
     else {
         return send(&mut frames, &JoinResponse::Unknown)
             .await
@@ -186,7 +203,14 @@ pub(crate) async fn authenticate(
         peer,
         api,
     } = receive(&mut frames).await?;
-    if hash_secret(&secret) != hash {
+    let has_required_key = match root_key_hash {
+        Some(expected) => keys_equal(
+            &hash_api_key(&receive::<String>(&mut frames).await?),
+            &expected,
+        ),
+        None => true,
+    };
+    if hash_secret(&secret) != hash || !has_required_key {
         return send(
             &mut frames,
             &AdmissionResponse::Rejected("the secret of the invitation is wrong".to_owned()),
@@ -211,11 +235,9 @@ impl PendingJoin {
     pub(crate) async fn respond(mut self, local: &LocalNode, response: &AdmissionResponse) {
         let peer = &self.node.peer;
         match response {
-            AdmissionResponse::Admitted(grant) => tracing::info!(
-                node = grant.node_id,
-                peer,
-                "a new node has joined by invitation"
-            ),
+            AdmissionResponse::Admitted(grant) => {
+                tracing::info!(node = grant.node_id, peer, "a new node has joined")
+            }
             AdmissionResponse::Rejected(reason) | AdmissionResponse::RetryLater(reason) => {
                 local.warn_throttled(peer, reason, "a new node was not admitted")
             }
@@ -269,6 +291,8 @@ impl AdmissionResponse {
 
 /// The details that a node sends when it requests admission.
 pub(crate) struct JoinCandidate {
+    /// Set if the invitation is the root API key's.
+    pub(crate) root_key: Option<RootKey>,
     pub(crate) store_uuid: StoreUuid,
     /// The advertised peer address.
     pub(crate) peer: String,
@@ -312,6 +336,7 @@ pub async fn join(
     let listener =
         TcpListener::from_std(peer_listener).map_err(|error| JoinError(error.to_string()))?;
     let candidate = JoinCandidate {
+        root_key: None,
         store_uuid: node.store_uuid,
         peer: node.peer.clone(),
         api: node.api.clone(),
@@ -356,18 +381,20 @@ pub(crate) async fn try_join_once(
     node: &JoinCandidate,
     tls: &Tls,
 ) -> Result<Option<JoinGrant>, JoinError> {
+    let mut result = Ok(None);
     for address in &code.addresses {
         match request_admission(code, node, tls, address).await {
             Ok(JoinOutcome::Admitted(grant)) => return Ok(Some(grant)),
             // After a recovery, other nodes may be empty too, so try the next address.
             Ok(JoinOutcome::Rejected(reason)) if reason.contains(NO_CLUSTER) => {}
-            Ok(JoinOutcome::Rejected(reason) | JoinOutcome::RetryLater(reason)) => {
-                return Err(JoinError(reason));
+            Ok(JoinOutcome::Rejected(reason)) => result = Err(JoinError(reason)),
+            Ok(JoinOutcome::RetryLater(reason)) => {
+                result = result.and(Err(JoinError(reason)));
             }
             Ok(JoinOutcome::UnknownInvitation) | Err(_) => {}
         }
     }
-    Ok(None)
+    result
 }
 
 async fn join_with_retry(
@@ -475,6 +502,9 @@ async fn request_admission(
         api: node.api.clone(),
     };
     send(&mut frames, &request).await?;
+    if let Some(RootKey(key)) = &node.root_key {
+        send(&mut frames, key).await?;
+    }
     Ok(
         match with_timeout(
             ADMISSION_TIMEOUT_MS,
@@ -561,6 +591,7 @@ mod tests {
         let mut code = create_invitation(&member, 1).await;
         code.addresses.insert(0, empty.peer.clone());
         let unreachable = JoinCandidate {
+            root_key: None,
             preflight: None,
             store_uuid: random::store_uuid(),
             peer: "127.0.0.1:1".to_owned(),

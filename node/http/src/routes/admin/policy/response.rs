@@ -171,8 +171,9 @@ impl JsonSchema for PolicyView<'_> {
         let mut properties = setting_schemas(generator);
         properties.append(&mut extra_schemas(generator));
         let mut names: Vec<_> = properties.keys().cloned().collect();
-        // Nodes of earlier releases omit this setting.
-        names.retain(|name| name != "session_max_age_seconds");
+        // Nodes of earlier releases omit these settings.
+        let optional = ["session_max_age_seconds", "voters", "replace_after_seconds"];
+        names.retain(|name| !optional.contains(&name.as_str()));
         json_schema!({"type": "object", "properties": properties, "required": names})
     }
 }

@@ -1,0 +1,207 @@
+//! G1: the cluster replaces machines and disks without an operator. These tests identify machines
+//! by their numbers, because the cluster chooses the node IDs.
+
+use cluster_tests::binary;
+use cluster_tests::client::ReadLevel;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::conditions::{assert_holds_for, wait_until};
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
+
+const WAIT_SECONDS: u64 = 4;
+const LONGER_THAN_THE_WAIT: Duration = Duration::from_secs(WAIT_SECONDS + 2);
+
+/// Prepares three initial members, and spare machines that share one launch template.
+fn prepare(scenario: &str, spares: u64) -> TestCluster {
+    let plan = ClusterPlan::new(scenario, 3)
+        .spares(spares)
+        .release_binary(binary::with_faults())
+        .settings(&format!(
+            "[policy]\nvoters = 3\nreplace_after_seconds = {WAIT_SECONDS}"
+        ));
+    let cluster = TestCluster::prepare(plan);
+    let addresses: Vec<_> = (1..=3 + spares)
+        .map(|machine| cluster.peer(machine))
+        .collect();
+    for machine in 4..=3 + spares {
+        cluster.set_env(machine, "CURFEW__NODE__ID", "1");
+        cluster.set_env(machine, "CURFEW__CLUSTER__JOIN", &format!("{addresses:?}"));
+    }
+    cluster
+}
+
+/// Checks that exactly these machines are members, and that they are fresh.
+fn check_members(cluster: &TestCluster, voters: &[u64], learners: &[u64]) -> Result<(), String> {
+    let mut expected = BTreeSet::new();
+    let mut views = Vec::new();
+    for machine in voters.iter().chain(learners) {
+        let status = cluster.status(*machine).filter(|status| status.node.fresh);
+        let status = status.ok_or_else(|| format!("machine {machine} is not fresh"))?;
+        expected.insert((status.node_id, voters.contains(machine)));
+        views.push(BTreeSet::from_iter(
+            status
+                .members
+                .iter()
+                .map(|member| (member.node_id, member.voter)),
+        ));
+    }
+    match views.iter().all(|view| *view == expected) {
+        true => Ok(()),
+        false => Err(format!("expected {expected:?}, found {views:?}")),
+    }
+}
+
+#[track_caller]
+fn wait_for_members(cluster: &TestCluster, voters: &[u64], learners: &[u64]) {
+    wait_until(
+        &format!("machines {voters:?} vote, and {learners:?} don't"),
+        || check_members(cluster, voters, learners),
+    );
+}
+
+#[test]
+fn dead_machines_are_replaced_whichever_starts_first() {
+    let cluster = prepare("instance_refresh", 3);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    let client = cluster.client("test");
+    let [kept, revoked] = ["ada", "bob"].map(|user| client.start_with_retry(1, user));
+    client.revoke_with_retry(1, &revoked);
+    for old in 1..=3 {
+        let new = old + 3;
+        if old == 2 {
+            cluster.kill(old);
+            cluster.start(new);
+        } else {
+            cluster.start(new);
+            wait_for_members(&cluster, &[old, old + 1, old + 2], &[new]);
+            cluster.kill(old);
+        }
+        wait_for_members(&cluster, &[old + 1, old + 2, new], &[]);
+    }
+    assert!(client.authenticate(6, &kept, ReadLevel::Strict).is_active());
+    assert!(
+        client
+            .authenticate(6, &revoked, ReadLevel::Strict)
+            .is_rejected_with("session_revoked")
+    );
+
+    // Machine 1 was only slow to return. The machines in its settings and its membership are gone.
+    cluster.set_env(
+        1,
+        "CURFEW__CLUSTER__JOIN",
+        &format!("{:?}", [cluster.peer(5)]),
+    );
+    cluster.start(1);
+    wait_for_members(&cluster, &[4, 5, 6], &[1]);
+    assert!(cluster.data_dir(1).join("before-rejoin/FORMAT").exists());
+    let audit = cluster.run_command(&["audit", "list", "--json"]);
+    for old in 1..=3 {
+        assert!(
+            audit.contains(&format!("replace node {old} with node {}", old + 3)),
+            "{audit}"
+        );
+    }
+}
+
+#[test]
+fn cluster_follows_the_voters_file_after_losing_a_disk() {
+    let cluster = prepare("scaling", 2);
+    let file = cluster.scratch_path("voters");
+    fs::write(&file, "3").unwrap();
+    (1..=5).for_each(|machine| cluster.set_env(machine, "CURFEW__CLUSTER__VOTERS_FILE", &file));
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.start(2);
+    wait_for_members(&cluster, &[1, 2, 3], &[]);
+    // Scripts written for earlier releases still run this.
+    cluster.run_command(&["cluster", "admit", "2"]);
+
+    for _ in 0..2 {
+        fs::write(&file, "\u{feff}5\r\n").unwrap();
+        (4..=5).for_each(|machine| cluster.start(machine));
+        wait_for_members(&cluster, &[1, 2, 3, 4, 5], &[]);
+        fs::write(&file, "3").unwrap();
+        (4..=5).for_each(|machine| cluster.kill(machine));
+        wait_for_members(&cluster, &[1, 2, 3], &[]);
+    }
+}
+
+#[test]
+fn deliberate_learner_never_replaces_a_voter() {
+    let cluster = prepare("deliberate_learner", 1);
+    cluster.set_env(4, "CURFEW__NODE__ID", "4");
+    (1..=4).for_each(|machine| cluster.start(machine));
+    cluster.wait_fresh(&[1, 2, 3]);
+    wait_until("machine 4 waits for an operator", || {
+        let reason = cluster
+            .status(4)
+            .and_then(|status| status.waiting_for)
+            .unwrap_or_default();
+        reason
+            .contains("add it as node 4")
+            .then_some(())
+            .ok_or(reason)
+    });
+    cluster.run_command(&[
+        "cluster",
+        "add",
+        "4",
+        "--peer",
+        &cluster.peer(4),
+        "--api",
+        &cluster.api(4),
+    ]);
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+    cluster.kill(4);
+    cluster.wipe(4);
+    cluster.start(4);
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+
+    cluster.kill(3);
+    cluster.wait_fresh(&[1, 2]);
+    assert_holds_for("node 3 stays a voter", LONGER_THAN_THE_WAIT, || {
+        cluster.status(1).is_none_or(|status| {
+            status
+                .members
+                .iter()
+                .any(|member| member.node_id == 3 && member.voter)
+        })
+    });
+    cluster.start(3);
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+}
+
+#[test]
+fn empty_founders_form_no_cluster_beside_a_survivor() {
+    let cluster = prepare("survivor", 1);
+    (1..=4).for_each(|machine| cluster.start(machine));
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+    (1..=4).for_each(|machine| cluster.kill(machine));
+    (1..=3).for_each(|machine| cluster.wipe(machine));
+    cluster.set_env(
+        1,
+        "CURFEW__CLUSTER__JOIN",
+        &format!("{:?}", [cluster.peer(4)]),
+    );
+    let wait_for_reason = |text: &str| {
+        wait_until(text, || {
+            let reason = cluster
+                .status(1)
+                .and_then(|status| status.waiting_for)
+                .unwrap_or_default();
+            reason.contains(text).then_some(()).ok_or(reason)
+        });
+    };
+    cluster.start_all();
+    wait_for_reason("must confirm that it is empty");
+
+    // The survivor is remembered after it stops.
+    cluster.start(4);
+    wait_for_reason("leader");
+    cluster.kill(4);
+    wait_for_reason("has survived");
+}

@@ -1,0 +1,63 @@
+//! The handshake step that keeps a copy from displacing its original while that is alive (G1). A
+//! copy is a cloned data directory, or a cluster that was restored without `--replace`.
+
+use crate::raft::peers::holders::Claim;
+use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::wire::{FramedStream, HandshakeResult, Hello};
+use curfew_model::domain::{ClusterId, Fence};
+
+/// How long after its first start a restored node stops if it meets its original. Later, it may
+/// have revocations of its own, so both clusters keep running and report each other.
+const NEW_RESTORE_MS: u64 = 60_000;
+
+/// Returns the rejection for a peer whose identity another process holds.
+pub(super) fn check_identity_is_free(
+    local: &LocalNode,
+    peer: &Hello,
+    frames: &FramedStream,
+) -> Option<HandshakeResult> {
+    let id = peer.node_id;
+    let process = peer.process().filter(|process| *process != local.process)?;
+    if local.member(id)?.store_uuid != peer.store_uuid {
+        return None;
+    }
+    let now = local.clock.boot();
+    let claim = match id == local.node_id() {
+        true => Claim::Copied,
+        false => local.holders.check_claim(id, process, now),
+    };
+    match claim {
+        Claim::Uncontested => None,
+        Claim::Contested => Some(HandshakeResult::Rejected(format!(
+            "another process ran as node {id} a moment ago, and may still be alive"
+        ))),
+        Claim::Copied => {
+            let address = frames.get_ref().get_ref().0.peer_addr();
+            let host = address.map_or_else(
+                |_| "another machine".to_owned(),
+                |address| address.ip().to_string(),
+            );
+            let reason =
+                format!("a copy of node {id} was started on {host} while the original was running");
+            local.holders.record_refused_copy(reason.clone(), now);
+            Some(HandshakeResult::Copied(reason))
+        }
+    }
+}
+
+/// Returns the rejection for a live member of the `original` cluster, which must not be fenced
+/// unless an operator chose to replace it. Stops this node if it was only just restored.
+pub(super) fn yield_to_original(local: &LocalNode, original: ClusterId) -> Option<HandshakeResult> {
+    let history = local.store.history.read();
+    if !local.replaces(original) || history.replaces.contains(&original) {
+        return None;
+    }
+    let uptime_ms = local.clock.boot().ms_since(local.started_at);
+    if history.starts.count <= 1 && uptime_ms < NEW_RESTORE_MS && local.members().len() == 1 {
+        local.consistency.fence(Fence::Copied);
+    }
+    Some(HandshakeResult::Rejected(format!(
+        "node {} belongs to a restored copy of cluster {original}, which is still running",
+        local.node_id()
+    )))
+}
