@@ -20,6 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          fetch-depth: 0 # the chart is tested against an earlier release
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2 # installs actionlint, Go, .NET, Helm, and Kubernetes
         with:
@@ -38,7 +39,7 @@ jobs:
             ~/.cache/curfew-checks
             ~/.cache/go-build
       - run: .ci/run
-      - run: scripts/interop console browser applications suite providers aspnet go-guide java-guide issuer pack helm leases rustdoc
+      - run: scripts/interop console browser applications suite providers aspnet go-guide java-guide openapi issuer pack helm leases rustdoc
         env:
           CURFEW_FORBID_SKIPS: 1
 
