@@ -3,12 +3,10 @@ package follower
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"time"
@@ -31,8 +29,7 @@ var errBadRequest = errors.New("the node responded with status 400")
 // client sends requests directly through a transport, so it never follows redirects. It uses HTTP/1.1, where
 // canceling a request also discards its connection, which may be dead.
 type client struct {
-	transport *http.Transport
-	apiKey    string
+	credentials *Credentials
 }
 
 type request struct {
@@ -42,18 +39,6 @@ type request struct {
 	body []byte
 	// A public request is sent without the API key.
 	public bool
-}
-
-func newClient(apiKey string, roots *x509.CertPool) *client {
-	return &client{apiKey: apiKey, transport: &http.Transport{
-		DialContext:            (&net.Dialer{Timeout: requestTimeout}).DialContext,
-		TLSClientConfig:        &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout:    requestTimeout,
-		ResponseHeaderTimeout:  requestTimeout,
-		MaxResponseHeaderBytes: maxMessageBytes,
-		IdleConnTimeout:        time.Minute,
-		DisableCompression:     true,
-	}}
 }
 
 // fetch reads a complete response.
@@ -72,8 +57,23 @@ func (c *client) fetch(ctx context.Context, r request, maxBytes int64) (string, 
 	return string(body), response.Header, err
 }
 
-// open returns a response with status 200, whose body the caller must close.
+// open returns a response with status 200, whose body the caller must close. It retries once with changed credentials.
 func (c *client) open(ctx context.Context, r request) (*http.Response, error) {
+	used := c.credentials.connector()
+	response, err := used.send(ctx, r)
+	if err == nil {
+		return response, nil
+	}
+	if reloadErr := c.credentials.reload(err); reloadErr != nil {
+		return nil, fmt.Errorf("%w; %w", err, reloadErr)
+	}
+	if current := c.credentials.connector(); current != used {
+		return current.send(ctx, r)
+	}
+	return nil, err
+}
+
+func (c connector) send(ctx context.Context, r request) (*http.Response, error) {
 	out, err := http.NewRequestWithContext(ctx, http.MethodGet, r.node+r.path, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err

@@ -4,7 +4,6 @@ package follower
 import (
 	"context"
 	cryptorand "crypto/rand"
-	"crypto/x509"
 	"errors"
 	"log/slog"
 	"math/rand/v2"
@@ -26,11 +25,9 @@ const (
 
 // Config specifies how to reach the cluster.
 type Config struct {
-	Nodes  []string
-	APIKey string
-	// Roots is nil to use the system's CAs.
-	Roots  *x509.CertPool
-	Logger *slog.Logger
+	Nodes       []string
+	Credentials *Credentials
+	Logger      *slog.Logger
 }
 
 // Follower performs all of a verifier's I/O.
@@ -54,7 +51,7 @@ func New(c *core.Core, config Config) *Follower {
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	return &Follower{
 		core:       c,
-		client:     newClient(config.APIKey, config.Roots),
+		client:     &client{config.Credentials},
 		logger:     config.Logger,
 		nodes:      nodes,
 		feedErrors: newNodeErrors(config.Logger, "cannot follow the revocation feed"),
@@ -72,7 +69,7 @@ func (f *Follower) Run(ctx context.Context) {
 		f.core.Maintain()
 	}
 	tasks.Wait()
-	f.client.transport.CloseIdleConnections()
+	f.client.credentials.connector().transport.CloseIdleConnections()
 }
 
 // Err returns the latest error from each node, or nil if there have been none since the last success.

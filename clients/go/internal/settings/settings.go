@@ -48,11 +48,16 @@ func (s *Settings) Policy() (core.Policy, error) {
 // Connection returns the settings for reaching the cluster.
 func (s *Settings) Connection() (follower.Config, error) {
 	nodes, nodesErr := s.nodes()
-	apiKey, keyErr := s.apiKey()
-	roots, rootsErr := s.roots()
+	// A reload reads the same files again, even if the environment has changed.
+	key, keyFile := cmp.Or(clean(s.APIKey), s.env("CURFEW_API_KEY")), s.env("CURFEW_KEY_FILE")
+	caFile := s.env("CURFEW_CA_FILE")
+	credentials, credentialsErr := follower.LoadCredentials(
+		func() (string, error) { return s.apiKey(key, keyFile) },
+		func() (*x509.CertPool, error) { return s.roots(caFile) },
+	)
 	logger := cmp.Or(s.Logger, slog.Default()).With("component", "curfew")
-	config := follower.Config{Nodes: nodes, APIKey: apiKey, Roots: roots, Logger: logger}
-	return config, errors.Join(nodesErr, keyErr, rootsErr)
+	config := follower.Config{Nodes: nodes, Credentials: credentials, Logger: logger}
+	return config, errors.Join(nodesErr, credentialsErr)
 }
 
 func (s *Settings) nodes() ([]string, error) {
@@ -82,9 +87,9 @@ func (s *Settings) nodes() ([]string, error) {
 	return nodes, nil
 }
 
-func (s *Settings) apiKey() (key string, err error) {
-	key = cmp.Or(clean(s.APIKey), s.env("CURFEW_API_KEY"))
-	if path := s.env("CURFEW_KEY_FILE"); key == "" && path != "" {
+func (s *Settings) apiKey(key, path string) (string, error) {
+	if key == "" && path != "" {
+		var err error
 		if key, err = readFile(path); err != nil {
 			return "", fmt.Errorf("cannot read the file in CURFEW_KEY_FILE: %w", err)
 		}
@@ -101,9 +106,9 @@ func (s *Settings) apiKey() (key string, err error) {
 	return key, nil
 }
 
-func (s *Settings) roots() (*x509.CertPool, error) {
+func (s *Settings) roots(path string) (*x509.CertPool, error) {
 	pem, source := s.CA, "the value passed to WithCA"
-	if path := s.env("CURFEW_CA_FILE"); pem == nil && path != "" {
+	if pem == nil && path != "" {
 		content, err := readFile(path)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the file in CURFEW_CA_FILE, %s: %w", path, err)

@@ -3,6 +3,7 @@ package example.curfew;
 import static java.nio.charset.StandardCharsets.UTF_16;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import example.curfew.internal.network.Credential;
 import example.curfew.internal.network.ResolvedSettings;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
@@ -29,8 +30,8 @@ public final class Settings {
 
     private List<URI> nodes = List.of(URI.create("http://127.0.0.1:7400"));
     private List<String> issuers = List.of();
-    private List<Certificate> authorities = List.of();
-    private String apiKey;
+    private Credential<List<Certificate>> authorities = Credential.of(List.of());
+    private Credential<String> apiKey;
     private String audience = "curfew";
     private Duration leeway = Duration.ofSeconds(5);
     private StaleMode stale = StaleMode.FAIL_CLOSED;
@@ -48,10 +49,9 @@ public final class Settings {
         variable.apply("CURFEW_URL").map(Settings::split).ifPresent(settings::nodes);
         variable.apply("CURFEW_ISSUER").map(Settings::split).ifPresent(settings::issuers);
         variable.apply("CURFEW_AUDIENCE").ifPresent(settings::audience);
-        variable.apply("CURFEW_CA_FILE").map(path -> readFile("CURFEW_CA_FILE", path)).ifPresent(settings::ca);
-        variable.apply("CURFEW_API_KEY")
-                .or(() -> variable.apply("CURFEW_KEY_FILE").map(path -> readFile("CURFEW_KEY_FILE", path)))
-                .ifPresent(settings::apiKey);
+        variable.apply("CURFEW_CA_FILE").ifPresent(settings::caFile);
+        variable.apply("CURFEW_API_KEY").ifPresentOrElse(
+                settings::apiKey, () -> variable.apply("CURFEW_KEY_FILE").ifPresent(settings::keyFile));
         return settings.stale(StaleMode.parse(
                 variable.apply("CURFEW_STALE").orElse(""), variable.apply("CURFEW_ACCEPT_SECONDS").orElse("")));
     }
@@ -65,8 +65,7 @@ public final class Settings {
 
     /** Sets the API key, which needs the {@code revocations:read} scope. */
     public Settings apiKey(String key) {
-        require(clean(key).matches("[!-~]+"), "the API key is empty or contains invalid characters; copy it again");
-        apiKey = clean(key);
+        apiKey = Credential.of(parseApiKey(key));
         return this;
     }
 
@@ -101,14 +100,7 @@ public final class Settings {
 
     /** Trusts these PEM certificates in addition to the JVM's CAs. */
     public Settings ca(String pem) {
-        String problem = "the CA (CURFEW_CA_FILE) is not a PEM certificate; get it with `curfew ca show --pem`";
-        try {
-            var input = new ByteArrayInputStream(clean(pem).getBytes(UTF_8));
-            authorities = List.copyOf(CertificateFactory.getInstance("X.509").generateCertificates(input));
-        } catch (CertificateException error) {
-            throw new IllegalArgumentException(problem, error);
-        }
-        require(!authorities.isEmpty(), problem);
+        authorities = Credential.of(parseAuthorities(pem));
         return this;
     }
 
@@ -116,6 +108,31 @@ public final class Settings {
         require(apiKey != null, "no API key in CURFEW_API_KEY or CURFEW_KEY_FILE; run "
                 + "`curfew applications add NAME > NAME.env`, and start the application with those variables");
         return new ResolvedSettings(nodes, apiKey, issuers, audience, leeway, authorities, stale.acceptSeconds);
+    }
+
+    private void keyFile(String path) {
+        apiKey = Credential.load(() -> parseApiKey(readFile("CURFEW_KEY_FILE", path)));
+    }
+
+    private void caFile(String path) {
+        authorities = Credential.load(() -> parseAuthorities(readFile("CURFEW_CA_FILE", path)));
+    }
+
+    private static String parseApiKey(String key) {
+        require(clean(key).matches("[!-~]+"), "the API key is empty or contains invalid characters; copy it again");
+        return clean(key);
+    }
+
+    private static List<Certificate> parseAuthorities(String pem) {
+        String problem = "the CA (CURFEW_CA_FILE) is not a PEM certificate; get it with `curfew ca show --pem`";
+        try {
+            var input = new ByteArrayInputStream(clean(pem).getBytes(UTF_8));
+            List<Certificate> parsed = List.copyOf(CertificateFactory.getInstance("X.509").generateCertificates(input));
+            require(!parsed.isEmpty(), problem);
+            return parsed;
+        } catch (CertificateException error) {
+            throw new IllegalArgumentException(problem, error);
+        }
     }
 
     /** Errors omit the URL, because it may contain a password. */

@@ -25,6 +25,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.regex.Pattern;
+import javax.net.ServerSocketFactory;
 
 /** Serves the feed protocol over plain sockets, so that tests can stall responses and count open connections. */
 final class MockNode implements Closeable {
@@ -38,22 +39,32 @@ final class MockNode implements Closeable {
     volatile String streamQuery;
     volatile Issuer issuer;
     volatile int status = 200;
+    volatile String apiKey = "key";
 
-    private final ServerSocket server =
-            new ServerSocket(Integer.getInteger("test.port", 0), 50, InetAddress.getByName("127.0.0.1"));
+    private final ServerSocket server;
     private final ExecutorService threads = Executors.newCachedThreadPool();
     private final TimeSource clock = new SystemClock();
     private final List<String> revocations = new CopyOnWriteArrayList<>();
     private final List<String> events = new CopyOnWriteArrayList<>();
-    private final CompletableFuture<Void> listener = CompletableFuture.runAsync(this::accept, threads);
+    private final CompletableFuture<Void> listener;
     private volatile int silentStreams;
 
     MockNode(Issuer issuer) throws IOException {
+        this(issuer, ServerSocketFactory.getDefault());
+    }
+
+    MockNode(Issuer issuer, ServerSocketFactory sockets) throws IOException {
         this.issuer = issuer;
+        server = sockets.createServerSocket(Integer.getInteger("test.port", 0), 50, InetAddress.getByName("127.0.0.1"));
+        listener = CompletableFuture.runAsync(this::accept, threads);
+    }
+
+    String address() {
+        return "127.0.0.1:" + server.getLocalPort();
     }
 
     Settings settings() {
-        return new Settings().nodes("http://127.0.0.1:" + server.getLocalPort()).apiKey("key").audience("shop");
+        return new Settings().nodes("http://" + address()).apiKey("key").audience("shop");
     }
 
     /** Silences the open streams without closing them. */
@@ -115,6 +126,10 @@ final class MockNode implements Closeable {
         String body = head.startsWith("POST") ? input.findWithinHorizon("\\{[^}]*}", 0) : "";
         URI url = URI.create(head.split(" ")[1]);
         String nonce = NONCE.matcher(url + body).results().map(match -> match.group(1)).findFirst().orElse("");
+        if (url.getPath().startsWith("/v1/") && head.lines().noneMatch(("Authorization: Bearer " + apiKey)::equals)) {
+            write(socket, "HTTP/1.1 401 Unauthorized\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+            return;
+        }
         write(socket, "HTTP/1.1 " + status + " Status\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n");
         if (stallOnce.remove(url.getPath())) {
             writeChunk(socket, "{");

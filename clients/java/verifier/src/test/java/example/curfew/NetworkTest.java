@@ -216,7 +216,7 @@ class NetworkTest implements TimeSource {
         }
     }
 
-    private static void until(BooleanSupplier condition) throws InterruptedException {
+    static void until(BooleanSupplier condition) throws InterruptedException {
         Instant deadline = Instant.now().plus(TIMEOUT);
         while (!condition.getAsBoolean()) {
             assertTrue(Instant.now().isBefore(deadline), "timed out");

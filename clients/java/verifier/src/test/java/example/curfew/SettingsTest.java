@@ -28,7 +28,7 @@ class SettingsTest {
             assertEquals("[https://a:1, http://[::1]:2]", settings.nodes().toString());
             assertEquals(List.of("https://old", "https://new"), settings.issuers());
             assertEquals("shop", settings.audience());
-            assertEquals("cfk_secret", settings.apiKey());
+            assertEquals("cfk_secret", settings.apiKey().value());
             assertFalse(settings.toString().contains("secret"));
         }
     }

@@ -36,7 +36,6 @@ final class FeedReader {
         URI node = nodes.get(0);
         try (Exchange exchange = client.stream(node, NodeClient.newNonce(tracker), tracker.position());
                 var acknowledger = new Acknowledger(tracker, client, node, exchange)) {
-            exchange.awaitHeaders(NodeClient.TIMEOUT_MS);
             long openedUs = core.clock().read().bootUs();
             long lastEventUs = openedUs;
             for (byte[] chunk = exchange.read(POLL_MS); chunk != null; chunk = exchange.read(POLL_MS)) {

@@ -13,18 +13,15 @@ import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.net.URI;
 import java.net.URLEncoder;
-import java.net.http.HttpClient;
 import java.net.http.HttpHeaders;
 import java.net.http.HttpRequest;
 import java.net.http.HttpTimeoutException;
 import java.security.SecureRandom;
-import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
-import java.util.concurrent.atomic.AtomicReference;
 
 /** Sends the feed protocol's requests. Every response except the stream has a size limit and a deadline. */
 final class NodeClient {
@@ -35,24 +32,15 @@ final class NodeClient {
 
     record Response(HttpHeaders headers, byte[] body) {}
 
-    private final String apiKey;
     private final String staleQuery;
     private final ExecutorService workers;
-    private final AtomicReference<HttpClient> http;
+    private final Transport transport;
 
     NodeClient(ResolvedSettings settings, ExecutorService workers) {
-        this.apiKey = settings.apiKey();
         this.staleQuery = settings.acceptSeconds() == 0
                 ? "stale=fail_closed" : "stale=accept&accept_seconds=" + settings.acceptSeconds();
         this.workers = workers;
-        // With HTTP/2, a new stream could reuse the dead connection that it is meant to replace.
-        this.http = new AtomicReference<>(HttpClient.newBuilder()
-                .version(HttpClient.Version.HTTP_1_1)
-                .followRedirects(HttpClient.Redirect.NEVER)
-                .connectTimeout(Duration.ofMillis(TIMEOUT_MS))
-                .sslContext(Trust.context(settings.authorities()))
-                .executor(workers)
-                .build());
+        this.transport = new Transport(settings, workers);
     }
 
     /** Generates a nonce and registers it for a request that is about to be sent. */
@@ -65,20 +53,21 @@ final class NodeClient {
     }
 
     Response getPublic(URI node, String path) throws IOException, InterruptedException {
-        return fetch(request(node, path), Jwks.MAX_BYTES, TIMEOUT_MS);
+        return fetch(request(node, path), false, Jwks.MAX_BYTES, TIMEOUT_MS);
     }
 
     byte[] list(URI node, String nonce, String cursor) throws IOException, InterruptedException {
         String query = "?limit=1000&nonce=" + nonce + (cursor == null ? "" : "&cursor=" + encode(cursor));
-        return fetch(feedRequest(node, query), LIST_MAX_BYTES, TIMEOUT_MS).body;
+        return fetch(feedRequest(node, query), true, LIST_MAX_BYTES, TIMEOUT_MS).body;
     }
 
     byte[] probe(URI node, Position after, long timeoutMs) throws IOException, InterruptedException {
-        return fetch(feedRequest(node, "?limit=1&after=" + encode(after)), LIST_MAX_BYTES, timeoutMs).body;
+        return fetch(feedRequest(node, "?limit=1&after=" + encode(after)), true, LIST_MAX_BYTES, timeoutMs).body;
     }
 
-    Exchange stream(URI node, String nonce, Position after) throws IOException {
-        return open(feedRequest(node, "/stream?ack=1&" + staleQuery + "&nonce=" + nonce + "&after=" + encode(after)));
+    Exchange stream(URI node, String nonce, Position after) throws IOException, InterruptedException {
+        String query = "?ack=1&" + staleQuery + "&nonce=" + nonce + "&after=" + encode(after);
+        return transport.open(feedRequest(node, "/stream" + query), true, TIMEOUT_MS);
     }
 
     byte[] acknowledge(URI node, String nonce, StreamState.Acknowledgment ack)
@@ -86,7 +75,7 @@ final class NodeClient {
         String body = JsonWriter.write(
                 Map.of("subscriber", ack.subscriber(), "index", ack.index(), "held_ms", ack.heldMs(), "nonce", nonce));
         HttpRequest.Builder request = feedRequest(node, "/ack").header("Content-Type", "application/json");
-        return fetch(request.POST(HttpRequest.BodyPublishers.ofString(body)), ACK_MAX_BYTES, TIMEOUT_MS).body;
+        return fetch(request.POST(HttpRequest.BodyPublishers.ofString(body)), true, ACK_MAX_BYTES, TIMEOUT_MS).body;
     }
 
     /** Runs requests in the background, and wakes the stream's reader when the result is available. */
@@ -101,20 +90,14 @@ final class NodeClient {
         return task;
     }
 
-    /** Before Java 21, a client releases its selector thread and idle connections only when it is garbage collected. */
     void close() {
-        if (http.getAndSet(null) instanceof AutoCloseable closeable) {
-            workers.submit(() -> {
-                closeable.close();
-                return null;
-            });
-        }
+        transport.close();
     }
 
-    private Response fetch(HttpRequest.Builder request, int maxBytes, long timeoutMs)
+    private Response fetch(HttpRequest.Builder request, boolean authenticated, int maxBytes, long timeoutMs)
             throws IOException, InterruptedException {
         long startedNs = System.nanoTime();
-        try (Exchange exchange = open(request)) {
+        try (Exchange exchange = transport.open(request, authenticated, timeoutMs)) {
             HttpHeaders headers = exchange.awaitHeaders(timeoutMs);
             var body = new ByteArrayOutputStream();
             while (true) {
@@ -131,17 +114,8 @@ final class NodeClient {
         }
     }
 
-    private Exchange open(HttpRequest.Builder request) throws IOException {
-        HttpClient client = http.get();
-        if (client == null) {
-            throw new IOException("the verifier is closed");
-        }
-        return new Exchange(client, request.build(), workers);
-    }
-
-    private HttpRequest.Builder feedRequest(URI node, String suffix) {
+    private static HttpRequest.Builder feedRequest(URI node, String suffix) {
         return request(node, "/v1/revocations" + suffix)
-                .header("Authorization", "Bearer " + apiKey)
                 .header("Curfew-Scopes", "session, user, all, key, change, application");
     }
 
