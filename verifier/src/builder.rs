@@ -5,7 +5,10 @@ mod environment;
 pub mod variables;
 
 use crate::build_error::{ACCEPT_MAX, BuildError, NODES_MAX};
-use crate::client::{AddressError, ApiKeyHeader, Follower, NodeClient, Trust, parse_address};
+use crate::client::{
+    AddressError, ApiKeyHeader, CredentialFiles, Credentials, Follower, HttpClient, NodeClient,
+    Trust, parse_address,
+};
 use crate::clock::{Clock, SystemClock};
 use crate::core::Core;
 use crate::events::Observer;
@@ -22,6 +25,7 @@ pub struct Builder {
     nodes: Vec<String>,
     api_key: Option<String>,
     trust: Trust,
+    files: CredentialFiles,
     settings: Settings,
     other_issuers: Vec<String>,
     /// Whether to ask a node for the issuer if none is set.
@@ -36,6 +40,7 @@ impl Default for Builder {
             nodes: Vec::new(),
             api_key: None,
             trust: Trust::default(),
+            files: CredentialFiles::default(),
             settings: Settings::default(),
             other_issuers: Vec::new(),
             discovers_issuer: false,
@@ -68,6 +73,7 @@ impl Builder {
     #[must_use]
     pub fn api_key(mut self, api_key: impl Into<String>) -> Self {
         self.api_key = Some(api_key.into());
+        self.files.api_key = None;
         self
     }
 
@@ -77,6 +83,15 @@ impl Builder {
     #[must_use]
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.trust = Trust::from_pem(pem.into());
+        self.files.ca_pem = None;
+        self
+    }
+
+    /// Sets where to find a new API key or new CAs if the initial ones are rejected.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reload_from(mut self, files: CredentialFiles) -> Self {
+        self.files = files;
         self
     }
 
@@ -174,6 +189,7 @@ impl Builder {
         let api_key = self.parse_api_key()?;
         let Self {
             trust,
+            files,
             settings,
             other_issuers,
             clock,
@@ -202,14 +218,20 @@ impl Builder {
         let stale = settings.stale;
         let core = Arc::new(Core::new(settings, clock).with_other_issuers(other_issuers));
         let state = Arc::new(VerifierState::new(core, observer));
-        let (handle, follower) = Follower::new(state.clone(), nodes, api_key, &trust, stale)?;
+        let http = HttpClient::new(nodes, Credentials { api_key, trust }, files)?;
+        let (handle, follower) = Follower::new(state.clone(), http, stale);
         Ok((Verifier::new(state, handle), follower))
     }
 
     /// Builds an HTTP client with the same nodes, API key, and trusted CAs as the verifier.
     #[doc(hidden)]
     pub fn node_client(&self) -> Result<NodeClient, BuildError> {
-        NodeClient::new(self.parse_addresses()?, self.parse_api_key()?, &self.trust)
+        let nodes = self.parse_addresses()?;
+        let credentials = Credentials {
+            api_key: self.parse_api_key()?,
+            trust: self.trust.clone(),
+        };
+        HttpClient::new(nodes, credentials, self.files.clone()).map(|http| NodeClient { http })
     }
 
     fn parse_api_key(&self) -> Result<ApiKeyHeader, BuildError> {

@@ -28,11 +28,22 @@ pub trait Clock: Send + Sync {
 }
 
 /// The operating system's `CLOCK_BOOTTIME` and `CLOCK_REALTIME`. macOS, which is supported for
-/// development, uses `CLOCK_MONOTONIC` as the boot clock.
+/// development, uses `CLOCK_MONOTONIC` as the boot clock. Windows uses its performance counter.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
 impl Clock for SystemClock {
+    #[cfg(not(unix))]
+    #[allow(clippy::disallowed_methods, reason = "all clock reads go here")]
+    fn boot_us(&self) -> u64 {
+        use std::{sync::LazyLock, time::Instant};
+        /// Leaves room for timestamps that precede the first reading.
+        const ORIGIN_US: u64 = 1 << 40;
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        ORIGIN_US.saturating_add(u64::try_from(START.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    #[cfg(unix)]
     fn boot_us(&self) -> u64 {
         #[cfg(target_os = "linux")]
         const BOOT: rustix::time::ClockId = rustix::time::ClockId::Boottime;
@@ -52,6 +63,7 @@ impl Clock for SystemClock {
 }
 
 /// Converts to microseconds, clamping negative values to zero.
+#[cfg(unix)]
 fn timespec_to_micros(time: rustix::time::Timespec) -> u64 {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);

@@ -26,6 +26,7 @@
 //! - `actix-web`: the `middleware::actix` middleware for actix-web.
 //! - `tower`: the `middleware::tower` middleware for tower, axum, and hyper.
 //! - `tls`: HTTPS connections to nodes. If the nodes use a private CA, see `Builder::ca_pem`.
+//! - `jsonwebtoken-aws-lc`: enables jsonwebtoken's `aws_lc_rs` provider and verifies through it.
 //!
 //! The core is deterministic: [`clock`] and [`freshness`] calculate the lease, [`memory`] stores
 //! revocations, [`jwt`] validates JWTs, and [`core`] combines them in the required order. `feed`
@@ -85,6 +86,9 @@ pub use builder::variables;
 // Exported so that `curfew-sessions` shares the HTTP client, timers, and random numbers.
 #[doc(hidden)]
 pub use client::{HttpResponse, NodeClient, NodeRequest, jitter, nonce, sleep, timeout};
+// Exported so that the sidecar can reread its files in the formats that the CLI accepts.
+#[doc(hidden)]
+pub use client::CredentialFiles;
 #[doc(hidden)]
 pub use keys::Keys;
 #[doc(hidden)]

@@ -6,9 +6,11 @@ use super::error::CliError;
 use curfew_server::config::Config;
 use curfew_server::sidecar::SidecarSettings;
 use curfew_telemetry::{LogFormat, LogSettings, validate_log_level};
-use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
 use curfew_verifier::variables::parse_list;
+use curfew_verifier::{CredentialFiles, StaleMode};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) fn build_settings(
@@ -36,6 +38,7 @@ pub(super) fn build_settings(
             .map(str::to_owned),
         nodes: nodes.into_iter().map(|node| node.url).collect(),
         api_key: sources.api_key(args.key_file.as_deref())?,
+        files: credential_files(args),
         issuers: resolve_issuers(args, sources)?,
         audience: resolve_audience(args)?,
         leeway: Duration::from_secs(args.leeway_seconds),
@@ -54,6 +57,36 @@ pub(super) fn build_settings(
             level: args.log_level.clone(),
         },
     ))
+}
+
+/// Repeats the lookups of the API key and the CAs. It skips pipes, which could block forever.
+fn credential_files(args: &VerifierArgs) -> CredentialFiles {
+    let is_rereadable = |path: &Option<PathBuf>| path.as_ref().is_none_or(|path| path.is_file());
+    let mut files = CredentialFiles::default();
+    if is_rereadable(&args.key_file) {
+        let (config, key_file) = (args.config.clone(), args.key_file.clone());
+        files.api_key = Some(Arc::new(move || {
+            let sources = TargetResolver {
+                config: config.as_deref(),
+                ca_file: None,
+            };
+            sources.api_key(key_file.as_deref()).ok()
+        }));
+    }
+    let from_variable = || Some(read_variable("CURFEW_CA_FILE").ok()??.into());
+    let ca_file = args.ca_file.clone().or_else(from_variable);
+    if is_rereadable(&ca_file) {
+        let (config, urls) = (args.config.clone(), args.node.clone());
+        files.ca_pem = Some(Arc::new(move || {
+            let sources = TargetResolver {
+                config: config.as_deref(),
+                ca_file: ca_file.as_deref(),
+            };
+            let nodes = sources.api_by_hostname("--node", &urls).ok()?;
+            nodes.first()?.trust.ca_pem().map(str::to_owned)
+        }));
+    }
+    files
 }
 
 fn resolve_issuers(

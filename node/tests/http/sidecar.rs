@@ -41,6 +41,7 @@ fn start_with_mode(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> Socke
         nodes,
         api_key: api_key.to_owned(),
         ca_pem: None,
+        files: Default::default(),
         issuers: vec!["http://127.0.0.1:7400".to_owned()],
         audience: "curfew".to_owned(),
         leeway: Duration::from_secs(5),

@@ -1,8 +1,11 @@
 //! Reads a verifier's settings from the environment.
 
 use super::Builder;
+use crate::client::Reload;
 use crate::variables::{parse_list, parse_value};
 use crate::{BuildError, StaleMode};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Builder {
@@ -19,6 +22,9 @@ impl Builder {
     /// | `CURFEW_STALE`: `fail_closed`, `ask`, or `accept` | `fail_closed` |
     /// | `CURFEW_ACCEPT_SECONDS` | Required with `accept` |
     ///
+    /// The key file and the CA file are read again whenever the API key or a node's certificate is
+    /// rejected, so you can rotate both without a restart.
+    ///
     /// # Errors
     /// Returns [`BuildError::Environment`] if a variable is missing or invalid.
     pub fn from_env() -> Result<Self, BuildError> {
@@ -29,7 +35,7 @@ impl Builder {
         let variable = |name: &str| parse_value(&lookup(name)?).map(str::to_owned);
         let file = |name: &str| {
             variable(name)
-                .map(|path| read_file(name, &path))
+                .map(|path| read_file(name, Path::new(&path)))
                 .transpose()
         };
         let api_key = match variable("CURFEW_API_KEY") {
@@ -59,6 +65,11 @@ impl Builder {
         if let Some(pem) = file("CURFEW_CA_FILE")? {
             builder = builder.ca_pem(pem);
         }
+        let reloader = |name| create_reloader(name, &variable(name)?);
+        builder.files.ca_pem = reloader("CURFEW_CA_FILE");
+        if variable("CURFEW_API_KEY").is_none() {
+            builder.files.api_key = reloader("CURFEW_KEY_FILE");
+        }
         Ok(builder)
     }
 }
@@ -83,8 +94,16 @@ fn parse_stale_mode(
     }
 }
 
+/// Returns `None` for a pipe, because reading it again could block forever.
+fn create_reloader(variable: &'static str, path: &str) -> Option<Reload> {
+    let path = std::path::absolute(path)
+        .ok()
+        .filter(|path| path.is_file())?;
+    Some(Arc::new(move || read_file(variable, &path).ok()))
+}
+
 /// Errors omit the path, because it may be an API key in the wrong variable.
-fn read_file(variable: &str, path: &str) -> Result<String, BuildError> {
+fn read_file(variable: &str, path: &Path) -> Result<String, BuildError> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| invalid(&format!("cannot read the file in {variable}: {error}")))?;
     parse_value(&text)
@@ -131,6 +150,27 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn key_file_is_reloaded_only_if_it_provided_the_key() {
+        let path = std::env::temp_dir().join(format!("curfew-{}.key", crate::nonce()));
+        std::fs::write(&path, "old").unwrap();
+        let file = ("CURFEW_KEY_FILE", path.to_str().unwrap());
+        assert!(read(&[file, KEY]).unwrap().files.api_key.is_none());
+        assert!(
+            read(&[file])
+                .unwrap()
+                .api_key("explicit")
+                .files
+                .api_key
+                .is_none()
+        );
+        let reload = read(&[file]).unwrap().files.api_key.unwrap();
+        std::fs::write(&path, "\u{feff}new\r\n").unwrap();
+        assert_eq!(reload().as_deref(), Some("new"));
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(reload(), None);
     }
 
     proptest::proptest! {

@@ -1,13 +1,16 @@
 //! HTTP requests to a node. Proxies and redirects are disabled so that only the node sees the API
 //! key. Every response except the stream has a timeout and a size limit, and caching is disabled.
 
+use super::credentials::{CredentialFiles, Credentials};
 use super::timers;
 use super::tls::tls_fault;
 use crate::BuildError;
-use crate::events::Loss;
+use crate::events::{Loss, TlsFault};
 use crate::feed::Position;
-use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
-use reqwest::{Client, ClientBuilder, Method, RequestBuilder, Response, Url};
+use arc_swap::ArcSwap;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
+use reqwest::{Client, RequestBuilder, Response, Url};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,6 +20,7 @@ pub(super) const HEADER_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 pub(super) const HEADER_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// The timeout for a response, including its body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Lists the revocation scopes that this verifier supports. Nodes omit newer scopes, because a
 /// verifier closes a stream that it cannot parse.
@@ -25,25 +29,17 @@ const SCOPES_HEADER: (&str, &str) = (
     "session, user, all, key, change, application",
 );
 
-/// An `Authorization` header value, marked sensitive to keep it out of logs.
 #[derive(Clone)]
-pub(crate) struct ApiKeyHeader(HeaderValue);
-
-impl ApiKeyHeader {
-    /// Returns `None` if the key is empty or contains anything but visible ASCII.
-    pub(crate) fn parse(key: &str) -> Option<Self> {
-        let is_valid = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_graphic());
-        let mut header =
-            is_valid.then(|| HeaderValue::from_str(&format!("Bearer {key}")).ok())??;
-        header.set_sensitive(true);
-        Some(Self(header))
-    }
+pub(crate) struct HttpClient {
+    current: Arc<ArcSwap<Connector>>,
+    files: CredentialFiles,
+    pub(super) nodes: Arc<[Arc<str>]>,
 }
 
-#[derive(Clone)]
-pub(super) struct HttpClient {
-    client: Client,
-    api_key: ApiKeyHeader,
+/// A connection pool, and the credentials that it uses.
+pub(super) struct Connector {
+    pub(super) client: Client,
+    credentials: Credentials,
 }
 
 /// A fully buffered response.
@@ -58,12 +54,20 @@ pub struct HttpResponse {
     pub body: Vec<u8>,
 }
 
-impl HttpClient {
-    pub(super) fn new(
-        api_key: ApiKeyHeader,
-        configure_tls: impl FnOnce(ClientBuilder) -> Result<ClientBuilder, BuildError>,
-    ) -> Result<Self, BuildError> {
-        let client = configure_tls(Client::builder())?
+impl HttpResponse {
+    /// Nodes also respond with 401 to an ended session, which is no reason to read a file.
+    fn rejects_api_key(&self) -> bool {
+        let has_code = |problem: serde_json::Value| problem["code"] == "api_key_invalid";
+        self.status == 403
+            || (self.status == 401 && serde_json::from_slice(&self.body).is_ok_and(has_code))
+    }
+}
+
+impl Connector {
+    fn new(credentials: Credentials, nodes: &[Arc<str>]) -> Result<Self, BuildError> {
+        let client = credentials
+            .trust
+            .apply(Client::builder(), nodes)?
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .referer(false)
@@ -77,7 +81,31 @@ impl HttpClient {
                         .map_or_else(|| error.into(), |fault| fault.to_string().into()),
                 )
             })?;
-        Ok(Self { client, api_key })
+        Ok(Self {
+            client,
+            credentials,
+        })
+    }
+
+    pub(super) fn with_api_key(&self, request: RequestBuilder) -> RequestBuilder {
+        request
+            .header(AUTHORIZATION, self.credentials.api_key.0.clone())
+            .header(SCOPES_HEADER.0, SCOPES_HEADER.1)
+    }
+}
+
+impl HttpClient {
+    pub(crate) fn new(
+        nodes: Vec<Arc<str>>,
+        credentials: Credentials,
+        files: CredentialFiles,
+    ) -> Result<Self, BuildError> {
+        let connector = Connector::new(credentials, &nodes)?;
+        Ok(Self {
+            current: Arc::new(ArcSwap::from_pointee(connector)),
+            files,
+            nodes: nodes.into(),
+        })
     }
 
     /// Sends an authenticated GET request and returns the response regardless of its status.
@@ -87,12 +115,9 @@ impl HttpClient {
         max_bytes: usize,
         header_timeout: Duration,
     ) -> Result<HttpResponse, Loss> {
-        fetch_with_timeout(
-            self.with_api_key(self.client.get(url)),
-            max_bytes,
-            header_timeout,
-        )
-        .await
+        let build = |http: &Connector| http.with_api_key(http.client.get(url.clone()));
+        self.fetch(build, max_bytes, header_timeout, RESPONSE_TIMEOUT)
+            .await
     }
 
     /// Like `get`, but without the API key.
@@ -102,7 +127,9 @@ impl HttpClient {
         max_bytes: usize,
         header_timeout: Duration,
     ) -> Result<HttpResponse, Loss> {
-        fetch_with_timeout(self.client.get(url), max_bytes, header_timeout).await
+        let build = |http: &Connector| http.client.get(url.clone());
+        self.fetch(build, max_bytes, header_timeout, RESPONSE_TIMEOUT)
+            .await
     }
 
     pub(super) async fn post(
@@ -111,14 +138,13 @@ impl HttpClient {
         body: String,
         max_bytes: usize,
     ) -> Result<HttpResponse, Loss> {
-        fetch_with_timeout(
-            self.with_api_key(self.client.post(url))
+        let build = |http: &Connector| {
+            http.with_api_key(http.client.post(url.clone()))
                 .header(CONTENT_TYPE, "application/json")
-                .body(body),
-            max_bytes,
-            RESPONSE_TIMEOUT,
-        )
-        .await
+                .body(body.clone())
+        };
+        self.fetch(build, max_bytes, RESPONSE_TIMEOUT, RESPONSE_TIMEOUT)
+            .await
     }
 
     /// Opens an event stream. Only the response headers have a timeout.
@@ -127,56 +153,87 @@ impl HttpClient {
         url: Url,
         header_timeout: Duration,
     ) -> Result<Response, Loss> {
-        let request = self
-            .with_api_key(self.client.get(url))
-            .header(ACCEPT, "text/event-stream")
-            .header(CACHE_CONTROL, "no-cache, no-store");
-        let response = timers::timeout(header_timeout, request.send())
-            .await
-            .ok_or(Loss::TimedOut)?
-            .map_err(|error| classify_http_error(&error))?;
+        let open = |http: &Connector| {
+            let request = http.with_api_key(http.client.get(url.clone()));
+            send(request.header(ACCEPT, "text/event-stream"), header_timeout)
+        };
+        let is_rejected = |response: &Response| matches!(response.status().as_u16(), 401 | 403);
+        let response = self.retry_if_rotated(open, is_rejected).await?;
         match response.status().as_u16() {
             200 => Ok(response),
             status => Err(Loss::Status(status)),
         }
     }
 
-    /// Starts a request that is authenticated with `bearer`, or by default with the API key.
-    pub(super) fn request(&self, method: Method, url: Url, bearer: Option<&str>) -> RequestBuilder {
-        let request = self.client.request(method, url);
-        match bearer {
-            Some(token) => request.bearer_auth(token),
-            None => self.with_api_key(request),
+    /// Sends the request that `build` returns, and buffers the response.
+    pub(super) async fn fetch(
+        &self,
+        build: impl Fn(&Connector) -> RequestBuilder,
+        max_bytes: usize,
+        header_timeout: Duration,
+        timeout: Duration,
+    ) -> Result<HttpResponse, Loss> {
+        let attempt = |http: &Connector| fetch_once(build(http), max_bytes, header_timeout);
+        let response = self.retry_if_rotated(attempt, HttpResponse::rejects_api_key);
+        timers::timeout(timeout, response)
+            .await
+            .unwrap_or(Err(Loss::TimedOut))
+    }
+
+    /// Waits until the files contain different credentials.
+    pub(super) async fn wait_for_rotation(&self) {
+        let rejected = self.current.load_full();
+        while self.reload(&rejected).is_none() {
+            timers::sleep(FILE_POLL_INTERVAL).await;
         }
     }
 
-    fn with_api_key(&self, request: RequestBuilder) -> RequestBuilder {
-        request
-            .header(AUTHORIZATION, self.api_key.0.clone())
-            .header(SCOPES_HEADER.0, SCOPES_HEADER.1)
+    /// Repeats an attempt once if the API key or the node's certificate was rejected and the files
+    /// have changed. The node has not applied such a request.
+    async fn retry_if_rotated<T, F: Future<Output = Result<T, Loss>>>(
+        &self,
+        attempt: impl Fn(&Connector) -> F,
+        rejects_api_key: impl Fn(&T) -> bool,
+    ) -> Result<T, Loss> {
+        let used = self.current.load_full();
+        let result = attempt(&used).await;
+        let is_rejected = match &result {
+            Ok(response) => rejects_api_key(response),
+            Err(Loss::Tls(fault)) => !matches!(fault, TlsFault::Other(_)),
+            Err(_) => false,
+        };
+        if is_rejected && let Some(reloaded) = self.reload(&used) {
+            return attempt(&reloaded).await;
+        }
+        result
+    }
+
+    /// Returns a replacement for `rejected`, which a concurrent request may have already created.
+    fn reload(&self, rejected: &Connector) -> Option<Arc<Connector>> {
+        let mut current = self.current.load_full();
+        let credentials = self.files.read(&current.credentials);
+        if credentials != current.credentials {
+            current = Arc::new(Connector::new(credentials, &self.nodes).ok()?);
+            self.current.store(current.clone());
+        }
+        (current.credentials != rejected.credentials).then_some(current)
     }
 }
 
-async fn fetch_with_timeout(
-    request: RequestBuilder,
-    max_bytes: usize,
-    header_timeout: Duration,
-) -> Result<HttpResponse, Loss> {
-    timers::timeout(RESPONSE_TIMEOUT, fetch(request, max_bytes, header_timeout))
-        .await
-        .unwrap_or(Err(Loss::TimedOut))
-}
-
-pub(super) async fn fetch(
-    request: RequestBuilder,
-    max_bytes: usize,
-    header_timeout: Duration,
-) -> Result<HttpResponse, Loss> {
+async fn send(request: RequestBuilder, header_timeout: Duration) -> Result<Response, Loss> {
     let pending = request.header(CACHE_CONTROL, "no-cache, no-store").send();
-    let mut response = timers::timeout(header_timeout, pending)
+    timers::timeout(header_timeout, pending)
         .await
         .ok_or(Loss::TimedOut)?
-        .map_err(|error| classify_http_error(&error))?;
+        .map_err(|error| classify_http_error(&error))
+}
+
+async fn fetch_once(
+    request: RequestBuilder,
+    max_bytes: usize,
+    header_timeout: Duration,
+) -> Result<HttpResponse, Loss> {
+    let mut response = send(request, header_timeout).await?;
     let stale = response.headers().contains_key("Curfew-Stale");
     let position = response.headers().get("Curfew-Position");
     let position = position.and_then(|value| value.to_str().ok()?.parse().ok());

@@ -3,6 +3,7 @@
 
 mod connection;
 mod context;
+mod credentials;
 mod failover;
 mod http;
 mod jwks;
@@ -17,11 +18,12 @@ mod tls;
 mod url;
 mod wake_filter;
 
+use crate::StaleMode;
 use crate::state::VerifierState;
-use crate::{BuildError, StaleMode};
 use context::FollowerContext;
-pub(crate) use http::ApiKeyHeader;
-use http::HttpClient;
+pub use credentials::CredentialFiles;
+pub(crate) use credentials::{ApiKeyHeader, Credentials, Reload};
+pub(crate) use http::HttpClient;
 pub use http::HttpResponse;
 pub use node_client::{NodeClient, NodeRequest};
 pub use random::{jitter, nonce};
@@ -70,12 +72,10 @@ pub(crate) struct FollowerHandle {
 impl Follower {
     pub(crate) fn new(
         state: Arc<VerifierState>,
-        nodes: Vec<Arc<str>>,
-        api_key: ApiKeyHeader,
-        trust: &Trust,
+        http: HttpClient,
         stale: StaleMode,
-    ) -> Result<(FollowerHandle, Self), BuildError> {
-        let http = HttpClient::new(api_key, |client| trust.apply(client, &nodes))?;
+    ) -> (FollowerHandle, Self) {
+        let nodes = http.nodes.clone();
         let (ready, ready_rx) = watch::channel(false);
         let context = FollowerContext {
             state,
@@ -87,7 +87,7 @@ impl Follower {
         let (alive, alive_rx) = watch::channel(());
         let follower = Self {
             context,
-            nodes: nodes.into(),
+            nodes,
             stale,
             check_requests,
             alive: alive_rx,
@@ -97,7 +97,7 @@ impl Follower {
             ready: ready_rx,
             _alive: alive,
         };
-        Ok((handle, follower))
+        (handle, follower)
     }
 
     /// Follows the feed until the last clone of the verifier is dropped. To stop earlier, drop the

@@ -4,10 +4,14 @@ use crate::{BuildError, TlsFault};
 use reqwest::ClientBuilder;
 use std::sync::Arc;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct Trust(());
 
 impl Trust {
+    pub(super) fn parse(_: String) -> Option<Self> {
+        None
+    }
+
     pub(super) fn apply(
         &self,
         client: ClientBuilder,

@@ -1,10 +1,8 @@
 //! Single requests to a node's HTTP API. The caller implements failover and retries.
 
-use super::http::{ApiKeyHeader, HttpClient, HttpResponse, fetch};
-use super::timers;
-use super::tls::Trust;
+use super::http::{Connector, HttpClient, HttpResponse};
 use super::url::build_url;
-use crate::{BuildError, Loss};
+use crate::Loss;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +10,7 @@ const RESPONSE_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 /// An HTTP client for a cluster's nodes.
 pub struct NodeClient {
-    http: HttpClient,
-    nodes: Vec<Arc<str>>,
+    pub(crate) http: HttpClient,
 }
 
 /// A request to the HTTP API.
@@ -31,24 +28,17 @@ pub struct NodeRequest<'a> {
     pub header: Option<(&'static str, String)>,
     /// The version that the session must have, for a conditional write.
     pub if_match: Option<u64>,
+    /// Whether to write only if the resource does not exist yet.
+    pub if_absent: bool,
     /// The JSON body, or `Null` for none.
     pub body: serde_json::Value,
 }
 
 impl NodeClient {
-    pub(crate) fn new(
-        nodes: Vec<Arc<str>>,
-        api_key: ApiKeyHeader,
-        trust: &Trust,
-    ) -> Result<Self, BuildError> {
-        let http = HttpClient::new(api_key, |client| trust.apply(client, &nodes))?;
-        Ok(Self { http, nodes })
-    }
-
     /// Returns the addresses of the nodes. There is at least one.
     #[must_use]
     pub fn nodes(&self) -> &[Arc<str>] {
-        &self.nodes
+        &self.http.nodes
     }
 
     /// Sends a request, and returns the response regardless of its status.
@@ -59,20 +49,31 @@ impl NodeClient {
         timeout: Duration,
     ) -> Result<HttpResponse, Loss> {
         let url = build_url(node, request.path, request.query)?;
-        let method = request.method.parse().map_err(|_| Loss::Unreachable)?;
-        let mut builder = self.http.request(method, url, request.bearer);
-        if let Some((name, value)) = &request.header {
-            builder = builder.header(*name, value);
-        }
-        if let Some(version) = request.if_match {
-            builder = builder.header("if-match", format!("\"{version}\""));
-        }
-        if !request.body.is_null() {
-            builder = builder
-                .header("content-type", "application/json")
-                .body(request.body.to_string());
-        }
-        let response = timers::timeout(timeout, fetch(builder, RESPONSE_MAX_BYTES, timeout));
-        response.await.unwrap_or(Err(Loss::TimedOut))
+        let method: reqwest::Method = request.method.parse().map_err(|_| Loss::Unreachable)?;
+        let build = |http: &Connector| {
+            let builder = http.client.request(method.clone(), url.clone());
+            let mut builder = match request.bearer {
+                Some(token) => builder.bearer_auth(token),
+                None => http.with_api_key(builder),
+            };
+            if let Some((name, value)) = &request.header {
+                builder = builder.header(*name, value);
+            }
+            if let Some(version) = request.if_match {
+                builder = builder.header("if-match", format!("\"{version}\""));
+            }
+            if request.if_absent {
+                builder = builder.header("if-none-match", "*");
+            }
+            if !request.body.is_null() {
+                builder = builder
+                    .header("content-type", "application/json")
+                    .body(request.body.to_string());
+            }
+            builder
+        };
+        self.http
+            .fetch(build, RESPONSE_MAX_BYTES, timeout, timeout)
+            .await
     }
 }

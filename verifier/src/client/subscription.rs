@@ -64,7 +64,11 @@ pub(super) async fn follow_feed(
             .min(HEADER_TIMEOUT_MAX);
         let reason = subscription.follow_node(&node, &mut nodes).await;
         let failover_reason = subscription.handle_disconnect(node, reason);
-        timers::sleep(nodes.advance(failover_reason)).await;
+        let is_key_rejected = failover_reason == FailoverReason::ApiKeyRejected;
+        tokio::select! {
+            () = timers::sleep(nodes.advance(failover_reason)) => {}
+            () = subscription.context.http.wait_for_rotation(), if is_key_rejected => {}
+        }
     }
 }
 

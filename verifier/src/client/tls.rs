@@ -13,12 +13,17 @@ const NAMES_MAX: usize = 5;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The trusted CAs as PEM, or `None` to use the operating system's CAs.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct Trust(Option<Vec<u8>>);
 
 impl Trust {
     pub(crate) fn from_pem(ca_pem: Vec<u8>) -> Self {
         Self(Some(ca_pem))
+    }
+
+    /// Returns `None` if `ca_pem` has no usable certificate.
+    pub(super) fn parse(ca_pem: String) -> Option<Self> {
+        ca_certificates(ca_pem.as_bytes()).map(|_| Self::from_pem(ca_pem.into()))
     }
 
     pub(super) fn apply(

@@ -5,7 +5,8 @@
 //!
 //! The crypto provider is always specified explicitly. The process's default provider belongs to
 //! the service: using it once would lock in the choice, and it panics if the service has enabled a
-//! second provider.
+//! second provider. For the same reason, this crate enables no provider by default, and then calls
+//! aws-lc directly for every algorithm.
 
 use super::{Jws, JwsError};
 use aws_lc_rs::signature::{
@@ -13,7 +14,6 @@ use aws_lc_rs::signature::{
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, EllipticCurve, EllipticCurveKeyParameters, Jwk, KeyOperations,
     PublicKeyUse, RSAKeyParameters,
@@ -50,7 +50,7 @@ pub struct VerifyingKey {
 
 enum PublicKey {
     Rsa(ParsedPublicKey),
-    Other(DecodingKey),
+    Curve(ParsedPublicKey, DecodingKey),
 }
 
 impl VerifyingKey {
@@ -186,12 +186,34 @@ impl PublicKey {
     fn is_valid_signature(&self, alg: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Rsa(key) => key.verify_sig(message, signature).is_ok(),
-            // The `jsonwebtoken` verifier is not `Send` and only copies the key bytes, so it isn't
-            // worth caching.
-            Self::Other(key) => (DEFAULT_PROVIDER.verifier_factory)(&alg, key)
-                .is_ok_and(|verifier| verifier.verify(message, &signature.to_vec()).is_ok()),
+            Self::Curve(parsed, key) => {
+                let verify_directly = || parsed.verify_sig(message, signature).is_ok();
+                let is_valid = verify_with_provider(alg, key, message, signature)
+                    .unwrap_or_else(verify_directly);
+                // The workspace enables the provider, so apply the test vectors to both paths.
+                #[cfg(test)]
+                assert_eq!(is_valid, verify_directly());
+                is_valid
+            }
         }
     }
+}
+
+#[cfg(feature = "jsonwebtoken-aws-lc")]
+fn verify_with_provider(
+    alg: Algorithm,
+    key: &DecodingKey,
+    message: &[u8],
+    signature: &[u8],
+) -> Option<bool> {
+    // This verifier is not `Send` and only copies the key bytes, so it isn't worth caching.
+    let verifier = (jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER.verifier_factory)(&alg, key);
+    Some(verifier.is_ok_and(|verifier| verifier.verify(message, &signature.to_vec()).is_ok()))
+}
+
+#[cfg(not(feature = "jsonwebtoken-aws-lc"))]
+fn verify_with_provider(_: Algorithm, _: &DecodingKey, _: &[u8], _: &[u8]) -> Option<bool> {
+    None
 }
 
 /// Validates the key up front, because `jsonwebtoken` accepts any bytes and fails only on use.
@@ -200,8 +222,8 @@ fn validate_curve_key(
     bytes: &[u8],
     decoding_key: fn(&[u8]) -> DecodingKey,
 ) -> Result<PublicKey, JwkError> {
-    ParsedPublicKey::new(alg, bytes).map_err(|_| JwkError::Parameters)?;
-    Ok(PublicKey::Other(decoding_key(bytes)))
+    let parsed = ParsedPublicKey::new(alg, bytes).map_err(|_| JwkError::Parameters)?;
+    Ok(PublicKey::Curve(parsed, decoding_key(bytes)))
 }
 
 /// Parses an EC key as an uncompressed point (SEC 1 section 2.3.3).

@@ -21,7 +21,7 @@ use crate::{Verified, Verifier};
 use actix_web::body::{BoxBody, EitherBody, MessageBody};
 use actix_web::dev::{Payload, Service, ServiceRequest, ServiceResponse, Transform};
 use actix_web::http::StatusCode;
-use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName, HeaderValue};
+use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName, HeaderValue, VARY};
 use actix_web::{Error, FromRequest, HttpMessage as _, HttpRequest, HttpResponse, ResponseError};
 use std::fmt;
 use std::future::{Future, Ready, ready};
@@ -148,6 +148,7 @@ where
                             HeaderValue::from_static(value),
                         );
                     }
+                    merge_vary(headers);
                     Ok(response.map_into_left_body())
                 }
                 Err(rejection) => Ok(request
@@ -155,6 +156,18 @@ where
                     .map_into_right_body()),
             }
         })
+    }
+}
+
+/// Combines the `Vary` headers into one, because actix-cors discards all but the first.
+#[doc(hidden)]
+pub fn merge_vary(headers: &mut HeaderMap) {
+    if headers.get_all(VARY).len() > 1 {
+        let merged = Vec::from_iter(header_values(headers, VARY)).join(&b", "[..]);
+        headers.insert(
+            VARY,
+            merged.try_into().expect("each part is a header value"),
+        );
     }
 }
 

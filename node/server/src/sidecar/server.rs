@@ -90,7 +90,7 @@ fn start_verifier(settings: SidecarSettings) -> Result<Verifier, SidecarError> {
             builder.also_issuer(issuer)
         };
     }
-    Ok(builder.start()?)
+    Ok(builder.reload_from(settings.files).start()?)
 }
 
 fn listen(socket: TcpListener, state: &Arc<SidecarState>) -> std::io::Result<RunningServer> {

@@ -1,7 +1,7 @@
 //! The settings of the sidecar.
 
-use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
+use curfew_verifier::{CredentialFiles, StaleMode};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,6 +15,8 @@ pub struct SidecarSettings {
     pub api_key: String,
     /// Custom CA certificates for HTTPS nodes. `None` uses the system roots.
     pub ca_pem: Option<String>,
+    /// Provides a new API key or new CAs after a rejection.
+    pub files: CredentialFiles,
     /// The accepted `iss` values, matched exactly. Must not be empty.
     pub issuers: Vec<String>,
     /// The required `aud` of JWTs.
