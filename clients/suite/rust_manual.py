@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -19,6 +20,7 @@ PORT = next(free_ports())
 PAGE = (ROOT / "docs/use/rust.md").read_text().replace(":8080", f":{PORT}").replace("/path/to/curfew", f"'{ROOT}'")
 TARGET = ROOT / "target/applications/rust"
 BINARY = TARGET / "debug/shop"
+EXAMPLES = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/examples"
 CARGO = {"CARGO_TARGET_DIR": str(TARGET), "CARGO_PROFILE_DEV_DEBUG": "false", "CARGO_INCREMENTAL": "0"}
 
 
@@ -41,7 +43,13 @@ class Site(Nodes):
         self.application = Server([BINARY], self.variables, PORT, folder / "shop-rust.log")
         cleanup.callback(self.application.kill)
         self.application.wait_for("/me", 401)
+        self.program = self._program
         self.path = f"{self._program.parent}:{os.environ['PATH']}"
+
+    def start(self, command: list[str | Path], variables: dict[str, str], port: int) -> Server:
+        server = Server(command, variables, port, self.folder / f"shop-{port}.log")
+        self.cleanup.callback(server.kill)
+        return server
 
     def send(self, request: str, cookie: dict[str, str]) -> Response:
         """Returns the first response that isn't a 503."""
@@ -88,6 +96,61 @@ def loss_of_quorum_logs_nobody_out(site: Site) -> None:
     site.send("GET /me", cookie).expect(200)
 
 
+def visit_shop(shop: Server) -> None:
+    jar: dict[str, str] = {}
+
+    def browse(request: str) -> Response:
+        cookies = "; ".join(f"{name}={value}" for name, value in jar.items() if value)
+        response = shop.send(request, {"cookie": cookies, "accept": "text/html"})
+        jar.update({cookie.name: cookie.value for cookie in response.cookies})
+        return response
+
+    shop.wait_for("/", 200)
+    browse("POST /cart/7").expect(303)
+    assert browse("GET /").text == "Added to your cart\nCart: [7]\n"
+    login_page = browse("GET /admin?page=2").expect(303).headers["location"]
+    assert browse(f"POST {login_page}").headers["location"] == "/admin?page=2"
+    browse("GET /admin").expect(200)
+    assert browse("POST /login?next=//other.example").headers["location"] == "/"
+    assert browse("GET /").text == "\nCart: [7]\n"
+    browse("POST /logout").expect(303)
+    assert browse("GET /").text == "\nCart: []\n"
+
+
+def example_shops_keep_the_cart_until_logout(site: Site) -> None:
+    for name, port in zip(("actix_shop", "axum_shop"), site.ports, strict=False):
+        visit_shop(site.start([EXAMPLES / name], {**site.variables, "LISTEN": f"127.0.0.1:{port}"}, port))
+
+
+def key_and_ca_files_are_reloaded(site: Site) -> None:
+    variables = site.add_application("rotated")
+    key_file, ca_file = site.folder / "rotated.key", site.folder / "rotated.pem"
+    key_file.write_text(variables.pop("CURFEW_API_KEY"))
+    port, sidecar_port = next(site.ports), next(site.ports)
+    settings = {**variables, "CURFEW_KEY_FILE": str(key_file), "LISTEN": f"127.0.0.1:{port}"}
+    shop = site.start([EXAMPLES / "actix_shop"], settings, port)
+    visit_shop(shop)
+
+    other_ca = "openssl req -x509 -newkey ed25519 -nodes -keyout other.key -subj /CN=other -out"
+    run([*other_ca.split(), ca_file], site.folder)
+    options = f"--key-file {key_file.name} --ca-file {ca_file.name} --listen 127.0.0.1:{sidecar_port}"
+    sidecar = site.start([site.program, "verifier", *options.split()], variables, sidecar_port)
+    sidecar.wait_for("/readyz", 503)
+    shutil.copy(site.folder / variables["CURFEW_CA_FILE"], ca_file)
+    until("the sidecar trusts the new CA", lambda: sidecar.send("GET /readyz", {}).status == 200)
+
+    site.curfew("api-keys", "rotate", "rotated", "--overlap-seconds", "0", "--out", "next.key")
+    until("the old key is rejected", lambda: sidecar.send("GET /readyz", {}).status == 503)
+    (site.folder / "next.key").replace(key_file)
+    visit_shop(shop)
+    until("the sidecar uses the new key", lambda: sidecar.send("GET /readyz", {}).status == 200)
+
+
+def crate_selects_no_jsonwebtoken_provider(site: Site) -> None:
+    tree = run(["cargo", "tree", "--package", "jsonwebtoken", "--depth=0", "--format={p} {f}"], site.folder / "shop")
+    assert "jsonwebtoken" in tree and "aws_lc_rs" not in tree and "rust_crypto" not in tree, tree
+
+
 def crate_builds_from_its_package(site: Site) -> None:
     folder = site.folder / "from-package"
     (folder / ".cargo").mkdir(parents=True)
@@ -111,6 +174,9 @@ CHECKS = [
     startup_errors_identify_the_cause,
     logout_works_while_each_node_fails,
     loss_of_quorum_logs_nobody_out,
+    example_shops_keep_the_cart_until_logout,
+    key_and_ca_files_are_reloaded,
+    crate_selects_no_jsonwebtoken_provider,
     crate_builds_from_its_package,
     crate_builds_from_a_git_url,
 ]

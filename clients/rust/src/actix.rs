@@ -6,19 +6,20 @@
 
 pub use crate::web::body::WatchedBody;
 
-use crate::web::body::Chunk;
+use crate::web::body::{BodyKind, Chunk};
 use crate::web::request::{Request, copy_headers};
 use crate::web::response::Headers;
-use crate::{BoxFuture, Curfew, Error, OptionalUser, Session, User};
+use crate::{BoxFuture, Curfew, Error, OptionalUser, ReturnPath, Session, User};
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{Payload, Service, ServiceRequest, ServiceResponse, Transform};
 use actix_web::http::header::{CACHE_CONTROL, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{StatusCode, Version};
 use actix_web::web::Bytes;
 use actix_web::{FromRequest, HttpMessage as _, HttpRequest, HttpResponse, ResponseError};
+use curfew_verifier::middleware::actix::merge_vary;
 use std::borrow::Cow;
 use std::future::{Ready, ready};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::Context;
 
 impl Curfew {
@@ -68,7 +69,15 @@ where
     }
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let Curfew { checker, cookies } = self.0.clone();
+        let Curfew {
+            checker,
+            cookies,
+            site,
+        } = self.0.clone();
+        let redirects = site.as_ref().is_some_and(|site| {
+            let accept = request.headers().get("accept").map(AsRef::as_ref);
+            site.redirects(request.method().as_str(), accept)
+        });
         let headers = request
             .headers()
             .iter()
@@ -78,16 +87,28 @@ where
             is_safe: request.method().is_safe(),
             is_http_10: request.version() == Version::HTTP_10,
             is_callback: cookies.is_callback(request.path()),
+            page: request
+                .uri()
+                .path_and_query()
+                .filter(|_| redirects)
+                .map(ToString::to_string),
             peer: request.peer_addr().map(|address| address.ip()),
             headers: copy_headers(headers, request.uri().authority().map(AsRef::as_ref)),
         };
-        let session = Session::new(checker, cookies, copy);
+        let session = Session::new(checker, cookies, site, copy);
         request.extensions_mut().insert(session.clone());
         let response = self.1.call(request);
         Box::pin(async move {
-            let mut response = response.await?;
-            let user = session.finish(response.headers_mut());
-            Ok(response.map_body(|_, body| WatchedBody::new(body.boxed(), user)))
+            let mut response = session.run(pin!(response)).await?;
+            // The response contains the request, which has the second clone.
+            let user = session.finish(response.headers_mut(), 2);
+            let kind = match response.response().body().size() {
+                BodySize::Stream => {
+                    BodyKind::of_stream(|name| response.headers().get(name).map(AsRef::as_ref))
+                }
+                _ => BodyKind::Document,
+            };
+            Ok(response.map_body(|_, body| WatchedBody::new(body.boxed(), user, kind)))
         })
     }
 }
@@ -124,6 +145,15 @@ impl FromRequest for OptionalUser {
     }
 }
 
+impl FromRequest for ReturnPath {
+    type Error = Error;
+    type Future = Ready<Result<Self, Error>>;
+
+    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+        ready(Ok(Self::from_query(request.query_string())))
+    }
+}
+
 impl ResponseError for Error {
     fn status_code(&self) -> StatusCode {
         StatusCode::from_u16(self.status()).expect("the status is valid")
@@ -150,7 +180,11 @@ impl Headers for HeaderMap {
             Cow::Borrowed(text) => HeaderValue::from_static(text),
             Cow::Owned(text) => text.try_into().expect("the value is visible ASCII"),
         };
+        let name_count = self.len_keys();
         self.append(HeaderName::from_static(name), value);
+        if name == "vary" && self.len_keys() == name_count {
+            merge_vary(self);
+        }
     }
 
     fn delete(&mut self, name: &'static str) {
@@ -167,7 +201,7 @@ impl MessageBody for WatchedBody<BoxBody> {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Chunk<Bytes, Self::Error> {
         self.get_mut()
-            .poll_chunk(context, BoxBody::poll_next, Into::into)
+            .poll_chunk(context, BoxBody::poll_next, Bytes::from_static, Into::into)
     }
 
     fn try_into_bytes(mut self) -> Result<Bytes, Self> {

@@ -4,10 +4,10 @@
 #![doc = include_str!("../examples/axum_login.rs")]
 //! ```
 
-use crate::web::body::{Chunk, WatchedBody};
+use crate::web::body::{BodyKind, Chunk, WatchedBody};
 use crate::web::request::{Request, copy_headers};
 use crate::web::response::Headers;
-use crate::{BoxFuture, Curfew, Error, OptionalUser, Session, User};
+use crate::{BoxFuture, Curfew, Error, OptionalUser, ReturnPath, Session, User};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{ConnectInfo, FromRequestParts, OptionalFromRequestParts};
 use axum::http::{self, HeaderMap, StatusCode, Version, request::Parts};
@@ -15,7 +15,7 @@ use axum::response::{AppendHeaders, IntoResponse, Response};
 use http_body::{Frame, SizeHint};
 use std::borrow::Cow;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tower_layer::Layer;
 use tower_service::Service;
@@ -58,7 +58,15 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        let Curfew { checker, cookies } = self.0.clone();
+        let Curfew {
+            checker,
+            cookies,
+            site,
+        } = self.0.clone();
+        let redirects = site.as_ref().is_some_and(|site| {
+            let accept = request.headers().get("accept").map(AsRef::as_ref);
+            site.redirects(request.method().as_str(), accept)
+        });
         let uri = request.uri();
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         let headers = request
@@ -70,16 +78,25 @@ where
             is_safe: request.method().is_safe(),
             is_http_10: request.version() == Version::HTTP_10,
             is_callback: cookies.is_callback(uri.path()),
+            page: request
+                .uri()
+                .path_and_query()
+                .filter(|_| redirects)
+                .map(ToString::to_string),
             peer: peer.map(|address| address.ip()),
             headers: copy_headers(headers, uri.authority().map(AsRef::as_ref)),
         };
-        let session = Session::new(checker, cookies, copy);
+        let session = Session::new(checker, cookies, site, copy);
         request.extensions_mut().insert(session.clone());
         let response = self.1.call(request);
         Box::pin(async move {
-            let mut response = response.await?.into_response();
-            let user = session.finish(response.headers_mut());
-            Ok(response.map(|body| Body::new(WatchedBody::new(body, user))))
+            let mut response = session.run(pin!(response)).await?.into_response();
+            let user = session.finish(response.headers_mut(), 1);
+            let kind = match response.body().size_hint().exact() {
+                None => BodyKind::of_stream(|name| response.headers().get(name).map(AsRef::as_ref)),
+                Some(_) => BodyKind::Document,
+            };
+            Ok(response.map(|body| Body::new(WatchedBody::new(body, user, kind))))
         })
     }
 }
@@ -114,6 +131,14 @@ impl<S: Sync> FromRequestParts<S> for OptionalUser {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
         find_session(parts)?.user().await.map(Self)
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for ReturnPath {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
+        Ok(Self::from_query(parts.uri.query().unwrap_or_default()))
     }
 }
 
@@ -155,12 +180,16 @@ impl HttpBody for WatchedBody<Body> {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Chunk<Frame<Bytes>, axum::Error> {
-        self.get_mut()
-            .poll_chunk(context, Body::poll_frame, axum::Error::new)
+        self.get_mut().poll_chunk(
+            context,
+            Body::poll_frame,
+            |bytes| Frame::data(bytes.into()),
+            axum::Error::new,
+        )
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
+        !self.is_truncated && self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

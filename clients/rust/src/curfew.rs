@@ -3,6 +3,9 @@
 use crate::error::warn;
 use crate::identity::checker::Checker;
 use crate::web::cookie::CookiePolicy;
+use crate::web::proxies::TrustedProxies;
+use crate::web::redirect::LoginUrl;
+use crate::web::session::Site;
 use crate::{Client, CookieSettings, Error};
 use curfew_verifier::{Fact, Verifier};
 use std::fmt;
@@ -13,6 +16,7 @@ use std::sync::Arc;
 pub struct Curfew {
     pub(crate) checker: Arc<Checker>,
     pub(crate) cookies: Arc<CookiePolicy>,
+    pub(crate) site: Option<Arc<Site>>,
 }
 
 /// A [`Curfew`] that is not connected yet. To specify the connection settings in code, convert a
@@ -35,6 +39,24 @@ impl Curfew {
         Ok(Self { cookies, ..self })
     }
 
+    /// Redirects a browser to `url`, such as `/login`, when it opens a page that requires a
+    /// [`User`](crate::User). The login handler can take a [`ReturnPath`](crate::ReturnPath) to
+    /// send it back. Requests other than a `GET` for HTML still receive 401.
+    pub fn with_login_url(mut self, url: &str) -> Result<Self, Error> {
+        Arc::make_mut(self.site.get_or_insert_default()).login_url = Some(LoginUrl::parse(url)?);
+        Ok(self)
+    }
+
+    /// Trusts `X-Forwarded-For` from these addresses or networks, such as `10.0.0.0/8`, so that a
+    /// login records the client's address instead of the proxy's.
+    pub fn with_trusted_proxies(
+        mut self,
+        proxies: impl IntoIterator<Item: AsRef<str>>,
+    ) -> Result<Self, Error> {
+        Arc::make_mut(self.site.get_or_insert_default()).proxies = TrustedProxies::parse(proxies)?;
+        Ok(self)
+    }
+
     /// Returns the client, for operations such as revoking another user's sessions.
     #[must_use]
     pub fn client(&self) -> &Client {
@@ -52,6 +74,7 @@ impl Curfew {
         Self {
             checker: Arc::new(Checker::new(client, verifier)),
             cookies: Arc::new(cookies),
+            site: None,
         }
     }
 }

@@ -43,6 +43,8 @@ pub struct Error {
     message: String,
     /// Step-up parameters for `WWW-Authenticate` (RFC 9470).
     pub(crate) challenge: String,
+    /// The login page, if the response is a redirect.
+    pub(crate) location: Option<Box<str>>,
 }
 
 impl Error {
@@ -62,6 +64,7 @@ impl Error {
     #[must_use]
     pub fn status(&self) -> u16 {
         match self.kind {
+            _ if self.location.is_some() => 303,
             ErrorKind::LoginRequired | ErrorKind::StepUpRequired => 401,
             ErrorKind::Forbidden => 403,
             ErrorKind::NotFound => 404,
@@ -77,6 +80,7 @@ impl Error {
             code: code.to_owned(),
             message: message.to_string(),
             challenge: String::new(),
+            location: None,
         }
     }
 
@@ -86,6 +90,17 @@ impl Error {
 
     pub(crate) fn invalid_field(message: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Invalid, "invalid_field", message)
+    }
+
+    pub(crate) fn invalid_data(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Invalid, "session_data_invalid", message)
+    }
+
+    pub(crate) fn wrong_audience(actual: &[String]) -> Self {
+        let audience = actual.join(" or ");
+        Self::settings(format!(
+            "the session has a different audience; set CURFEW_AUDIENCE to {audience}"
+        ))
     }
 
     /// Drops a node's message, which describes only the last attempt and may deny any change.
@@ -118,12 +133,22 @@ impl Error {
         matches!(self.code(), "session_revoked" | "session_expired")
     }
 
+    /// Whether a write failed because its session has ended or was deleted.
+    pub(crate) fn is_session_gone(&self) -> bool {
+        matches!(self.code(), "session_ended" | "session_not_found")
+    }
+
     /// Returns the response's headers and body, which don't reveal addresses or settings.
     pub(crate) fn render(&self) -> (Vec<(&'static str, String)>, String) {
         let mut headers = vec![
             ("content-type", "application/problem+json".to_owned()),
             ("cache-control", "no-store".to_owned()),
         ];
+        headers.extend(
+            self.location
+                .as_deref()
+                .map(|url| ("location", url.to_owned())),
+        );
         let (code, detail) = match self.status() {
             401 => {
                 headers.push(("www-authenticate", self.www_authenticate()));

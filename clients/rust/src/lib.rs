@@ -22,6 +22,8 @@ pub use curfew_verifier as verifier;
 pub use error::{Error, ErrorKind};
 pub use identity::user::{Acr, OptionalUser, StepUp, User};
 pub use web::cookie::CookieSettings;
+pub use web::data::SessionData;
+pub use web::redirect::ReturnPath;
 pub use web::session::Session;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

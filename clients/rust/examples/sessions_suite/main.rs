@@ -1,6 +1,7 @@
 //! The application that `clients/suite` tests. Its arguments are `actix` or `axum`, and optionally
 //! `fake`.
 
+mod data;
 mod routes;
 
 use curfew_sessions::testing::Fake;

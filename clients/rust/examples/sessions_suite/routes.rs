@@ -32,6 +32,10 @@ struct Parameters {
     keep: u8,
     end: Option<String>,
     options: String,
+    steps: String,
+    remember: Option<u8>,
+    limit: Option<u32>,
+    seconds: u64,
 }
 
 /// The arguments of [`StepUp`]. In an ordinary application, the compiler checks them.
@@ -101,7 +105,12 @@ pub(crate) async fn open(
             if let Some(seconds) = parameters.ttl {
                 login = login.ttl(Duration::from_secs(seconds));
             }
-            session.login(login).await?;
+            if let Some(limit) = parameters.limit {
+                login = login.sessions_per_user_max(limit);
+            }
+            session
+                .login(login.remember(parameters.remember != Some(0)))
+                .await?;
             return Ok(text(&[PUBLIC, ("set-cookie", "theme=dark")], ""));
         }
         "/jwt" => {
@@ -109,6 +118,22 @@ pub(crate) async fn open(
                 &[],
                 session.user().await?.as_ref().map_or("", User::jwt),
             ));
+        }
+        "/data" => {
+            let results = crate::data::run(curfew, &session, &parameters.steps).await?;
+            return Ok(text(&[JSON], json!({"results": results})));
+        }
+        "/role" => {
+            let changed = curfew
+                .client()
+                .change_claims(&parameters.user, [("role", parameters.role)])
+                .await?;
+            return Ok(text(&[JSON], json!({"changed": changed})));
+        }
+        "/extend" => {
+            session
+                .extend(Duration::from_secs(parameters.seconds))
+                .await?
         }
         "/logout" => session.logout().await?,
         "/logout-everywhere" if parameters.keep == 1 => session.logout_others().await?,
@@ -124,19 +149,27 @@ pub(crate) async fn open(
             let options = serde_json::from_str::<GuardOptions>(&parameters.options);
             return Ok(text(&[], options.map_or("refused", |_| "made")));
         }
-        "/client" => {
-            let call: Value = serde_json::from_str(&body).expect("the suite sends JSON");
-            let [method, path] =
-                ["method", "path"].map(|name| call[name].as_str().unwrap_or_default());
-            let result: Value = curfew
-                .client()
-                .request(method, path, call["body"].clone())
-                .await?;
-            return Ok(text(&[JSON], result));
+        "/client" => return Ok(text(&[JSON], call_client(curfew, &body).await?)),
+        // Unlike `/client`, this reveals every error's code, for `rust_contract.py`.
+        "/outcome" => {
+            let describe = |error: Error| json!({"error": error.code(), "status": error.status()});
+            return Ok(text(
+                &[JSON],
+                call_client(curfew, &body).await.unwrap_or_else(describe),
+            ));
         }
         _ => return Ok(text(&[PUBLIC], "public")),
     }
     Ok(text(&[], ""))
+}
+
+async fn call_client(curfew: &Curfew, body: &str) -> Result<Value, Error> {
+    let call: Value = serde_json::from_str(body).expect("the suite sends JSON");
+    let [method, path] = ["method", "path"].map(|name| call[name].as_str().unwrap_or_default());
+    curfew
+        .client()
+        .request(method, path, call["body"].clone())
+        .await
 }
 
 /// Ignores the end of the session, so that only the middleware can end the stream.

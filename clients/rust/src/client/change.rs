@@ -39,6 +39,34 @@ impl Client {
         Err(Error::new(ErrorKind::Conflict, "version_mismatch", message))
     }
 
+    /// Replaces claims in all of a user's active sessions, like [`Change::claim`] with
+    /// [`Change::apply_now`], and returns the number of sessions. If it fails, call it again.
+    ///
+    /// Update your database first. Even then, a concurrent login that has already read the old
+    /// values keeps them if its session is created after this method lists the sessions.
+    pub async fn change_claims(
+        &self,
+        user_id: &str,
+        claims: impl IntoIterator<Item = (impl AsRef<str>, impl Into<Value>)>,
+    ) -> Result<u64, Error> {
+        let mut change = Change::new().apply_now();
+        for (name, value) in claims {
+            change = change.claim(name.as_ref(), value);
+        }
+        let mut changed = 0;
+        for session in self
+            .list_with(user_id, &[("consistency", "strict")])
+            .await?
+        {
+            match self.change(session.session_id, change.clone()).await {
+                Ok(_) => changed += 1,
+                Err(error) if error.is_session_gone() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(changed)
+    }
+
     async fn read_for_change(&self, path: &str) -> Result<Value, Error> {
         let mut request = new_request("GET", path, Value::Null);
         request.query = &[("consistency", "strict")];

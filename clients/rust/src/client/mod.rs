@@ -2,10 +2,13 @@
 
 mod breaker;
 mod change;
+pub(crate) mod data;
 mod requests;
 mod responses;
+mod runtime;
 pub(crate) mod transport;
 
+pub(crate) use requests::BROWSER_COOKIE;
 pub use requests::{Change, Login, Revoke};
 pub use responses::{Device, Factor, Revoked, Secret, SessionInfo, SessionResponse};
 
@@ -17,6 +20,7 @@ use serde_json::{Value, json};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use transport::{Access, Failover, Transport};
 
 pub(crate) const AUTHENTICATE_PATH: &str = "/v1/sessions/authenticate";
@@ -48,7 +52,7 @@ impl Client {
 
     /// Creates a client with the nodes, API key, and CAs in `settings`.
     pub fn new(settings: &curfew_verifier::Builder) -> Result<Self, Error> {
-        Ok(Self(Arc::new(Failover::new(settings.node_client()?))))
+        Ok(Self(Arc::new(Failover::new(settings.node_client()?)?)))
     }
 
     /// Creates a session. Only this response contains its session token.
@@ -80,6 +84,14 @@ impl Client {
 
     /// Returns a user's active sessions, oldest first.
     pub async fn list(&self, user_id: &str) -> Result<Vec<SessionInfo>, Error> {
+        self.list_with(user_id, &[]).await
+    }
+
+    async fn list_with(
+        &self,
+        user_id: &str,
+        options: &[(&str, &str)],
+    ) -> Result<Vec<SessionInfo>, Error> {
         #[derive(Deserialize)]
         struct Page {
             sessions: Vec<SessionInfo>,
@@ -94,6 +106,7 @@ impl Client {
                 ("status", "active"),
                 ("limit", "1000"),
             ];
+            query.extend_from_slice(options);
             query.extend(cursor.as_deref().map(|cursor| ("cursor", cursor)));
             let mut request = new_request("GET", "/v1/users/sessions", Value::Null);
             request.query = &query;
@@ -130,6 +143,14 @@ impl Client {
             }
         };
         self.send(new_request(method, path, body), access).await
+    }
+
+    /// Starts a task that keeps running if the calling worker blocks.
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.0.runtime().spawn(task)
     }
 
     pub(crate) async fn check(&self, body: Value) -> Result<SessionResponse, Error> {

@@ -5,6 +5,9 @@ use curfew_verifier::SessionId;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+/// The attribute that marks a session whose cookie ends with the browser.
+pub(crate) const BROWSER_COOKIE: (&str, &str) = ("cookie_lifetime", "browser");
+
 /// A session to create for a user whom you have authenticated.
 #[derive(Clone)]
 #[must_use]
@@ -46,6 +49,26 @@ impl Login {
     /// Sets the session's idle timeout, in whole seconds.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.0["idle_timeout_seconds"] = timeout.as_secs().into();
+        self
+    }
+
+    /// With `false`, the cookie ends when the browser closes, even after an extension or a step-up.
+    /// The session's lifetime doesn't change.
+    pub fn remember(mut self, remember: bool) -> Self {
+        let (name, value) = BROWSER_COOKIE;
+        if !remember {
+            return self.attribute(name, value);
+        }
+        if let Some(Value::Object(attributes)) = self.0.get_mut("attributes") {
+            attributes.remove(name);
+        }
+        self
+    }
+
+    /// Lowers the policy's limit on the user's concurrent sessions for this login. By default, the
+    /// oldest sessions are revoked.
+    pub fn sessions_per_user_max(mut self, limit: u32) -> Self {
+        self.0["sessions_per_user_max"] = limit.into();
         self
     }
 

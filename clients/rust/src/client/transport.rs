@@ -1,6 +1,7 @@
 //! Tries a call on each node in turn until one returns a result or the timeout expires.
 
 use super::breaker::Breaker;
+use super::runtime;
 use crate::{BoxFuture, Error, ErrorKind, lock};
 use curfew_verifier::clock::{Clock as _, SystemClock};
 use curfew_verifier::feed::Position;
@@ -9,6 +10,7 @@ use serde_json::Value;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// Reads don't need a leader, so they don't have to outlast an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,10 +31,14 @@ pub(crate) trait Transport: Send + Sync {
         request: NodeRequest<'a>,
         access: Access,
     ) -> BoxFuture<'a, Result<Value, Error>>;
+
+    /// Returns the runtime for background calls.
+    fn runtime(&self) -> Handle;
 }
 
 pub(super) struct Failover {
     http: NodeClient,
+    runtime: Handle,
     /// The index of the node to try first.
     preferred: AtomicUsize,
     /// The position of the latest write. Reads send it, so that they see that write on any node.
@@ -54,6 +60,10 @@ struct Call<'a> {
 }
 
 impl Transport for Failover {
+    fn runtime(&self) -> Handle {
+        self.runtime.clone()
+    }
+
     fn send<'a>(
         &'a self,
         mut request: NodeRequest<'a>,
@@ -73,7 +83,8 @@ impl Transport for Failover {
                 was_slow: true,
                 tls_failures: 0,
             };
-            self.retry(&mut call).await.map_err(|error| {
+            let result = runtime::with_runtime(&self.runtime, self.retry(&mut call)).await;
+            result.map_err(|error| {
                 if access == Access::Write && call.may_be_applied {
                     return error.into_outcome_unknown();
                 }
@@ -84,14 +95,15 @@ impl Transport for Failover {
 }
 
 impl Failover {
-    pub(super) fn new(http: NodeClient) -> Self {
-        Self {
+    pub(super) fn new(http: NodeClient) -> Result<Self, Error> {
+        Ok(Self {
             http,
+            runtime: runtime::shared()?,
             preferred: AtomicUsize::new(0),
             position: Mutex::default(),
             reads: Breaker::default(),
             writes: Breaker::default(),
-        }
+        })
     }
 
     async fn retry(&self, call: &mut Call<'_>) -> Result<Value, Error> {
@@ -134,7 +146,9 @@ impl Failover {
             }
             if now() + backoff >= deadline || (has_tried_all && probe.is_some()) {
                 // These calls wait for other machines, so they can fail while the rest succeed.
-                if !needs_confirmation && call.request.body["consistency"] != "strict" {
+                let is_strict = call.request.body["consistency"] == "strict"
+                    || call.request.query.contains(&("consistency", "strict"));
+                if !needs_confirmation && !is_strict {
                     breaker.record_failure(now(), call.was_slow, &error);
                 }
                 return Err(error);
@@ -196,7 +210,7 @@ impl Failover {
     }
 }
 
-fn parse_problem(status: u16, problem: &Value) -> Error {
+pub(crate) fn parse_problem(status: u16, problem: &Value) -> Error {
     // The code is copied to a response header.
     let is_code = |code: &&str| {
         code.bytes()

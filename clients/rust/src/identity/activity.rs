@@ -51,7 +51,7 @@ impl Checker {
             return;
         };
         let (checker, body) = (self.clone(), json!({"session_jwt": jwt.encoded}));
-        tokio::spawn(async move {
+        self.client.spawn(async move {
             let due_ms = match checker.client.check(body).await {
                 Ok(response) => schedule::next_touch_ms(&response.session),
                 Err(error) => {

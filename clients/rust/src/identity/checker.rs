@@ -74,8 +74,8 @@ impl Checker {
     }
 
     /// Checks a request's session token or JWT.
-    pub(crate) async fn check(self: &Arc<Self>, credential: &str) -> CheckResult {
-        self.check_for(credential, Trigger::Request).await
+    pub(crate) fn check(self: &Arc<Self>, credential: &str) -> impl Future<Output = CheckResult> {
+        self.check_for(credential, Trigger::Request)
     }
 
     pub(super) async fn check_for(
@@ -114,12 +114,9 @@ impl Checker {
 
     /// Caches the JWT that a node has returned for a login or a change.
     pub(crate) fn store(&self, token: &str, response: &SessionResponse) -> Result<Arc<Jwt>, Error> {
-        let jwt = self.decode(response).ok_or_else(|| {
-            let audience = response.session.audience.join(" or ");
-            Error::settings(format!(
-                "the session has a different audience; set CURFEW_AUDIENCE to {audience}"
-            ))
-        })?;
+        let jwt = self
+            .decode(response)
+            .ok_or_else(|| Error::wrong_audience(&response.session.audience))?;
         jwt.schedule(&response.session, Trigger::Request, self.now_ms());
         lock(&self.caches).insert_jwt(hash(token), &jwt);
         Ok(jwt)
@@ -226,7 +223,7 @@ impl Checker {
 
     fn renew_in_background(self: &Arc<Self>, token: &str, jwt: Option<Arc<Jwt>>, trigger: Trigger) {
         let (checker, token) = (self.clone(), token.to_owned());
-        tokio::spawn(async move {
+        self.client.spawn(async move {
             if let Err(error) = checker.renew_shared(&token, trigger).await {
                 log::debug!(target: "curfew_sessions", "cannot renew a JWT: {error}");
                 if let Some(jwt) = jwt {
@@ -240,7 +237,7 @@ impl Checker {
     /// not being polled, as happens to a stream with a slow client.
     async fn ask_node(self: &Arc<Self>, credential: &str, trigger: Trigger) -> CheckResult {
         let (checker, credential) = (self.clone(), credential.to_owned());
-        let task = tokio::spawn(async move {
+        let task = self.client.spawn(async move {
             let result = if is_session_token(&credential) {
                 checker.renew_shared(&credential, trigger).await
             } else {

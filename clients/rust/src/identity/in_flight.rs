@@ -28,7 +28,7 @@ impl Checker {
             .as_ref()
             .is_none_or(JoinHandle::is_finished)
         {
-            in_flight.sweeper = Some(tokio::spawn(sweep(Arc::downgrade(self))));
+            in_flight.sweeper = Some(self.client.spawn(sweep(Arc::downgrade(self))));
         }
     }
 }

@@ -1,42 +1,29 @@
 //! The routes of the application API that the fake implements.
 
 use super::issuer::Issuer;
-use crate::identity::jwt::Jwt;
+use super::record::{JWT_TTL_SECONDS, Record, merge};
+use super::validation::{
+    AUTHENTICATE_FIELDS, CHANGE_FIELDS, LOGIN_FIELDS, REVOKE_FIELDS, check_body, check_credential,
+    check_data, check_field, problem,
+};
+use crate::Error;
 use crate::web::session::NEW_LOGIN_REASON;
-use crate::{Error, ErrorKind};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use curfew_verifier::memory::{Change, Revocation, Scope};
 use curfew_verifier::{NodeRequest, SessionId, nonce};
 use serde_json::{Value, json};
 
-const JWT_TTL_SECONDS: u64 = 300;
+const ANONYMOUS_TTL_SECONDS: u64 = 14 * 86_400;
 const SESSION_TTL_SECONDS: u64 = 30 * 86_400;
 const RETENTION_MS: u64 = 2 * JWT_TTL_SECONDS * 1000;
-const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
-    exp iat iss jti may_act nbf rev sid status sub sub_id";
-/// The combinations of factors that reach each level under the default policy.
-const LEVELS: [(&str, &str); 2] = [
-    ("aal3", "hwk+pin hwk+user pwd+hwk"),
-    ("aal2", "mfa pwd+otp pwd+sms pwd+swk swk+pin swk+user"),
-];
 
 pub(super) struct Cluster {
     pub(super) issuer: Issuer,
     pub(super) calls: u64,
+    pub(super) ttl_max_seconds: u64,
     audience: String,
     sessions: Vec<Record>,
-}
-
-struct Record {
-    id: SessionId,
-    token: String,
-    /// Tokens that a step-up has replaced. They can only revoke the session.
-    replaced_tokens: Vec<String>,
-    /// The fields that the API returns unchanged.
-    fields: Value,
-    /// Each method, and when it was verified.
-    factors: Vec<(Value, u64)>,
-    expires_at: u64,
-    last_change: u64,
 }
 
 impl Cluster {
@@ -44,6 +31,7 @@ impl Cluster {
         Self {
             issuer: Issuer::new(audience),
             calls: 0,
+            ttl_max_seconds: SESSION_TTL_SECONDS,
             audience: audience.to_owned(),
             sessions: Vec::new(),
         }
@@ -55,29 +43,46 @@ impl Cluster {
             return Err(Error::unavailable("the fake is simulating an outage"));
         }
         let body = &request.body;
-        check_claims(body)?;
         let bearer = json!({"session_token": request.bearer});
         let path: Vec<_> = request.path.split('/').skip(2).collect();
         Ok(match (request.method, &path[..]) {
-            ("POST", ["sessions"]) => self.start(body),
+            ("POST", ["sessions"]) => self.start(body)?,
             ("POST", ["sessions", "authenticate"]) => {
+                check_body(body, AUTHENTICATE_FIELDS, self.ttl_max_seconds)?;
+                check_credential(body)?;
                 self.authenticate(self.find_active(body)?, body)
             }
-            ("POST", ["sessions", "revoke"]) => self.revoke(&self.with_current_token(body)),
+            ("POST", ["sessions", "revoke"]) => {
+                check_body(body, REVOKE_FIELDS, self.ttl_max_seconds)?;
+                if body["except_session_id"].is_string() && body["user_id"].is_null() {
+                    return Err(Error::invalid_field("except_session_id requires user_id"));
+                }
+                check_credential(&json!({"session_jwt": body["session_jwt"]}))
+                    .map_err(Error::invalid_field)?;
+                self.revoke(&self.with_current_token(body))
+            }
             ("POST", ["sessions", "explain"]) => self.describe(self.find(body)?),
             ("GET", ["sessions", id]) => {
                 json!({"session": self.describe(self.find(&json!({"session_id": id}))?)})
             }
-            ("PATCH", ["sessions", id]) => {
-                self.change(self.find_active(&json!({"session_id": id}))?, body)
+            ("PATCH", ["sessions", id]) => self.change(self.find_writable(id)?, request)?,
+            ("PUT", ["sessions", id, "data"]) => {
+                self.store_data(self.find_writable(id)?, request)?
             }
             ("GET", ["users", "sessions"]) => {
                 let user_id = request.query.iter().find(|pair| pair.0 == "user_id");
-                json!({"sessions": self.list(&json!(user_id.map(|pair| pair.1)), None)})
+                let selector = json!({"user_id": user_id.map(|pair| pair.1)});
+                let sessions = self
+                    .select_active(&selector)
+                    .map(|index| self.describe(index));
+                json!({"sessions": Value::from_iter(sessions)})
             }
             ("GET", ["devices"]) => {
                 let current = self.find_active(&bearer)?;
-                json!({"devices": self.list(&self.sessions[current].fields["user_id"], Some(current))})
+                let selector = json!({"user_id": self.sessions[current].fields["user_id"]});
+                let describe =
+                    |index: usize| self.sessions[index].describe_device(index == current);
+                json!({"devices": Value::from_iter(self.select_active(&selector).rev().map(describe))})
             }
             ("POST", ["devices", "end"]) => {
                 let user_id = &self.sessions[self.find_active(&bearer)?].fields["user_id"];
@@ -87,28 +92,75 @@ impl Cluster {
         })
     }
 
-    pub(super) fn start(&mut self, body: &Value) -> Value {
-        self.revoke(&json!({"session_token": body["replaces_token"], "reason": NEW_LOGIN_REASON}));
+    pub(super) fn start(&mut self, body: &Value) -> Result<Value, Error> {
+        check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
+        let data = self.initial_data(body)?;
+        self.revoke_predecessors(body);
         let now = self.issuer.now_seconds();
         let index = self.sessions.len();
-        let id = SessionId((index as u128).to_be_bytes());
-        let factors = body["factors"].as_array().into_iter().flatten();
-        self.sessions.push(Record {
-            id,
+        let mut ttl = body["ttl_seconds"]
+            .as_u64()
+            .unwrap_or(SESSION_TTL_SECONDS.min(self.ttl_max_seconds));
+        if body["user_id"].is_null() {
+            ttl = ttl.min(ANONYMOUS_TTL_SECONDS);
+        }
+        let object = |name: &str| body[name].as_object().cloned().unwrap_or_default();
+        let mut record = Record {
+            id: SessionId((index as u128).to_be_bytes()),
             token: format!("cft_{}", nonce()),
             replaced_tokens: Vec::new(),
             fields: json!({
-                "session_id": id.to_string(), "user_id": body["user_id"], "claims": {}, "attributes": {},
-                "audience": body.get("audience").unwrap_or(&json!([self.audience])),
-                "started_at": format_time(now),
+                "user_id": body["user_id"], "claims": object("claims"), "attributes": object("attributes"),
+                "audience": body.get("audience").unwrap_or(&json!([self.audience])), "rotation": false,
             }),
-            factors: factors.map(|factor| (factor["method"].clone(), now)).collect(),
-            expires_at: now.saturating_add(body["ttl_seconds"].as_u64().unwrap_or(SESSION_TTL_SECONDS)),
+            factors: Vec::new(),
+            started_at: now,
+            last_seen_at: now,
+            expires_at: now.saturating_add(ttl),
+            idle_timeout: body["idle_timeout_seconds"].as_u64(),
+            version: 1,
             last_change: 0,
-        });
-        let mut response = self.change(index, body);
+            is_deleted: false,
+            data: data.map(|data| (data, 1)),
+        };
+        for factor in body["factors"].as_array().into_iter().flatten() {
+            record.add_factor(factor, now);
+        }
+        self.sessions.push(record);
+        let mut response = self.authenticate(index, body);
         response["session_token"] = json!(self.sessions[index].token);
-        response
+        Ok(response)
+    }
+
+    fn initial_data(&self, body: &Value) -> Result<Option<Vec<u8>>, Error> {
+        if body["visitor_token"].is_string() && body["replaces_token"].is_string() {
+            return Err(Error::invalid_field(
+                "visitor_token cannot be combined with replaces_token",
+            ));
+        }
+        let previous = self.find_anonymous(body);
+        let Some(encoded) = body["data"].as_str() else {
+            return Ok(previous.and_then(|index| Some(self.sessions[index].data.clone()?.0)));
+        };
+        let data = STANDARD
+            .decode(encoded)
+            .map_err(|_| Error::invalid_field("data must be Base64"))?;
+        check_data(&data).map_err(Error::invalid_field)?;
+        Ok(Some(data))
+    }
+
+    /// Revokes the sessions that a login replaces or evicts.
+    fn revoke_predecessors(&mut self, body: &Value) {
+        self.revoke(&json!({"session_token": body["replaces_token"], "reason": NEW_LOGIN_REASON}));
+        if let Some(index) = self.find_anonymous(body) {
+            self.sessions[index].is_deleted = true;
+        }
+        if let Some(limit) = body["sessions_per_user_max"].as_u64() {
+            let active = Vec::from_iter(self.select_active(&json!({"user_id": body["user_id"]})));
+            for index in active.into_iter().rev().skip(limit as usize - 1) {
+                self.revoke(&json!({"session_token": self.sessions[index].token}));
+            }
+        }
     }
 
     fn authenticate(&mut self, index: usize, body: &Value) -> Value {
@@ -116,31 +168,44 @@ impl Cluster {
         let record = &mut self.sessions[index];
         let extension = body["extend_seconds"].as_u64().unwrap_or(0);
         record.expires_at = record.expires_at.max(now.saturating_add(extension));
-        let methods: Vec<_> = record.factors.iter().map(|factor| &factor.0).collect();
-        let is_met = |set: &str| {
-            set.split('+')
-                .all(|method| methods.contains(&&json!(method)))
-        };
-        let level = LEVELS.iter().find(|level| level.1.split(' ').any(is_met));
-        let mut claims = record.fields["claims"].clone();
-        let standard_claims = json!({
-            "sub": record.fields["user_id"], "aud": record.fields["audience"], "client_id": "fake",
-            "sid": record.id.to_string(), "jti": nonce(), "rev": 1, "curfew_change": record.last_change,
-            "iat": now, "exp": record.expires_at.min(now + JWT_TTL_SECONDS),
-            "amr": methods, "acr": level.map_or("aal1", |level| level.0),
-            "auth_time": record.factors.last().map(|factor| factor.1),
-        });
-        merge(&mut claims, &standard_claims);
-        json!({"session": self.describe(index), "session_jwt": self.issuer.sign(claims)})
+        if body["touch"] != false {
+            record.last_seen_at = now;
+        }
+        let mut response = json!({"session": record.describe(now)});
+        if !record.is_anonymous() {
+            response["session_jwt"] = self.issuer.sign(record.jwt_claims(now)).into();
+        }
+        if let Some((data, version)) = record.data.as_ref().filter(|_| body["with_data"] == true) {
+            response["data"] = STANDARD.encode(data).into();
+            response["data_version"] = json!(version);
+        }
+        response
     }
 
-    fn change(&mut self, index: usize, body: &Value) -> Value {
+    fn store_data(&mut self, index: usize, request: &NodeRequest<'_>) -> Result<Value, Error> {
+        let data = request.body.to_string().into_bytes();
+        check_data(&data)?;
+        let stored = &mut self.sessions[index].data;
+        let version = stored.as_ref().map(|(_, version)| *version);
+        check_version(request, version)?;
+        *stored = Some((data, version.unwrap_or(0) + 1));
+        Ok(Value::Null)
+    }
+
+    fn change(&mut self, index: usize, request: &NodeRequest<'_>) -> Result<Value, Error> {
+        let (body, now) = (&request.body, self.issuer.now_seconds());
+        check_body(body, CHANGE_FIELDS, self.ttl_max_seconds)?;
         let record = &mut self.sessions[index];
+        check_version(request, Some(record.version))?;
+        let mut fields = record.fields.clone();
         for name in ["claims", "attributes"] {
             if body[name].is_object() {
-                merge(&mut record.fields[name], &body[name]);
+                merge(&mut fields[name], &body[name]);
+                check_field(name, &fields[name])?;
             }
         }
+        record.fields = fields;
+        record.version += 1;
         if body["apply"] == "now" {
             record.last_change += 1;
             let change = Change {
@@ -153,16 +218,13 @@ impl Cluster {
                 .expect("tests don't fill the verifier");
         }
         let new_token = body.get("add_factor").map(|factor| {
-            record
-                .factors
-                .push((factor["method"].clone(), self.issuer.now_seconds()));
+            record.add_factor(factor, now);
+            record.last_seen_at = now;
             record.replaced_tokens.push(record.token.clone());
             record.token = format!("cft_{}", nonce());
             record.token.clone()
         });
-        let mut response = self.authenticate(index, body);
-        response["session_token"] = json!(new_token);
-        response
+        Ok(json!({"session": record.describe(now), "session_token": new_token}))
     }
 
     /// Substitutes the session's current token for one that a step-up has replaced.
@@ -191,43 +253,26 @@ impl Cluster {
             core.remember(&[revocation], core.reading())
                 .expect("tests don't fill the verifier");
         }
-        json!({"revoked": selected.len()})
-    }
-
-    fn list(&self, user_id: &Value, current: Option<usize>) -> Vec<Value> {
-        let describe = |index| {
-            let mut session = self.describe(index);
-            session["current"] = json!(Some(index) == current);
-            session
-        };
-        self.select_active(&json!({"user_id": user_id}))
-            .map(describe)
-            .collect()
+        let mut response = json!({"revoked": selected.len()});
+        if body["confirm"] == "everywhere" {
+            response["confirmed"] = json!({
+                "early": true, "elapsed_us": 0, "unbounded": [], "waited_for": [],
+                "nodes": {"total": 1, "acked": 1, "lease_expired": 0},
+                "verifiers": {"total": 1, "acked": 1, "lease_expired": 0, "unbounded": 0},
+            });
+        }
+        response
     }
 
     fn describe(&self, index: usize) -> Value {
-        let record = &self.sessions[index];
-        let mut session = record.fields.clone();
-        session["status"] = self.status(index).into();
-        session["last_seen_at"] = format_time(self.issuer.now_seconds());
-        session["expires_at"] = format_time(record.expires_at);
-        session["factors"] = record
-            .factors
-            .iter()
-            .map(|(method, at)| json!({"method": method, "at": format_time(*at)}))
-            .collect();
-        session
+        self.sessions[index].describe(self.issuer.now_seconds())
     }
 
     fn status(&self, index: usize) -> &'static str {
-        match &self.sessions[index] {
-            record if record.fields["revoked"].is_object() => "revoked",
-            record if record.expires_at <= self.issuer.now_seconds() => "expired",
-            _ => "active",
-        }
+        self.sessions[index].status(self.issuer.now_seconds())
     }
 
-    fn select_active(&self, selector: &Value) -> impl Iterator<Item = usize> {
+    fn select_active(&self, selector: &Value) -> impl DoubleEndedIterator<Item = usize> {
         (0..self.sessions.len()).filter(|&index| {
             self.sessions[index].matches(selector) && self.status(index) == "active"
         })
@@ -238,13 +283,21 @@ impl Cluster {
             .sessions
             .iter()
             .position(|record| record.matches(selector));
-        index.ok_or_else(|| {
-            Error::new(
-                ErrorKind::NotFound,
-                "session_not_found",
-                "the session does not exist",
-            )
-        })
+        index.ok_or_else(|| problem(404, "session_not_found", "the session does not exist"))
+    }
+
+    fn find_anonymous(&self, login: &Value) -> Option<usize> {
+        let index = self
+            .find_active(&json!({"session_token": login["visitor_token"]}))
+            .ok()?;
+        self.sessions[index].is_anonymous().then_some(index)
+    }
+
+    fn find_writable(&self, id: &str) -> Result<usize, Error> {
+        match self.find(&json!({"session_id": id}))? {
+            index if self.status(index) == "active" => Ok(index),
+            _ => Err(problem(409, "session_ended", "the session has ended")),
+        }
     }
 
     fn find_active(&self, selector: &Value) -> Result<usize, Error> {
@@ -252,8 +305,8 @@ impl Cluster {
             let status = self
                 .find(selector)
                 .map_or("not_found", |index| self.status(index));
-            Error::new(
-                ErrorKind::LoginRequired,
+            problem(
+                401,
                 &format!("session_{status}"),
                 "the session is not active",
             )
@@ -261,54 +314,9 @@ impl Cluster {
     }
 }
 
-impl Record {
-    /// Whether `selector` has at least one condition, and the session meets all of them.
-    fn matches(&self, selector: &Value) -> bool {
-        let is_own_jwt = |jwt| {
-            Jwt::decode_unverified(jwt, None).is_some_and(|jwt| jwt.claims.session_id == self.id)
-        };
-        let conditions = [
-            selector["session_token"]
-                .as_str()
-                .map(|token| token == self.token),
-            selector["session_jwt"].as_str().map(is_own_jwt),
-            selector["user_id"]
-                .as_str()
-                .map(|id| self.fields["user_id"] == id),
-            selector["session_id"]
-                .as_str()
-                .map(|id| id.parse() == Ok(self.id)),
-            selector["except_session_id"]
-                .as_str()
-                .map(|id| id.parse() != Ok(self.id)),
-        ];
-        conditions.contains(&Some(true)) && !conditions.contains(&Some(false))
+fn check_version(request: &NodeRequest<'_>, current: Option<u64>) -> Result<(), Error> {
+    if (request.if_absent || request.if_match.is_some()) && request.if_match != current {
+        return Err(problem(412, "version_mismatch", "the version has changed"));
     }
-}
-
-pub(super) fn check_claims(body: &Value) -> Result<(), Error> {
-    let is_set = |name: &&str| !body["claims"][name].is_null();
-    match RESERVED_CLAIMS.split(' ').find(is_set) {
-        Some(name) => Err(Error::invalid_field(format!(
-            "the claim {name} is reserved; use another name"
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Applies a merge patch (RFC 7396).
-fn merge(target: &mut Value, patch: &Value) {
-    let (Some(fields), Some(changes)) = (target.as_object_mut(), patch.as_object()) else {
-        *target = patch.clone();
-        return;
-    };
-    for (name, value) in changes {
-        merge(fields.entry(name).or_insert(Value::Null), value);
-    }
-    fields.retain(|_, value| !value.is_null());
-}
-
-fn format_time(seconds: u64) -> Value {
-    let time = jiff::Timestamp::from_second(seconds.try_into().unwrap_or(i64::MAX));
-    time.unwrap_or(jiff::Timestamp::MAX).to_string().into()
+    Ok(())
 }

@@ -2,6 +2,8 @@
 
 mod cluster;
 mod issuer;
+mod record;
+mod validation;
 
 use crate::client::transport::{Access, Transport};
 use crate::{BoxFuture, Client, Curfew, Error, Login, lock};
@@ -10,11 +12,12 @@ use curfew_verifier::NodeRequest;
 use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// A fake cluster. It signs real JWTs, so your tests run the real middleware and verifier.
 ///
-/// Its clock stands still until you call [`advance`](Self::advance). It doesn't enforce limits or
-/// idle timeouts, and it doesn't notify `Verifier::watch`.
+/// Its clock stands still until you call [`advance`](Self::advance). It applies the default policy,
+/// but it doesn't check ID tokens, name devices, or notify `Verifier::watch`.
 ///
 /// ```
 /// use actix_web::{App, test, web};
@@ -63,11 +66,12 @@ impl Fake {
     /// Creates a session, and returns the name and value of a header that authenticates with it.
     ///
     /// # Panics
-    /// Fails the test if the login has a reserved claim, such as `sub`.
+    /// Fails the test if a node would reject the login, for example for a reserved claim.
     #[must_use]
     pub fn login(&self, login: Login) -> (&'static str, String) {
-        cluster::check_claims(&login.0).expect("a node would reject this login");
-        let response = lock(&self.cluster).start(&login.0);
+        let response = lock(&self.cluster)
+            .start(&login.0)
+            .expect("a node would reject this login");
         let token = response["session_token"].as_str().unwrap_or_default();
         ("authorization", format!("Bearer {token}"))
     }
@@ -75,6 +79,11 @@ impl Fake {
     /// Moves the clock forward, so that JWTs and sessions expire and factors age.
     pub fn advance(&self, duration: Duration) {
         lock(&self.cluster).issuer.advance(duration);
+    }
+
+    /// Sets the policy's `session_ttl_max_seconds`, which is 30 days by default.
+    pub fn set_ttl_max(&self, ttl: Duration) {
+        lock(&self.cluster).ttl_max_seconds = ttl.as_secs();
     }
 
     /// Starts or ends an outage. This advances the clock by two seconds.
@@ -97,6 +106,10 @@ impl Default for Fake {
 }
 
 impl Transport for Mutex<Cluster> {
+    fn runtime(&self) -> Handle {
+        Handle::current()
+    }
+
     fn send<'a>(
         &'a self,
         request: NodeRequest<'a>,

@@ -2,7 +2,7 @@
 
 use super::request::{Environment, Request};
 use crate::Error;
-use crate::client::SessionInfo;
+use crate::client::{BROWSER_COOKIE, SessionInfo};
 use crate::identity::checker::is_session_token;
 use curfew_verifier::middleware::{Carrier, CrossSite};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const COOKIES_MAX: usize = 4;
 const HOST_NAME: &str = "__Host-session";
 const DOMAIN_NAME: &str = "__Secure-session";
+const ANONYMOUS_SUFFIX: &str = "-anonymous";
+
+#[derive(Clone, Copy)]
+pub(super) enum CookieKind {
+    Login,
+    Anonymous,
+}
 
 /// Settings for the session cookie and for cross-site request protection.
 ///
@@ -29,6 +36,7 @@ pub struct CookieSettings {
     domain: Option<String>,
     secure: Option<bool>,
     same_site_none: Option<bool>,
+    same_site_strict: bool,
     trusted_origins: Vec<String>,
     cross_site_paths: Vec<String>,
 }
@@ -61,6 +69,13 @@ impl CookieSettings {
     /// on another site.
     pub fn same_site_none(mut self, is_none: bool) -> Self {
         self.same_site_none = Some(is_none);
+        self
+    }
+
+    /// Selects `SameSite=Strict`. A browser that arrives from another site, including your identity
+    /// provider, then has no login and no session data on its first page.
+    pub fn same_site_strict(mut self, is_strict: bool) -> Self {
+        self.same_site_strict = is_strict;
         self
     }
 
@@ -99,6 +114,8 @@ impl CookieSettings {
             && (name.starts_with("__") || self.same_site_none == Some(true))
         {
             "a cookie must be secure if it has SameSite=None or a prefix such as __Host-"
+        } else if self.same_site_strict && self.same_site_none == Some(true) {
+            "a cookie cannot have both SameSite=Strict and SameSite=None"
         } else if !self.cross_site_paths.iter().all(is_path) {
             "a cross-site path must have the form /callback"
         } else {
@@ -136,12 +153,15 @@ impl CookiePolicy {
 
     /// Returns the name and token of each session cookie in the request.
     pub(super) fn find<'a>(&self, request: &'a Request) -> Vec<(&'a str, &'a str)> {
-        find_tokens(request, |name| {
-            name == self.name(false)
-                || (name == self.name(true)
-                    && self.settings.secure.is_none()
-                    && request.is_plain_loopback())
-        })
+        find_tokens(request, |name| self.is_own_name(request, name))
+    }
+
+    pub(super) fn find_anonymous<'a>(&self, request: &'a Request) -> Option<(&'a str, &'a str)> {
+        let has_name = |name: &str| {
+            name.strip_suffix(ANONYMOUS_SUFFIX)
+                .is_some_and(|name| self.is_own_name(request, name))
+        };
+        find_tokens(request, has_name).first().copied()
     }
 
     /// Also returns the cookies from before `domain` was set or removed, whose sessions would
@@ -159,10 +179,12 @@ impl CookiePolicy {
         .concat()
     }
 
-    /// Returns a `Set-Cookie` value that expires with the session, regardless of the local clock.
+    /// Returns a `Set-Cookie` value that expires with the browser or with the session, regardless
+    /// of the local clock.
     pub(super) fn issue(
         &self,
         request: &Request,
+        kind: CookieKind,
         token: &str,
         session: &SessionInfo,
     ) -> Result<String, Error> {
@@ -175,9 +197,23 @@ impl CookiePolicy {
         if !is_session_token(token) {
             return Err(Error::settings("the node returned no session token"));
         }
-        self.issued.fetch_add(1, Ordering::Relaxed);
-        let name = self.name(self.environment(request) == Environment::Development);
-        Ok(self.format(request, name, token, max_age.max(1)))
+        let mut name = self
+            .name(self.environment(request) == Environment::Development)
+            .to_owned();
+        match kind {
+            CookieKind::Login => {
+                self.issued.fetch_add(1, Ordering::Relaxed);
+            }
+            CookieKind::Anonymous => name.push_str(ANONYMOUS_SUFFIX),
+        }
+        let lifetime = session.attributes.get(BROWSER_COOKIE.0);
+        let is_persistent = lifetime.is_none_or(|value| value != BROWSER_COOKIE.1);
+        Ok(self.format(
+            request,
+            &name,
+            token,
+            is_persistent.then_some(max_age.max(1)),
+        ))
     }
 
     pub(super) fn issued_count(&self) -> u64 {
@@ -186,7 +222,11 @@ impl CookiePolicy {
 
     /// Returns a `Set-Cookie` value that deletes the request's cookie, if it has one.
     pub(super) fn delete(&self, request: &Request) -> Option<String> {
-        Some(self.format(request, self.find(request).first()?.0, "", 0))
+        Some(self.format(request, self.find(request).first()?.0, "", Some(0)))
+    }
+
+    pub(super) fn delete_anonymous(&self, request: &Request) -> Option<String> {
+        Some(self.format(request, self.find_anonymous(request)?.0, "", Some(0)))
     }
 
     /// Whether this is a state-changing request or a WebSocket handshake from an untrusted origin.
@@ -216,6 +256,13 @@ impl CookiePolicy {
         is_cross_site && !is_link && !trusted.iter().any(is_source)
     }
 
+    fn is_own_name(&self, request: &Request, name: &str) -> bool {
+        name == self.name(false)
+            || (name == self.name(true)
+                && self.settings.secure.is_none()
+                && request.is_plain_loopback())
+    }
+
     fn name(&self, is_development: bool) -> &str {
         match &self.settings.name {
             Some(name) => name,
@@ -232,7 +279,7 @@ impl CookiePolicy {
         }
     }
 
-    fn format(&self, request: &Request, name: &str, value: &str, max_age: i64) -> String {
+    fn format(&self, request: &Request, name: &str, value: &str, max_age: Option<i64>) -> String {
         let environment = self.environment(request);
         let may_be_production = environment != Environment::Development;
         let is_secure = self
@@ -247,11 +294,16 @@ impl CookiePolicy {
         let is_cross_site =
             may_be_production && self.settings.same_site_none.unwrap_or(trusts_other_site);
         let attributes = match (is_secure, is_cross_site) {
+            (true, _) if self.settings.same_site_strict => "Secure; SameSite=Strict",
+            (false, _) if self.settings.same_site_strict => "SameSite=Strict",
             (true, true) => "Secure; SameSite=None",
             (true, false) => "Secure; SameSite=Lax",
             (false, _) => "SameSite=Lax",
         };
-        let cookie = format!("{name}={value}; Path=/; Max-Age={max_age}; HttpOnly; {attributes}");
+        let lifetime = max_age
+            .map(|seconds| format!("; Max-Age={seconds}"))
+            .unwrap_or_default();
+        let cookie = format!("{name}={value}; Path=/{lifetime}; HttpOnly; {attributes}");
         match &self.settings.domain {
             Some(domain) if environment == Environment::Production => {
                 format!("{cookie}; Domain={domain}")

@@ -1,11 +1,13 @@
 //! Logins, logouts, and changes to the current session.
 
-use super::session::{Context, NEW_LOGIN_REASON, Session};
+use super::cookie::CookieKind;
+use super::session::{Context, DataState, NEW_LOGIN_REASON, Session};
 use crate::client::{Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
 use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
 use curfew_verifier::SessionId;
 use serde_json::json;
+use std::net::IpAddr;
 use std::time::Duration;
 
 const USER_AGENT_MAX_BYTES: usize = 512;
@@ -19,14 +21,16 @@ struct Presented {
 
 impl Session {
     /// Logs a user in and sets the cookie. Call it after you have checked the password. It revokes
-    /// the browser's previous session, which prevents session fixation.
+    /// the browser's previous session, which prevents session fixation. The [data](Self::data) of
+    /// an anonymous session or of the same user carries over.
     pub async fn login(&self, mut login: Login) -> Result<User, Error> {
         let context = &self.0;
         context.ensure_cookie_is_writable()?;
         if context.cookies.is_forged(&context.request) && !context.request.is_callback {
             return Err(Error::cross_site());
         }
-        context.add_defaults(&mut login);
+        context.add_defaults(&mut login, self.client_address());
+        let mut data = context.lock_data().await;
         let mut previous = context.presented_cookies().await?;
         if let Some(bearer) = context.request.bearer().filter(|_| previous.is_empty()) {
             previous.extend(
@@ -36,6 +40,8 @@ impl Session {
                     .filter(|bearer| bearer.session_id.is_some()),
             );
         }
+        let has_login = previous.iter().any(|old| old.session_id.is_some());
+        let current = if has_login { self.user().await? } else { None };
         // The node replaces one session atomically, so a login succeeds at the session limit.
         let replaced = previous
             .iter()
@@ -44,7 +50,12 @@ impl Session {
         if let Some(old) = &replaced {
             login.0["replaces_token"] = json!(old.credential);
         }
+        context.inherit_data(&mut login, current, &mut data).await?;
+        let ends_anonymous = login.0.get("visitor_token").is_some();
         let response = context.checker.client.start(login).await?;
+        if ends_anonymous {
+            data.anonymous_token = None;
+        }
         if let Some(old) = replaced
             && let Some(id) = old.session_id
         {
@@ -56,6 +67,7 @@ impl Session {
             }
         }
         context.revoke(&previous, NEW_LOGIN_REASON).await?;
+        context.end_anonymous(&mut data, NEW_LOGIN_REASON).await?;
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
@@ -69,7 +81,7 @@ impl Session {
     /// because nodes before 0.4.0 forget a token that [`add_factor`](Self::add_factor) replaced.
     pub async fn logout(&self) -> Result<(), Error> {
         let presented = self.presented_at_logout().await?;
-        let revoked = self.0.revoke(&presented, "logout").await?;
+        let revoked = self.0.revoke_at_logout(&presented).await?;
         let is_unknown =
             |old: &Presented| old.session_id.is_none() && is_session_token(&old.credential);
         if revoked == 0 && !presented.is_empty() && presented.iter().all(is_unknown) {
@@ -90,7 +102,8 @@ impl Session {
         let Context {
             cookies, request, ..
         } = &*self.0;
-        if !cookies.find_revocable(request).is_empty()
+        if (!cookies.find_revocable(request).is_empty()
+            || cookies.find_anonymous(request).is_some())
             && (cookies.is_forged(request) || cookies.violates_lax(request))
         {
             return Err(Error::cross_site());
@@ -120,7 +133,7 @@ impl Session {
             .revoke(revoke.reason("logout everywhere"))
             .await?;
         let presented = self.presented_at_logout().await?;
-        self.0.revoke(&presented, "logout").await?;
+        self.0.revoke_at_logout(&presented).await?;
         self.0.clear_user();
         Ok(())
     }
@@ -191,23 +204,56 @@ impl Session {
 }
 
 impl Context {
-    fn add_defaults(&self, Login(body): &mut Login) {
+    fn add_defaults(&self, Login(body): &mut Login, address: Option<IpAddr>) {
         let user_agent = self
             .request
             .header("user-agent")
             .map(|text| text[..text.floor_char_boundary(USER_AGENT_MAX_BYTES)].to_owned());
-        let ip_address = self
-            .request
-            .peer
-            .map(|address| address.to_canonical().to_string());
+        let ip_address = address.map(|address| address.to_string());
         for (name, value) in [("user_agent", user_agent), ("ip_address", ip_address)] {
             if value.is_some() && body["attributes"].get(name).is_none() {
                 body["attributes"][name] = json!(value);
             }
         }
-        if let Some(audience) = self.checker.audience().filter(|name| *name != "curfew") {
-            body["audience"] = json!([audience]);
+        self.add_audience(body);
+    }
+
+    /// Passes the browser's data on to a new session, unless it belongs to someone else.
+    async fn inherit_data(
+        &self,
+        Login(body): &mut Login,
+        current: Option<User>,
+        data: &mut DataState,
+    ) -> Result<(), Error> {
+        let anonymous = self.read_anonymous(data).await?;
+        let source = match current {
+            Some(user) if body["user_id"] != user.id() || user.actor().is_some() => None,
+            Some(user) => match user.read_data().await {
+                Err(error) if error.requires_login() || error.code() == "insufficient_scope" => {
+                    None
+                }
+                result => Some(result?),
+            },
+            // The node moves the data atomically, but not while it also replaces a session.
+            None if anonymous.is_some() && body.get("replaces_token").is_none() => {
+                body["visitor_token"] = json!(data.anonymous_token);
+                None
+            }
+            None => anonymous,
+        };
+        if let Some(encoded) = source.and_then(|snapshot| snapshot.data) {
+            body["data"] = encoded.into();
         }
+        Ok(())
+    }
+
+    /// Also ends the anonymous session, but returns only the number of logins that were revoked.
+    async fn revoke_at_logout(&self, presented: &[Presented]) -> Result<u64, Error> {
+        let mut data = self.lock_data().await;
+        let revoked = self.revoke(presented, "logout").await?;
+        self.read_anonymous(&mut data).await?;
+        self.end_anonymous(&mut data, "logout").await?;
+        Ok(revoked)
     }
 
     /// Includes a token that was issued during this request.
@@ -271,21 +317,13 @@ impl Context {
         state.set_cookie = self.cookies.delete(&self.request);
     }
 
-    fn ensure_cookie_is_writable(&self) -> Result<(), Error> {
-        if lock(&self.state).has_responded {
-            let message = "the cookie cannot be set; change the session before the handler returns";
-            return Err(Error::new(ErrorKind::Invalid, "response_begun", message));
-        }
-        Ok(())
-    }
-
     fn set_cookie(&self, token: &str, response: &SessionResponse) -> Result<(), Error> {
         self.ensure_cookie_is_writable()?;
-        lock(&self.state).set_cookie = Some(self.cookies.issue(
-            &self.request,
-            token,
-            &response.session,
-        )?);
+        lock(&self.state).set_cookie =
+            Some(
+                self.cookies
+                    .issue(&self.request, CookieKind::Login, token, &response.session)?,
+            );
         Ok(())
     }
 
@@ -296,7 +334,7 @@ impl Context {
         uses_cookie: bool,
     ) -> Result<User, Error> {
         let user = self.new_user(token, self.checker.store(token, response)?, uses_cookie);
-        lock(&self.state).user = Some(Ok(user.clone()));
+        lock(&self.state).set_user(Ok(user.clone()));
         Ok(user)
     }
 }

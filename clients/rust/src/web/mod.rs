@@ -1,9 +1,13 @@
 //! The rules for requests and responses that all frameworks share.
 
+mod anonymous;
 pub(crate) mod body;
 pub(crate) mod cookie;
+pub(crate) mod data;
 mod devices;
 mod login;
+pub(crate) mod proxies;
+pub(crate) mod redirect;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod session;

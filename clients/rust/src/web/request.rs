@@ -28,6 +28,8 @@ pub(crate) struct Request {
     pub(crate) is_http_10: bool,
     /// Whether other sites may post a login to this path.
     pub(crate) is_callback: bool,
+    /// The path and query, if a missing login should redirect this request.
+    pub(crate) page: Option<String>,
     pub(crate) peer: Option<IpAddr>,
     pub(crate) headers: Vec<(&'static str, String)>,
 }
@@ -48,7 +50,10 @@ pub(crate) fn copy_headers<'a>(
 ) -> Vec<(&'static str, String)> {
     let copy = |(name, value)| {
         let name = HEADERS.iter().find(|known| **known == name)?;
-        Some((*name, String::from_utf8_lossy(value).into_owned()))
+        // Strict validation is much faster than the lossy conversion.
+        let text =
+            str::from_utf8(value).map_or_else(|_| String::from_utf8_lossy(value), Into::into);
+        Some((*name, text.into_owned()))
     };
     headers
         .chain(authority.map(|host| ("host", host.as_bytes())))
@@ -131,7 +136,7 @@ impl Request {
         site(host).eq_ignore_ascii_case(site(origin))
     }
 
-    fn values(&self, name: &'static str) -> impl Iterator<Item = &str> {
+    pub(super) fn values(&self, name: &'static str) -> impl DoubleEndedIterator<Item = &str> {
         debug_assert!(HEADERS.contains(&name), "{name} is not copied");
         self.headers
             .iter()

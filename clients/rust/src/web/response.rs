@@ -3,6 +3,7 @@
 use super::session::Session;
 use crate::{User, lock};
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// These headers override `Cache-Control` in CDNs and nginx.
 const CDN_HEADERS: [&str; 5] = [
@@ -23,10 +24,17 @@ pub(crate) trait Headers {
 
 impl Session {
     /// Updates the headers, and returns the user for whom the response was produced.
-    pub(crate) fn finish(&self, headers: &mut impl Headers) -> Option<User> {
+    /// `own_clones` is the number of clones of the session that the middleware accounts for.
+    pub(crate) fn finish(&self, headers: &mut impl Headers, own_clones: usize) -> Option<User> {
         let context = &self.0;
         let mut state = lock(&context.state);
         state.has_responded = true;
+        // A stream or a task may have kept the user or the session.
+        if Arc::strong_count(context) > own_clones
+            || matches!(&state.user, Some(Ok(user)) if Arc::strong_count(&user.credential) > 1)
+        {
+            state.mark_long_lived();
+        }
         let user = state.user.as_ref()?.as_ref().ok().cloned();
         let mut directives: Vec<_> = headers
             .cache_control()
@@ -47,14 +55,21 @@ impl Session {
             .then(|| context.cookies.delete(&context.request))
             .flatten();
         headers.add("vary", "Cookie, Authorization".into());
-        if let Some(cookie) = state.set_cookie.take().or(deletion) {
+        let is_personal = user.is_some() || state.has_anonymous_data;
+        let cookies = [
+            state.set_cookie.take().or(deletion),
+            state.anonymous_cookie.take(),
+        ];
+        if cookies.iter().any(Option::is_some) {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));
             headers.delete("cache-control");
             headers.add("cache-control", "no-store".into());
-            headers.add("set-cookie", cookie.into());
-        } else if user.is_some() && directives.is_empty() {
+            for cookie in cookies.into_iter().flatten() {
+                headers.add("set-cookie", cookie.into());
+            }
+        } else if is_personal && directives.is_empty() {
             headers.add("cache-control", "private".into());
-        } else if user.is_some() && !has("s-maxage") && !has("no-store") {
+        } else if is_personal && !has("s-maxage") && !has("no-store") {
             directives.retain(|item| item != "public" && item != "private");
             directives.insert(0, "private".to_owned());
             headers.delete("cache-control");

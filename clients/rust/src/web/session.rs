@@ -2,16 +2,23 @@
 //! other routes keep working during an outage.
 
 use super::cookie::CookiePolicy;
+use super::proxies::TrustedProxies;
+use super::redirect::LoginUrl;
 use super::request::Request;
+use crate::client::data::Entries;
 use crate::client::{new_request, transport::Access};
-use crate::identity::checker::{Checker, is_session_token};
+use crate::identity::checker::Checker;
 use crate::identity::jwt::{Jwt, Successors};
-use crate::{Error, User, lock};
+use crate::{Error, ErrorKind, User, lock};
 use curfew_verifier::timeout;
 use serde_json::{Value, json};
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
 /// The reason that nodes record when a login replaces a session.
 pub(crate) const NEW_LOGIN_REASON: &str = "new login in the same browser";
@@ -22,8 +29,8 @@ const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const DELETION_CHECK_MAX_MS: u64 = 1_000;
 const DELETION_HANDLER_MAX_MS: u64 = 100;
 
-/// The session of one request. Take it as a handler's argument to log a user in or out. Unlike
-/// [`User`], it doesn't require a login.
+/// The session of one request. Take it as a handler's argument to log a user in or out, or to use
+/// its [data](Self::data). Unlike [`User`], it doesn't require a login.
 #[derive(Clone)]
 pub struct Session(pub(super) Arc<Context>);
 
@@ -34,6 +41,35 @@ pub(super) struct Context {
     pub(super) initial_issued_count: u64,
     started_ms: u64,
     pub(super) state: Mutex<State>,
+    site: Option<Arc<Site>>,
+    data: OnceLock<Box<AsyncMutex<DataState>>>,
+}
+
+/// Optional settings that describe the application's site.
+#[derive(Clone, Default)]
+pub(crate) struct Site {
+    pub(crate) login_url: Option<LoginUrl>,
+    pub(crate) proxies: TrustedProxies,
+}
+
+impl Site {
+    /// Whether a request with this method and `Accept` header is redirected if it needs a login.
+    pub(crate) fn redirects(&self, method: &str, accept: Option<&[u8]>) -> bool {
+        let accept = accept.and_then(|value| str::from_utf8(value).ok());
+        self.login_url.is_some()
+            && method == "GET"
+            && accept.is_some_and(|types| types.contains("text/html"))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct DataState {
+    /// The data that this request last read or wrote.
+    pub(super) entries: Option<Entries>,
+    /// The token of an anonymous session that was active during this request.
+    pub(super) anonymous_token: Option<String>,
+    /// Whether a login or logout has superseded the credentials in the request.
+    pub(super) ignores_request: bool,
 }
 
 #[derive(Default)]
@@ -44,6 +80,32 @@ pub(super) struct State {
     /// Until when the response may delete the cookie of an ended session, on the boot clock.
     pub(super) delete_until_ms: Option<u64>,
     pub(super) has_responded: bool,
+    pub(super) anonymous_cookie: Option<String>,
+    pub(super) has_anonymous_data: bool,
+    is_long_lived: bool,
+}
+
+impl State {
+    pub(super) fn set_user(&mut self, user: Result<User, Error>) {
+        self.user = Some(user);
+        self.keep_jwt_current();
+    }
+
+    /// Starts renewing the user's JWT. A request that finishes without waiting skips this cost.
+    pub(super) fn mark_long_lived(&mut self) {
+        if !std::mem::replace(&mut self.is_long_lived, true) {
+            self.keep_jwt_current();
+        }
+    }
+
+    fn keep_jwt_current(&self) {
+        if self.is_long_lived
+            && let Some(Ok(user)) = &self.user
+            && user.session_token().is_some()
+        {
+            user.checker.keep_current(&user.credential);
+        }
+    }
 }
 
 impl Session {
@@ -56,7 +118,22 @@ impl Session {
         }
     }
 
-    pub(crate) fn new(checker: Arc<Checker>, cookies: Arc<CookiePolicy>, request: Request) -> Self {
+    /// Returns the client's address, which a [trusted proxy](crate::Curfew::with_trusted_proxies)
+    /// may have reported. In axum, it requires `into_make_service_with_connect_info`.
+    #[must_use]
+    pub fn client_address(&self) -> Option<IpAddr> {
+        match &self.0.site {
+            Some(site) => site.proxies.client_address(&self.0.request),
+            None => self.0.request.peer.map(|address| address.to_canonical()),
+        }
+    }
+
+    pub(crate) fn new(
+        checker: Arc<Checker>,
+        cookies: Arc<CookiePolicy>,
+        site: Option<Arc<Site>>,
+        request: Request,
+    ) -> Self {
         Self(Arc::new(Context {
             initial_issued_count: cookies.issued_count(),
             started_ms: checker.boot_ms(),
@@ -64,6 +141,8 @@ impl Session {
             cookies,
             request,
             state: Mutex::default(),
+            site,
+            data: OnceLock::new(),
         }))
     }
 
@@ -71,24 +150,73 @@ impl Session {
         if let Some(result) = &lock(&self.0.state).user {
             return result.clone();
         }
-        let result = self.0.identify().await;
-        lock(&self.0.state).user.get_or_insert(result).clone()
+        let result = self
+            .0
+            .identify()
+            .await
+            .map_err(|error| self.0.add_redirect(error));
+        let mut state = lock(&self.0.state);
+        if let Some(concurrent) = &state.user {
+            return concurrent.clone();
+        }
+        state.set_user(result.clone());
+        result
+    }
+
+    /// Runs the handler, and keeps the user's JWT current while the handler waits.
+    pub(crate) fn run<F: Future>(
+        &self,
+        mut handler: Pin<&mut F>,
+    ) -> impl Future<Output = F::Output> {
+        let mut has_waited = false;
+        poll_fn(move |context| {
+            let output = handler.as_mut().poll(context);
+            if output.is_pending() && !std::mem::replace(&mut has_waited, true) {
+                lock(&self.0.state).mark_long_lived();
+            }
+            output
+        })
     }
 }
 
 impl Context {
-    pub(super) fn new_user(&self, credential: &str, jwt: Arc<Jwt>, uses_cookie: bool) -> User {
-        let credential: Arc<str> = credential.into();
-        if is_session_token(&credential) {
-            self.checker.keep_current(&credential);
+    /// Serializes the request's data calls, logins, and logouts.
+    pub(super) async fn lock_data(&self) -> MutexGuard<'_, DataState> {
+        self.data.get_or_init(Box::default).lock().await
+    }
+
+    pub(super) fn ensure_cookie_is_writable(&self) -> Result<(), Error> {
+        if lock(&self.state).has_responded {
+            let message = "the cookie cannot be set; change the session before the handler returns";
+            return Err(Error::new(ErrorKind::Invalid, "response_begun", message));
         }
+        Ok(())
+    }
+
+    pub(super) fn add_audience(&self, body: &mut Value) {
+        if let Some(audience) = self.checker.audience().filter(|name| *name != "curfew") {
+            body["audience"] = json!([audience]);
+        }
+    }
+
+    pub(super) fn new_user(&self, credential: &str, jwt: Arc<Jwt>, uses_cookie: bool) -> User {
         User {
             checker: self.checker.clone(),
             jwt,
-            credential,
+            credential: credential.into(),
             uses_cookie,
             successors: Successors::default(),
         }
+    }
+
+    fn add_redirect(&self, mut error: Error) -> Error {
+        if error.requires_login()
+            && let Some(page) = &self.request.page
+            && let Some(url) = self.site.as_ref().and_then(|site| site.login_url.as_ref())
+        {
+            error.location = url.location(page).map(Into::into);
+        }
+        error
     }
 
     async fn identify(&self) -> Result<User, Error> {

@@ -195,3 +195,43 @@ async fn replacing_an_object_is_conditional_and_retried() {
     assert_eq!(headers["if-match"], "\"1\"");
     assert_eq!(body, json!({"claims": {"roles": {"new": null}}}));
 }
+
+#[tokio::test]
+async fn blocked_worker_does_not_stall_another() {
+    let (settings, requests) = start_nodes(&[(200, "")]).await;
+    let client = Client::new(&settings).unwrap();
+    let run_workers = move || {
+        // Each runtime stays alive after its call, but nothing polls it, as if it were blocked.
+        let _blocked = [(); 3].map(|()| {
+            let worker = actix_web::rt::Runtime::new().unwrap();
+            worker.block_on(client.revoke(Revoke::user("ada"))).unwrap();
+            worker
+        });
+    };
+    tokio::task::spawn_blocking(run_workers).await.unwrap();
+    assert_eq!(requests.lock().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn rejected_api_key_is_reloaded_and_tried_once() {
+    for (code, in_file, expected) in [
+        ("api_key_invalid", "new", &["cfk_secret", "new", "new"][..]),
+        ("api_key_invalid", "not a key", &["cfk_secret"; 2]),
+        ("session_revoked", "new", &["cfk_secret"; 2]),
+    ] {
+        let (settings, requests) = start_nodes(&[(401, code)]).await;
+        let files = verifier::CredentialFiles {
+            api_key: Some(Arc::new(|| Some(in_file.to_owned()))),
+            ca_pem: None,
+        };
+        let client = Client::new(&settings.reload_from(files)).unwrap();
+        for _ in 0..2 {
+            assert_eq!(client.authenticate("token").await.unwrap_err().code(), code);
+        }
+        let requests = requests.lock().unwrap();
+        let keys = requests
+            .iter()
+            .map(|headers| &headers["authorization"].to_str().unwrap()["Bearer ".len()..]);
+        assert_eq!(Vec::from_iter(keys), expected);
+    }
+}

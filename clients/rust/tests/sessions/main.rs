@@ -1,4 +1,7 @@
 //! Behavior that `clients/suite` cannot observe or configure.
 
 mod client;
+mod data;
 mod middleware;
+mod site;
+mod streams;

@@ -4,7 +4,7 @@ use actix_web::dev::ServiceResponse;
 use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, web};
 use curfew_sessions::testing::Fake;
-use curfew_sessions::verifier::SessionId;
+use curfew_sessions::verifier::{SessionId, sleep, timeout};
 use curfew_sessions::{
     Change, CookieSettings, Curfew, Error, Login, OptionalUser, Revoke, Session, User,
 };
@@ -158,6 +158,7 @@ fn invalid_cookie_settings_are_rejected() {
         new().domain("example.com; Secure"),
         new().name("__Host-id").domain("example.com"),
         new().secure(false).same_site_none(true),
+        new().same_site_strict(true).same_site_none(true),
         new().trusted_origins(["*"]),
         new().cross_site_paths(["/*"]),
     ] {
@@ -302,4 +303,60 @@ async fn long_lived_user_gets_each_renewed_jwt() {
     };
     let app = init_service(app.route("/", web::to(handler))).await;
     assert_eq!(call_service(&app, request.to_request()).await.status(), 200);
+}
+
+#[actix_web::test]
+async fn only_a_request_that_lasts_starts_the_renewal_task() {
+    let task_count = || {
+        tokio::runtime::Handle::current()
+            .metrics()
+            .num_alive_tasks()
+    };
+    let wait_until_idle = async || {
+        while task_count() > 0 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let handler = async |user: User, session: Session, action: web::Path<String>| {
+        let mut response = actix_web::HttpResponse::Ok().finish();
+        match action.as_str() {
+            "wait" => tokio::task::yield_now().await,
+            "keep-user" => drop(response.extensions_mut().insert(user)),
+            "keep-session" => drop(response.extensions_mut().insert(session)),
+            _ => {}
+        }
+        response
+    };
+    let curfew = Fake::new().curfew();
+    let (cookie, _) = log_in(&curfew).await;
+    let app = init_service(
+        App::new()
+            .wrap(curfew.actix())
+            .route("/{action}", web::to(handler)),
+    )
+    .await;
+    for (path, expected) in [
+        ("/quick", 0),
+        ("/wait", 1),
+        ("/keep-user", 1),
+        ("/keep-session", 1),
+    ] {
+        timeout(Duration::from_secs(30), wait_until_idle())
+            .await
+            .unwrap();
+        let request = TestRequest::get().uri(path).insert_header(cookie.clone());
+        assert_eq!(call_service(&app, request.to_request()).await.status(), 200);
+        assert_eq!(task_count(), expected, "{path}");
+    }
+}
+
+#[actix_web::test]
+async fn fake_applies_the_idle_timeout_and_a_longer_ttl() {
+    let fake = Fake::new();
+    fake.set_ttl_max(1000 * HOUR);
+    let ada = fake.login(Login::new("ada").ttl(1000 * HOUR).idle_timeout(2 * HOUR));
+    for (hours, status) in [(1, 200), (1, 200), (1, 200), (2, 401)] {
+        fake.advance(hours * HOUR);
+        assert_eq!(post(&fake.curfew(), "/me", &ada).await.status(), status);
+    }
 }

@@ -1,0 +1,118 @@
+//! Rejects the requests that a node with the default policy rejects.
+
+use crate::Error;
+use crate::client::transport::parse_problem;
+use serde_json::{Value, json};
+
+pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
+    factors audience data replaces_token visitor_token id_token sessions_per_user_max";
+pub(super) const AUTHENTICATE_FIELDS: &str =
+    "session_token session_jwt extend_seconds with_data consistency touch";
+pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm";
+pub(super) const REVOKE_FIELDS: &str =
+    "session_id session_token session_jwt user_id except_session_id reason confirm";
+/// Nodes accept these fields, but the fake ignores them.
+const IGNORED_FIELDS: &str = "actor rotation required_acr max_factor_age_seconds application issued_before dry_run session_token";
+const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
+    exp iat iss jti may_act nbf rev sid status sub sub_id";
+const TEXT_MAX_BYTES: usize = 255;
+const OBJECT_MAX_BYTES: usize = 4_096;
+const DATA_MAX_BYTES: usize = 65_536;
+const FACTORS_MAX: usize = 16;
+const METHOD_MAX_BYTES: usize = 64;
+
+/// Returns the error that the client would derive from a node's response.
+pub(super) fn problem(status: u16, code: &str, detail: &str) -> Error {
+    parse_problem(status, &json!({"code": code, "detail": detail}))
+}
+
+pub(super) fn check_body(body: &Value, fields: &str, ttl_max_seconds: u64) -> Result<(), Error> {
+    for (name, value) in body.as_object().into_iter().flatten() {
+        if !fields
+            .split(' ')
+            .chain(IGNORED_FIELDS.split(' '))
+            .any(|field| field == name)
+        {
+            return Err(problem(
+                400,
+                "unknown_field",
+                &format!("unknown field {name}"),
+            ));
+        }
+        check_field(name, value)?;
+        if matches!(name.as_str(), "ttl_seconds" | "extend_seconds")
+            && value.as_u64() > Some(ttl_max_seconds)
+        {
+            let detail = format!(
+                "{name} exceeds {ttl_max_seconds}; if your policy allows more, call Fake::set_ttl_max"
+            );
+            return Err(problem(400, "above_policy_cap", &detail));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_field(name: &str, value: &Value) -> Result<(), Error> {
+    let is_text = |value: &Value, max| {
+        value
+            .as_str()
+            .is_some_and(|text| (1..=max).contains(&text.len()) && !text.contains(char::is_control))
+    };
+    let is_factor = |factor: &Value| {
+        is_text(&factor["method"], METHOD_MAX_BYTES)
+            && factor["method"]
+                .as_str()
+                .is_some_and(|method| method.bytes().all(|byte| byte.is_ascii_graphic()))
+    };
+    let is_valid = match name {
+        _ if value.is_null() => true,
+        "user_id" => is_text(value, TEXT_MAX_BYTES),
+        "reason" => value
+            .as_str()
+            .is_some_and(|text| text.len() <= TEXT_MAX_BYTES),
+        "claims" | "attributes" => value.is_object() && value.to_string().len() <= OBJECT_MAX_BYTES,
+        "ttl_seconds" | "idle_timeout_seconds" | "extend_seconds" | "sessions_per_user_max" => {
+            value.as_u64() > Some(0)
+        }
+        "add_factor" => is_factor(value),
+        "factors" => value
+            .as_array()
+            .is_some_and(|all| all.len() <= FACTORS_MAX && all.iter().all(is_factor)),
+        _ => true,
+    };
+    if !is_valid {
+        return Err(Error::invalid_field(format!(
+            "{name} is empty, too large, or malformed"
+        )));
+    }
+    match RESERVED_CLAIMS
+        .split(' ')
+        .find(|claim| name == "claims" && !value[claim].is_null())
+    {
+        Some(claim) => Err(Error::invalid_field(format!(
+            "the claim {claim} is reserved; use another name"
+        ))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn check_data(data: &[u8]) -> Result<(), Error> {
+    if data.len() > DATA_MAX_BYTES {
+        return Err(problem(
+            413,
+            "body_too_large",
+            "the session's data exceeds 64 KiB",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn check_credential(body: &Value) -> Result<(), Error> {
+    let is_valid = |name: &str, check: fn(&str) -> bool| body[name].as_str().is_none_or(check);
+    if is_valid("session_token", |token| (20..=256).contains(&token.len()))
+        && is_valid("session_jwt", |jwt| jwt.split('.').count() == 3)
+    {
+        return Ok(());
+    }
+    Err(problem(401, "token_invalid", "the credential is malformed"))
+}

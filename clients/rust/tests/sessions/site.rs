@@ -1,0 +1,100 @@
+//! Login redirects, proxies, and response headers.
+
+use actix_web::http::header::HeaderMap;
+use actix_web::test::{TestRequest, call_service, init_service};
+use actix_web::{App, HttpResponse, web};
+use curfew_sessions::testing::Fake;
+use curfew_sessions::{CookieSettings, Curfew, Login, Session, User};
+
+async fn send(curfew: &Curfew, request: TestRequest) -> (u16, HeaderMap) {
+    let login = async |session: Session| session.login(Login::new("ada")).await.map(|_| "");
+    let page = async |_: User| {
+        HttpResponse::Ok()
+            .insert_header(("vary", "Accept"))
+            .finish()
+    };
+    let app = App::new()
+        .wrap(curfew.actix())
+        .route("/login", web::to(login))
+        .default_service(web::to(page));
+    let response = call_service(&init_service(app).await, request.to_request()).await;
+    (response.status().as_u16(), response.headers().clone())
+}
+
+#[actix_web::test]
+async fn only_pages_without_a_login_are_redirected() {
+    let fake = Fake::new();
+    let curfew = fake.curfew().with_login_url("/login").unwrap();
+    let html = ("accept", "text/html,*/*");
+    let page = || TestRequest::get().uri("/orders?page=2").insert_header(html);
+    let (status, headers) = send(&curfew, page()).await;
+    assert_eq!(status, 303);
+    assert_eq!(
+        headers.get("location").unwrap(),
+        "/login?next=%2Forders%3Fpage%3D2"
+    );
+    for request in [TestRequest::get(), TestRequest::post().insert_header(html)] {
+        assert_eq!(send(&curfew, request).await.0, 401);
+    }
+    let ada = fake.login(Login::new("ada"));
+    fake.set_available(false);
+    assert_eq!(send(&curfew, page().insert_header(ada)).await.0, 503);
+}
+
+#[actix_web::test]
+async fn login_records_the_first_untrusted_address() {
+    assert!(
+        Fake::new()
+            .curfew()
+            .with_trusted_proxies(["proxy"])
+            .is_err()
+    );
+    for (peer, forwarded, expected) in [
+        ("192.0.2.1:1", "192.0.2.2", Some("192.0.2.1")),
+        (
+            "10.0.0.1:1",
+            "192.0.2.9, 192.0.2.2, 10.1.0.1",
+            Some("192.0.2.2"),
+        ),
+        ("[::ffff:10.0.0.1]:1", "192.0.2.2:443", Some("192.0.2.2")),
+        ("[::1]:1", "2001:db8::1", Some("2001:db8::1")),
+        ("10.0.0.1:1", "192.0.2.9, unknown", None),
+    ] {
+        let curfew = Fake::new()
+            .curfew()
+            .with_trusted_proxies(["10.0.0.0/8", "::1"])
+            .unwrap();
+        let request = TestRequest::post()
+            .uri("/login")
+            .peer_addr(peer.parse().unwrap())
+            .append_header(("x-forwarded-for", "192.0.2.8"))
+            .append_header(("x-forwarded-for", forwarded));
+        send(&curfew, request).await;
+        let sessions = curfew.client().list("ada").await.unwrap();
+        let address = sessions[0].attributes.get("ip_address");
+        assert_eq!(address.and_then(|value| value.as_str()), expected);
+    }
+}
+
+#[actix_web::test]
+async fn strict_cookie_stays_strict_with_a_trusted_site() {
+    let settings = CookieSettings::new()
+        .same_site_strict(true)
+        .trusted_origins(["https://friend.example"]);
+    let curfew = Fake::new().curfew().with_cookies(settings).unwrap();
+    let (_, headers) = send(&curfew, TestRequest::post().uri("/login")).await;
+    let cookie = headers.get("set-cookie").unwrap().to_str().unwrap();
+    assert!(cookie.ends_with("; Secure; SameSite=Strict"), "{cookie}");
+}
+
+/// actix-cors keeps only the first `Vary` header.
+#[actix_web::test]
+async fn first_vary_header_is_complete() {
+    let fake = Fake::new();
+    let request = TestRequest::get().insert_header(fake.login(Login::new("ada")));
+    let (_, headers) = send(&fake.curfew(), request).await;
+    assert_eq!(
+        headers.get("vary").unwrap(),
+        "Accept, Cookie, Authorization"
+    );
+}
