@@ -8,18 +8,20 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from curfew.testing.node import free_ports
-
 from cluster import AUDIENCE, Cluster, own_environment
 from proxy import Fault, Proxy
+from servers import free_ports
 from wire import Exchange, until
 
 ABILITIES = {"websocket", "cors", "http-version", "reset", "sessions", "network", "streams", "rotation", "accept"}
 START_SECONDS = 120.0
+_ports = free_ports()
+_ports_lock = threading.Lock()
 
 
 @dataclass(frozen=True)
@@ -62,7 +64,8 @@ class Application:
         self.has_network = "network" not in entry.lacks
         self.proxies = [Proxy(port, cluster.tls, cluster.key) for port in cluster.api_ports[:2]]
         self.proxies[0].set(first_node)
-        [self.port] = free_ports(1)
+        with _ports_lock:
+            self.port = next(_ports)
         settings = {name: self._fill(value) for name, value in entry.environment.items()}
         if self.has_network:
             settings["CURFEW_URL"] = ",".join(proxy.url for proxy in self.proxies)
