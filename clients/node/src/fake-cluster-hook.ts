@@ -12,6 +12,7 @@ export interface FakeRequest {
   readonly path: string;
   /** The JSON-encoded body. */
   readonly body: string | undefined;
+  readonly preconditions?: Readonly<Record<string, string>>;
   readonly bearer?: string | undefined;
 }
 

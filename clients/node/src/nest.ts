@@ -114,7 +114,8 @@ interface KeyedCache {
 
 /**
  * Creates a `CacheInterceptor` that caches pages per session and invalidates them when a claim change is applied
- * immediately: `@UseInterceptors(perSession(CacheInterceptor))`. Visitors who aren't logged in share cached pages.
+ * immediately: `@UseInterceptors(perSession(CacheInterceptor))`. Visitors who aren't logged in share cached pages,
+ * except those with an anonymous session, who bypass the cache.
  */
 export function perSession<Interceptor extends Type<NestInterceptor>>(interceptor: Interceptor): Interceptor {
   const Cache = interceptor as unknown as Type<KeyedCache>;
@@ -125,7 +126,8 @@ export function perSession<Interceptor extends Type<NestInterceptor>>(intercepto
     override async trackBy(context: ExecutionContext): Promise<unknown> {
       const key = (await super.trackBy(context)) as string | null | undefined;
       if (!key) return key;
-      const { sessionId, claims } = sessionOf(requestOf(context));
+      const { sessionId, claims, hasAnonymousCookie } = sessionOf(requestOf(context));
+      if (sessionId === null && hasAnonymousCookie) return undefined;
       return `${sessionId ?? "visitor"} ${claims?.curfew_change ?? 0} ${key}`;
     }
   }

@@ -25,8 +25,18 @@ export type ProtectOptions = GuardOptions;
 /** Limits JWT renewals in case Next.js never runs the `after` callback. */
 const HANDLER_MAX_MS = 3_600_000;
 
+type CookieStore = Awaited<ReturnType<typeof cookies>>;
+
+interface SharedState {
+  settings?: WebSettings;
+  sessions?: Sessions;
+  hasWarned?: boolean;
+  /** Each request has its own cookie store, and so does the render that follows a server action. */
+  requests?: WeakMap<CookieStore, { readonly cookie: string; readonly session: Promise<RequestSession> }>;
+}
+
 /** Next.js loads this module several times into one process. All copies share one verifier. */
-const shared = globalThis as unknown as Record<symbol, { settings?: WebSettings; sessions?: Sessions; hasWarned?: boolean } | undefined>;
+const shared = globalThis as unknown as Record<symbol, SharedState | undefined>;
 const SHARED = Symbol.for("curfew.next");
 
 /** Supplies settings that aren't in the environment. Call it from `register` in `instrumentation.ts`. */
@@ -45,14 +55,25 @@ function sessions(): Sessions {
  * route handler, use `route` instead.
  */
 export function curfew(): Promise<RequestSession> {
-  return mustBeAwaited("curfew()", openSession());
+  return mustBeAwaited("curfew()", currentSession());
 }
 
-async function openSession(): Promise<RequestSession> {
+/** Calls during one request share a session, and therefore one check, until a cookie changes. */
+async function currentSession(): Promise<RequestSession> {
   const [requestHeaders, store] = await Promise.all([headers(), cookies()]);
   // After a login in a server action, only the cookie store contains the new cookie.
   const currentCookies = store.getAll().map(({ name, value }) => `${name}=${value}`);
-  const header = (name: string): string | null => (name === "cookie" ? [...currentCookies, requestHeaders.get(name) ?? ""].join("; ") : requestHeaders.get(name));
+  const cookie = [...currentCookies, requestHeaders.get("cookie") ?? ""].join("; ");
+  const requests = ((shared[SHARED] ??= {}).requests ??= new WeakMap());
+  const opened = requests.get(store);
+  if (opened?.cookie === cookie) return opened.session;
+  const session = openSession(requestHeaders, store, cookie);
+  requests.set(store, { cookie, session });
+  return session;
+}
+
+async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: CookieStore, cookieHeader: string): Promise<RequestSession> {
+  const header = (name: string): string | null => (name === "cookie" ? cookieHeader : requestHeaders.get(name));
   // Next.js doesn't expose the method here, but browsers send `Origin` with every POST.
   const method = requestHeaders.has("origin") ? "POST" : "GET";
   const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
@@ -66,6 +87,7 @@ async function openSession(): Promise<RequestSession> {
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   after(() => {
+    shared[SHARED]?.requests?.delete(store);
     session.endHandler();
     session.close();
   });
@@ -108,7 +130,9 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
         // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;
-        return headers.location === undefined ? new Response(body, { status, headers }) : NextResponse.redirect(new URL(headers.location, request.url), status);
+        if (headers.location === undefined) return new Response(body, { status, headers });
+        const isAction = request.method === "POST" && request.headers.has("next-action");
+        return isAction ? redirectAction(request, headers.location) : NextResponse.redirect(new URL(headers.location, request.url), status);
       },
       readForwarded(request.headers),
     );
@@ -123,9 +147,18 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
   return { GET: handler, POST: handler };
 }
 
+/** Makes the router navigate. The browser would follow an HTTP redirect itself and pass HTML to the router, which fails. */
+function redirectAction(request: NextRequest, location: string): Response {
+  // Behind a proxy, `request.url` may contain an internal address.
+  const origin = request.headers.get("origin") ?? "";
+  const page = /^https?:/.test(origin) && URL.canParse(origin) ? new URL(origin).origin + new URL(request.url).pathname : request.url;
+  const target = new URL(location, page).href.replaceAll(";", "%3B");
+  return new Response(null, { status: 401, headers: { "x-action-redirect": `${target};replace`, "www-authenticate": "Bearer", "cache-control": "no-store" } });
+}
+
 /** Sets a dummy cookie, which stops nginx from caching the response. Without `route`, no other header can be set. */
-function preventRouteCaching(store: Awaited<ReturnType<typeof cookies>>, session: RequestSession): void {
-  if (!session.hasUser) return;
+function preventRouteCaching(store: CookieStore, session: RequestSession): void {
+  if (!session.hasUser && !session.hasAnonymousCookie) return;
   try {
     store.set({ name: "curfew-private", value: "", maxAge: 0 });
   } catch {
@@ -147,7 +180,7 @@ function readForwarded(requestHeaders: Pick<Headers, "get">): Pick<WebRequest, "
   };
 }
 
-function setNextCookie(store: Awaited<ReturnType<typeof cookies>>, cookie: Cookie): void {
-  const { name, value, maxAgeSeconds, secure, domain, sameSite = "lax", partitioned = false } = cookie;
-  store.set({ name, value, maxAge: maxAgeSeconds, secure, httpOnly: true, sameSite, partitioned, path: "/", ...(domain === null ? {} : { domain }) });
+function setNextCookie(store: CookieStore, cookie: Cookie): void {
+  const { name, value, maxAgeSeconds, endsWithBrowser = false, secure, domain, sameSite = "lax", partitioned = false } = cookie;
+  store.set({ name, value, ...(!endsWithBrowser && { maxAge: maxAgeSeconds }), secure, httpOnly: true, sameSite, partitioned, path: "/", ...(domain === null ? {} : { domain }) });
 }

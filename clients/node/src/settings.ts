@@ -1,6 +1,7 @@
 import { readFileSync } from "./builtins.js";
 import { ApiKeyRefused, SettingsError } from "./errors.js";
 import { markRealClusterUsed, activeFakeCluster } from "./fake-cluster-hook.js";
+import { Reloadable } from "./http/reloadable.js";
 
 /**
  * The settings shared by the client, the verifier, and the web integrations. Each has a default, and most can be set in
@@ -36,13 +37,13 @@ export interface Settings {
 /** The settings after the defaults and the environment have been applied. */
 export interface ResolvedSettings {
   readonly nodes: readonly URL[];
-  readonly apiKey: string;
+  readonly apiKey: Reloadable<string>;
   /** If empty, the verifier asks a node for the issuer. */
   readonly issuers: readonly string[];
   readonly audience: string;
   readonly leewaySeconds: number;
   readonly timeoutMs: number;
-  readonly ca: string | null;
+  readonly ca: Reloadable<string | null>;
   /** 0 if the verifier fails closed. */
   readonly acceptSeconds: number;
 }
@@ -62,14 +63,17 @@ const validatedSettings = new WeakSet<Settings>();
 export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv = process.env): ResolvedSettings {
   validateTypes(settings);
   const usesRealCluster = activeFakeCluster() === null;
+  // A reload must see changes to the files, but not to the settings or the environment.
+  const { apiKey, ca } = settings;
+  const variables = { CURFEW_API_KEY: env.CURFEW_API_KEY, CURFEW_KEY_FILE: env.CURFEW_KEY_FILE, CURFEW_CA_FILE: env.CURFEW_CA_FILE };
   const resolved = {
     nodes: readNodes(settings.nodes ?? normalize(env.CURFEW_URL)),
-    apiKey: usesRealCluster ? readApiKey(settings.apiKey, env) : "",
+    apiKey: new Reloadable(() => (usesRealCluster ? readApiKey(apiKey, { ...env, ...variables }) : "")),
     issuers: readIssuers(settings.issuer) ?? readIssuers(env.CURFEW_ISSUER) ?? [],
     audience: normalize(settings.audience) ?? normalize(env.CURFEW_AUDIENCE) ?? "curfew",
     leewaySeconds: readNumber("leewaySeconds", settings.leewaySeconds ?? 5, 0, 10),
     timeoutMs: readNumber("timeoutMs", settings.timeoutMs ?? 10_000, 1, 86_400_000),
-    ca: usesRealCluster ? readCa(settings.ca, env) : null,
+    ca: new Reloadable(() => (usesRealCluster ? readCa(ca, { ...env, ...variables }) : null)),
     acceptSeconds: readAcceptSeconds(settings, env),
   };
   if (usesRealCluster) markRealClusterUsed();

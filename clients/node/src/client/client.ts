@@ -2,6 +2,7 @@ import type { AuthenticateRequest, ChangeRequest, RefreshRequest, RevokeRequest,
 import { FailoverTransport } from "./transport.js";
 import { checkIdToken } from "./id-token.js";
 import type { Untyped } from "./untyped.js";
+import { RequestRefused } from "../errors.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
 export interface CallOptions {
@@ -102,7 +103,11 @@ export class Client {
 
   /** Iterates over a user's active sessions, oldest first. Pass `status: "all"` to include ended sessions. */
   async *list(userId: string, options: ListOptions = {}): AsyncGenerator<SessionShape, void, undefined> {
-    const query = new URLSearchParams({ status: options.status ?? "active", limit: "1000" });
+    yield* this.#list(userId, { status: options.status ?? "active" }, options);
+  }
+
+  async *#list(userId: string, parameters: Record<string, string>, options?: CallOptions): AsyncGenerator<SessionShape, void, undefined> {
+    const query = new URLSearchParams({ ...parameters, limit: "1000" });
     for (;;) {
       const page: SessionPage = await this.#read(`/v1/users/${encodePathSegment(userId)}/sessions?${query.toString()}`, options);
       yield* page.sessions;
@@ -117,6 +122,30 @@ export class Client {
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
     return this.#write("PATCH", `/v1/sessions/${encodePathSegment(sessionId)}`, request, options, request.confirm === "everywhere");
+  }
+
+  /**
+   * Merges claims into all of a user's active sessions with `apply: "now"`, and returns how many it changed. It is safe
+   * to repeat after a failure. A login that completes during the call may keep the old claims.
+   */
+  async changeClaims(userId: string, claims: Record<string, unknown>, { signal, timeoutMs }: CallOptions = {}): Promise<number> {
+    let changed = 0;
+    for await (const { session_id } of this.#list(userId, { status: "active", consistency: "strict" }, { signal, timeoutMs })) {
+      try {
+        await this.change(session_id, { claims, apply: "now" }, { signal, timeoutMs });
+        changed++;
+      } catch (error) {
+        // The session has just ended, or it belongs to another application that has the same users.
+        if (!(error instanceof RequestRefused && ["session_ended", "session_not_found"].includes(error.code))) throw error;
+      }
+    }
+    return changed;
+  }
+
+  /** @internal Replaces a session's data if it is still at this version. `null` means that it has no data. */
+  async putData(sessionId: string, body: object, version: number | null): Promise<void> {
+    const preconditions = version === null ? { "if-none-match": "*" } : { "if-match": `"${version}"` };
+    await this.#transport.call({ method: "PUT", path: `/v1/sessions/${encodePathSegment(sessionId)}/data`, body, preconditions, isWrite: true });
   }
 
   /**

@@ -1,6 +1,6 @@
 /** Tries a call on each node in turn until one returns a result or the timeout expires. */
 import { randomUUID, sleep } from "../builtins.js";
-import { LoginRequired, Unavailable, type CurfewError } from "../errors.js";
+import { ApiKeyRefused, LoginRequired, Unavailable, type CurfewError } from "../errors.js";
 import { HttpClient, NodeError } from "../http/http.js";
 import { withHttpProperties } from "../problem.js";
 import type { ResolvedSettings } from "../settings.js";
@@ -20,6 +20,7 @@ export interface Call {
   /** The path with its query string. */
   readonly path: string;
   readonly body?: object | undefined;
+  readonly preconditions?: Readonly<Record<string, string>>;
   /** The credential to send instead of the API key. */
   readonly bearer?: string | undefined;
   /** A write is retried with the same `Idempotency-Key`, so it is applied only once. */
@@ -88,10 +89,13 @@ export class FailoverTransport {
   async #attempt(node: URL, call: Call, request: { headers: Record<string, string>; body: string | undefined }, timeoutMs: number): Promise<{ readonly value: unknown } | Failure | string> {
     const { method, path, signal } = call;
     const { position } = this.#nodes;
-    const headers = call.isWrite || position === null ? request.headers : { ...request.headers, "curfew-position": position };
+    const apiKey = this.#settings.apiKey.value;
+    const headers = { ...request.headers, authorization: `Bearer ${call.bearer ?? apiKey}`, ...(!call.isWrite && position !== null && { "curfew-position": position }) };
     try {
       const response = await this.#http.send({ node, path, method, headers, body: request.body, timeoutMs, signal }, RESPONSE_MAX_BYTES);
       const result = parseResponse(response);
+      const isKeyRejected = call.bearer === undefined && "error" in result && result.error instanceof ApiKeyRefused;
+      if (isKeyRejected && this.#settings.apiKey.reload(apiKey)) return await this.#attempt(node, call, request, timeoutMs);
       if ("error" in result && result.error.code === "position_ahead") this.#nodes.clearPosition();
       else if ("error" in result && result.isRetryable) this.#nodes.recordFailure(node);
       else this.#nodes.recordSuccess(node, response.headers["curfew-position"]?.toString() ?? null);
@@ -103,12 +107,12 @@ export class FailoverTransport {
     }
   }
 
-  #headers({ bearer, body, isWrite, idempotencyKey }: Call): Record<string, string> {
+  #headers({ bearer, body, isWrite, idempotencyKey, preconditions }: Call): Record<string, string> {
     if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer)) {
       throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
     }
     return {
-      authorization: `Bearer ${bearer ?? this.#settings.apiKey}`,
+      ...preconditions,
       accept: "application/json",
       ...(body === undefined ? {} : { "content-type": "application/json" }),
       ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),

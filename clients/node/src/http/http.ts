@@ -1,7 +1,12 @@
 /** Sends HTTP requests to one node. Redirects are not followed, and proxy environment variables are ignored. */
 import type { Agent, IncomingHttpHeaders, IncomingMessage } from "node:http";
+import type { Agent as HttpsAgent } from "node:https";
 import { http, https, urlToHttpOptions } from "../builtins.js";
 import { secureContext } from "./certificates.js";
+import type { Reloadable } from "./reloadable.js";
+
+/** The OpenSSL error codes that a different CA could resolve. */
+const CERTIFICATE_ERROR = /CERT|UNABLE_TO_|INVALID_CA/;
 
 export interface HttpRequest {
   readonly node: URL;
@@ -27,14 +32,19 @@ export class NodeError extends Error {}
 /** Sends requests over keep-alive connections. */
 export class HttpClient {
   readonly #http: Agent;
-  readonly #https: Agent | null;
+  readonly #https: HttpsAgent | null;
+  readonly #ca: Reloadable<string | null>;
+  /** The CA that new connections trust. */
+  #trustedCa: string | null;
   readonly #isBackground: boolean;
 
   /** With `isBackground`, open connections don't keep the process alive. */
-  constructor(settings: { nodes: readonly URL[]; ca: string | null }, { isBackground }: { isBackground: boolean }) {
+  constructor(settings: { nodes: readonly URL[]; ca: Reloadable<string | null> }, { isBackground }: { isBackground: boolean }) {
     const needsTls = settings.nodes.some((node) => node.protocol === "https:");
     this.#http = new http.Agent({ keepAlive: true });
-    this.#https = needsTls ? new https.Agent({ keepAlive: true, secureContext: secureContext(settings.ca) }) : null;
+    this.#https = needsTls ? new https.Agent({ keepAlive: true, secureContext: secureContext(settings.ca.value) }) : null;
+    this.#ca = settings.ca;
+    this.#trustedCa = settings.ca.value;
     this.#isBackground = isBackground;
   }
 
@@ -72,6 +82,11 @@ export class HttpClient {
     const { node, path, method = "GET", headers, body } = request;
     const isHttps = node.protocol === "https:";
     return new Promise((resolve, reject) => {
+      const ca = this.#ca.value;
+      if (this.#https !== null && ca !== this.#trustedCa) {
+        this.#https.options.secureContext = secureContext(ca);
+        this.#trustedCa = ca;
+      }
       const agent = isHttps ? (this.#https ?? undefined) : this.#http;
       const options = { ...urlToHttpOptions(node), path, method, headers, signal, agent };
       const outgoing = isHttps ? https.request(options) : http.request(options);
@@ -80,7 +95,8 @@ export class HttpClient {
       outgoing.on("error", (error: NodeJS.ErrnoException) => {
         // Retry if the node closed a keep-alive connection just as it was reused.
         const isStaleConnection = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
-        if (isStaleConnection) resolve(this.#sendRequest(request, signal));
+        const hasNewCa = CERTIFICATE_ERROR.test(error.code ?? "") && this.#ca.reload(ca);
+        if (isStaleConnection || hasNewCa) resolve(this.#sendRequest(request, signal));
         else reject(error);
       });
       outgoing.end(body);

@@ -4,6 +4,7 @@ import type { Untyped } from "../client/untyped.js";
 import type { HttpResponse } from "../http/http.js";
 import type { VerifierHandle, FakeRequest } from "../fake-cluster-hook.js";
 import type { Clock } from "../verifier/clock.js";
+import { lifetimeAttributes } from "../web/cookies/cookie-expiry.js";
 import { DELIVERY_ATTRIBUTE } from "../web/cookies/refresh-tokens.js";
 import { REFRESH_SUFFIX } from "../web/cookies/session-cookie.js";
 import type { LoginOptions } from "../web/session.js";
@@ -52,11 +53,11 @@ export class TestCluster {
   /** Starts a session, as if the user had logged in with another browser. */
   login<_Result extends RotatingTestLogin>(userId: string, options?: TestLoginOptions): TestLogin;
   /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
-  login(userId: string, { factors = [], idToken, rotation, ...fields }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
+  login(userId: string, { factors = [], idToken, remember, rotation, ...fields }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
     if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
     const verified = factors.map((factor) => (typeof factor === "string" ? { method: factor } : factor));
-    const rotating = rotation && { rotation: true, attributes: { ...fields.attributes, [DELIVERY_ATTRIBUTE]: rotation } };
-    const record = this.#store.start({ ...fields, ...rotating, ...idTokenField(idToken), user_id: userId, factors: verified });
+    const attributes = { ...fields.attributes, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
+    const record = this.#store.start({ ...fields, attributes, ...(rotation && { rotation: true }), ...idTokenField(idToken), user_id: userId, factors: verified });
     const login = { userId, sessionId: record.session.session_id, jwt: this.#feed.sign(record) };
     if (record.rotation !== null) {
       const refreshToken = record.rotation.firstToken;

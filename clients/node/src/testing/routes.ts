@@ -9,7 +9,7 @@ import type { Feed } from "./feed.js";
 import { checkFields, unsupportedError, apiError, type Store, type SessionRecord } from "./store.js";
 
 export function respond(store: Store, feed: Feed, call: FakeRequest): HttpResponse {
-  const json = (status: number, body: object): HttpResponse => ({ status, headers: status === 503 ? { "retry-after": "1" } : {}, body: Buffer.from(JSON.stringify(body)) });
+  const json = (status: number, body: object | null): HttpResponse => ({ status, headers: status === 503 ? { "retry-after": "1" } : {}, body: Buffer.from(JSON.stringify(body)) });
   if (!feed.isAvailable) return json(503, { code: "no_answer", detail: "the test has made the cluster unavailable" });
   try {
     return json(200, route(store, feed, call));
@@ -19,7 +19,7 @@ export function respond(store: Store, feed: Feed, call: FakeRequest): HttpRespon
   }
 }
 
-function route(store: Store, feed: Feed, { method, path: target, body: text, bearer }: FakeRequest): object {
+function route(store: Store, feed: Feed, { method, path: target, body: text, bearer, preconditions = {} }: FakeRequest): object | null {
   const [path = "", query] = target.split("?");
   const body = JSON.parse(text ?? "{}") as object;
   const [, id = ""] = /^\/v1\/(?:sessions\/(?=ses_)|users\/)([^/]+)/.exec(path) ?? [];
@@ -44,11 +44,14 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
     case "GET /v1/sessions/{id}":
       return { session: requireFound(store.find({ session_id: id })).session };
     case "PATCH /v1/sessions/{id}": {
-      const record = requireFound(store.active().find(({ session }) => session.session_id === id));
+      const record = requireUpdatable(store, id);
       const previousToken = record.token;
       store.change(record, body);
       return { session: record.session, ...(record.token === previousToken ? {} : tokenOf(record)) };
     }
+    case "PUT /v1/sessions/{id}/data":
+      store.putData(requireUpdatable(store, id), Buffer.from(text ?? ""), preconditions);
+      return null;
     case "DELETE /v1/sessions/{id}":
       return revoke(store, { session_id: id });
     case "GET /v1/users/{id}/sessions": {
@@ -70,7 +73,7 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
 }
 
 function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): object {
-  checkFields(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds", "touch"]);
+  checkFields(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds", "touch", "with_data"]);
   const record = store.require(request);
   const unchanged = record.rotation && echoJwt(record, request.session_jwt ?? "");
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };
@@ -80,7 +83,8 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
     const expiresAtMs = Math.max(Date.parse(record.session.expires_at), nowMs + request.extend_seconds * 1000);
     Object.assign(record.session, { last_seen_at: new Date(nowMs).toISOString(), expires_at: new Date(expiresAtMs).toISOString() });
   }
-  return unchanged ?? withJwt(feed, record);
+  const data = request.with_data === true ? record.data : null;
+  return { ...(unchanged ?? withJwt(feed, record)), ...(data && { data: data.bytes.toString("base64"), data_version: data.version }) };
 }
 
 /** A rotating session's JWT is validated but never renewed. */
@@ -122,6 +126,12 @@ function devicesOf(store: Store, token = ""): [own: SessionRecord, all: SessionR
 
 function toDevice({ session: { session_id, started_at, last_seen_at, attributes, actor } }: SessionRecord, current: boolean): object {
   return { session_id, current, device: null, place: attributes.place ?? null, ip_address: attributes.ip_address ?? null, started_at, last_seen_at, actor };
+}
+
+function requireUpdatable(store: Store, session_id: string): SessionRecord {
+  const record = requireFound(store.find({ session_id }));
+  if (record.session.status !== "active") throw apiError(409, "session_ended", "the session has ended");
+  return record;
 }
 
 function requireFound(record: SessionRecord | undefined): SessionRecord {

@@ -10,10 +10,12 @@ import { Rotation } from "./rotation.js";
 
 const SESSIONS_MAX = 100_000;
 const TTL_SECONDS = 30 * 86_400;
+const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
+const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation"];
+const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation", "data", "visitor_token"];
 
 type JsonObject = Record<string, unknown>;
 
@@ -28,6 +30,7 @@ export interface SessionRecord {
   readonly rev: number;
   /** The log index of the last change that was applied immediately. */
   changeIndex: number;
+  data: { readonly bytes: Buffer; readonly version: number } | null;
 }
 
 export class Store {
@@ -92,13 +95,19 @@ export class Store {
     if (this.#sessions.size >= SESSIONS_MAX) throw unsupportedError(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw apiError(400, "invalid_field", "ttl_seconds is out of range");
+    if (request.visitor_token != null && (request.user_id == null || request.replaces_token != null)) {
+      throw apiError(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token");
+    }
+    const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
+    if (bytes !== null && bytes.length > DATA_MAX_BYTES) throw apiError(400, "invalid_field", "data exceeds session_data_max_bytes");
+    const lifetimeMs = (request.user_id == null ? Math.min(ttlSeconds, ANONYMOUS_TTL_SECONDS) : ttlSeconds) * 1000;
     const staff = request.actor ? this.require(request.actor).session : null;
     const now = new Date().toISOString();
     const session: SessionShape = {
       session_id: `ses_${randomBytes(16).toString("base64url")}`,
       user_id: request.user_id ?? null,
       status: "active",
-      ...{ started_at: now, last_seen_at: now, expires_at: new Date(Date.parse(now) + ttlSeconds * 1000).toISOString(), idle_expires_at: null },
+      ...{ started_at: now, last_seen_at: now, expires_at: new Date(Date.parse(now) + lifetimeMs).toISOString(), idle_expires_at: null },
       attributes: mergePatch({}, request.attributes),
       claims: mergePatch({}, checkClaims(request.claims)),
       factors: (request.factors ?? []).map(toFactor),
@@ -109,7 +118,10 @@ export class Store {
     };
     const replaced = request.replaces_token == null ? undefined : this.find({ session_token: request.replaces_token });
     if (replaced !== undefined) this.revoke(replaced, NEW_LOGIN_REASON);
-    const record = { session, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
+    const anonymous = this.active().find((other) => other.token === request.visitor_token && other.session.user_id === null);
+    if (anonymous !== undefined) this.#sessions.delete(anonymous.session.session_id);
+    const data = bytes === null ? (anonymous?.data ?? null) : { bytes, version: 1 };
+    const record = { session, data, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
     this.#sessions.set(session.session_id, record);
     return record;
   }
@@ -129,6 +141,14 @@ export class Store {
     if (request.apply !== "now") return;
     record.changeIndex = ++this.index;
     this.#feed.publish({ scope: "change", sessionId: session.session_id, index: record.changeIndex, retentionMs: REVOCATION_RETENTION_MS });
+  }
+
+  putData(record: SessionRecord, bytes: Buffer, preconditions: Readonly<Record<string, string>>): void {
+    if (bytes.length > DATA_MAX_BYTES) throw apiError(413, "body_too_large", "the body exceeds session_data_max_bytes");
+    const version = record.data?.version ?? 0;
+    const expected = "if-none-match" in preconditions ? '"0"' : preconditions["if-match"];
+    if (expected !== undefined && expected !== `"${version}"`) throw apiError(412, "version_mismatch", "the data has changed");
+    record.data = { bytes, version: version + 1 };
   }
 
   revoke({ session }: SessionRecord, reason: string | null): void {

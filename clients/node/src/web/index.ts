@@ -2,6 +2,7 @@ export { Sessions } from "./sessions.js";
 export type { WebSettings } from "./sessions.js";
 export { RequestSession } from "./session.js";
 export type { LoginOptions, SessionChanges } from "./session.js";
+export type { SessionData, SessionValues } from "./data/session-data.js";
 export { CrossSiteRequest, problem } from "../problem.js";
 export type { Answer } from "../problem.js";
 export { devicesPage } from "./devices-page.js";

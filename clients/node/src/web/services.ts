@@ -11,6 +11,7 @@ export interface Services {
   readonly checker: SessionChecker;
   readonly cookie: SessionCookie;
   readonly refreshCookie: SessionCookie;
+  readonly anonymousCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
   /** Sets the audience of new sessions if the application uses a custom one. */
   readonly loginDefaults: { readonly audience?: string[] };

@@ -5,9 +5,12 @@ import type { Claims } from "../index.js";
 import { CrossSiteRequest, toUserError, fromRefused } from "../problem.js";
 import { checkOptions } from "./arguments.js";
 import type { ActiveSession, Login } from "./identity/checker.js";
+import { lifetimeAttributes } from "./cookies/cookie-expiry.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
+import { SessionData } from "./data/session-data.js";
+import { DataStore } from "./data/store.js";
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
 import { fromRefreshToken, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
 import type { Identity, PresentedCredential } from "./identity/identify.js";
@@ -33,6 +36,8 @@ export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "
    * session.
    */
   idToken?: string | undefined;
+  /** If `false`, the browser deletes the cookie when it closes. The session's TTL is unaffected. Default: `true`. */
+  remember?: boolean | undefined;
   /** The authentication factors that you have verified, such as `["pwd", "otp"]`. */
   factors?: readonly (string | FactorRequest)[] | undefined;
   /** Makes the current session's user impersonate this user, for example for support. The node records the reason. */
@@ -72,6 +77,7 @@ export class RequestSession {
   #wasRead = false;
   /** Whether the response body may contain a rotating session's JWT or refresh token. */
   #hasIssuedTokens = false;
+  /** Whether the response may be specific to a user or to an anonymous session. */
   #hadUser: boolean;
   /** Long-lived connections track session changes. Ordinary requests keep their initial identity. */
   #isLongLived = false;
@@ -80,6 +86,7 @@ export class RequestSession {
   #renewed: Login | null = null;
   #inFlight: InFlightRequest | null = null;
   #ended: AbortController | null = null;
+  #store: DataStore | null = null;
 
   /** Obtain instances from `Sessions` instead of calling this constructor. */
   constructor(services: Services, request: WebRequest, cookies: CookieState, { login, rejection, presented }: Identity) {
@@ -145,6 +152,22 @@ export class RequestSession {
     return this.#ended.signal;
   }
 
+  /** The values stored with the session, such as a cart. They carry over at login and are deleted at logout. */
+  get data(): SessionData {
+    return new SessionData((action) =>
+      this.#withErrorHandling(() => {
+        if (this.#readLogin() === null) {
+          this.#requireCheckedCredentials();
+          // A client with an outdated JWT must refresh it instead of writing to an anonymous session.
+          if (this.#rejection !== null && this.#presented.some(({ isCookie }) => !isCookie)) throw this.#rejection;
+          this.#hadUser ||= this.hasAnonymousCookie;
+        }
+        if (this.#isLongLived) this.#dataStore.clearCache();
+        return action(this.#dataStore);
+      }),
+    );
+  }
+
   /** Throws unless a user is logged in and the login is as strong and as recent as `stepUp` requires. */
   require(stepUp: StepUp = {}): void {
     const checked = readStepUp(stepUp);
@@ -171,18 +194,22 @@ export class RequestSession {
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.assertWritable();
       this.#requireCheckedCredentials();
-      const { actor, factors = [], idToken, rotation, ...fields } = options;
+      const { actor, factors = [], idToken, remember, rotation, ...fields } = options;
       if (![undefined, "cookie", "body"].includes(rotation)) throw new TypeError('login: rotation must be "cookie" or "body"');
       const { refresh } = this.#cookies;
-      const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
-      const request = { ...loginDefaults, ...fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
+      const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
+      const previous = [...this.#presented, ...refresh.revocable.map(fromRefreshToken)];
+      const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
+      const data = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : {};
+      const request = { ...loginDefaults, ...fields, ...data, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
       const started = await this.#withoutWatch(() =>
         actor === undefined
-          ? replaceSession(this.#services, [...this.#presented, ...refresh.revocable.map(fromRefreshToken)], request)
+          ? replaceSession(this.#services, previous, request)
           : client.start({ ...request, actor: { session_token: this.#requireToken(), reason: actor.reason } }),
       );
       if (fields.audience == null) checker.checkAudience(started.session.audience);
       await revokeRetired(this.#services, this.#cookies.retired, NEW_LOGIN_REASON);
+      await this.#dataStore.endAnonymousSession(NEW_LOGIN_REASON, request.visitor_token);
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
         this.#cookies.remove();
@@ -288,16 +315,17 @@ export class RequestSession {
     return this.#cookies.finalize(isShared);
   }
 
-  /** @internal Like `cookieAtBegin`, but includes the refresh cookie. */
+  /** @internal Like `cookieAtBegin`, but includes the refresh cookie and the anonymous session's cookie. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [this.cookieAtBegin(cacheControl), ...this.#cookies.refresh.changes.values()].filter((cookie) => cookie !== null);
+    return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values()].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
   changesAtBegin(head: Head): HeadChanges {
     const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
     // The framework may have copied a cookie from another response.
-    const isCopied = [this.#services.cookie, this.#services.refreshCookie].some((cookie) => cookie.isSetBy(head.header("set-cookie")));
+    const setCookie = head.header("set-cookie");
+    const isCopied = setCookie !== null && [this.#services.cookie, this.#services.refreshCookie, this.#services.anonymousCookie].some((cookie) => cookie.isSetBy(setCookie));
     const hasCredential = cookies.length > 0 || isCopied || this.#hasIssuedTokens;
     return headChanges(head, { cookies, hasCredential, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
   }
@@ -305,6 +333,12 @@ export class RequestSession {
   /** @internal Marks the response as session-dependent after a nested request, such as SvelteKit's `event.fetch`. */
   noteInnerSession(): void {
     this.#wasRead = true;
+    this.#hadUser ||= this.hasAnonymousCookie;
+  }
+
+  /** @internal Whether the request may have session data even without a user. */
+  get hasAnonymousCookie(): boolean {
+    return this.#cookies.anonymous.token !== undefined;
   }
 
   /** @internal Unlike `userId`, this doesn't mark the response as session-dependent. */
@@ -411,6 +445,15 @@ export class RequestSession {
     this.#setLogin(null, session);
   }
 
+  get #dataStore(): DataStore {
+    return (this.#store ??= new DataStore(this.#services, this.#request, this.#cookies, () => this.#login?.credential ?? null));
+  }
+
+  /** Whether someone else is logged in, including a staff member who is impersonating this user. */
+  #isOtherUser(userId: string): boolean {
+    return this.#login !== null && (this.#login.session.userId !== userId || this.#login.session.claims.act !== undefined);
+  }
+
   #isInCookie(sessionId: string): boolean {
     return this.#presented.some((entry) => entry.isCookie && entry.sessionId === sessionId);
   }
@@ -434,12 +477,14 @@ export class RequestSession {
     this.#requireCheckedCredentials();
     const { crossSite } = this.#services;
     const { found, retired, refresh } = this.#cookies;
-    if (found.length + retired.length + refresh.revocable.length > 0 && (crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request))) throw new CrossSiteRequest();
+    const hasCookie = found.length + retired.length + refresh.revocable.length > 0 || this.hasAnonymousCookie;
+    if (hasCookie && (crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request))) throw new CrossSiteRequest();
     const kept = await this.#withoutWatch(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
       await revokePresented(this.#services, this.#presented, "logout");
       await revokeRetired(this.#services, retired, "logout");
       await revokeRejected(this.#services, this.#presented);
+      await this.#dataStore.endAnonymousSession("logout");
       return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
     });
     this.#login = null;

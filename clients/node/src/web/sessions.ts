@@ -59,11 +59,12 @@ export class Sessions {
     const crossSite = new CrossSitePolicy(settings);
     const cookie = new SessionCookie(settings, crossSite);
     const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
+    const anonymousCookie = new SessionCookie(settings, crossSite, "anonymous");
     const client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
-    this.#services = { client, verifier, checker, cookie, refreshCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
     activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }
@@ -88,7 +89,7 @@ export class Sessions {
   /** @hidden Internal. Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
     currentFetchSession.getStore()?.noteInnerSession();
-    const cookies = new CookieState(this.#services.cookie, this.#services.refreshCookie, request, response);
+    const cookies = new CookieState(this.#services, request, response);
     try {
       return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
     } catch (error) {

@@ -14,7 +14,7 @@ function urls(nodes: Settings["nodes"], env: NodeJS.ProcessEnv = {}): string[] {
 
 test("missing settings fall back to the environment and defaults", () => {
   const { nodes, ...rest } = resolveSettings({}, { CURFEW_API_KEY: apiKey });
-  assert.deepEqual(rest, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null, acceptSeconds: 0 });
+  assert.deepEqual({ ...rest, apiKey: rest.apiKey.value, ca: rest.ca.value }, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null, acceptSeconds: 0 });
   assert.deepEqual(nodes.map(String), ["http://127.0.0.1:7400/"]);
   assert.deepEqual(urls(undefined, { CURFEW_URL: "http://a:1, https://b  http://[::1]:3/" }), ["http://a:1", "https://b", "http://[::1]:3"]);
   assert.deepEqual(urls(["http://a:1"], { CURFEW_URL: "http://b" }), ["http://a:1"]);
@@ -22,14 +22,14 @@ test("missing settings fall back to the environment and defaults", () => {
 
 test("byte order marks, whitespace, and quotes are stripped", () => {
   for (const value of ["cfk_1\n", "\uFEFFcfk_1\r\n", '"cfk_1"', " 'cfk_1' "]) {
-    assert.equal(resolveSettings({ apiKey: value }, {}).apiKey, apiKey, JSON.stringify(value));
+    assert.equal(resolveSettings({ apiKey: value }, {}).apiKey.value, apiKey, JSON.stringify(value));
   }
   assert.deepEqual(urls('\uFEFF"http://a:1"\n'), ["http://a:1"]);
   const folder = mkdtempSync(join(tmpdir(), "curfew-settings-"));
   const file = join(folder, "key");
   for (const content of [Buffer.from("cfk_1\n"), Buffer.from("\uFEFFcfk_1\r\n", "utf16le")]) {
     writeFileSync(file, content);
-    assert.equal(resolveSettings({}, { CURFEW_KEY_FILE: file }).apiKey, apiKey);
+    assert.equal(resolveSettings({}, { CURFEW_KEY_FILE: file }).apiKey.value, apiKey);
   }
   rmSync(folder, { recursive: true });
   assert.throws(() => resolveSettings({}, { CURFEW_KEY_FILE: file }), { name: "SettingsError", message: /ENOENT/ });
@@ -39,7 +39,7 @@ test("the CA is read from CURFEW_CA_FILE", () => {
   const folder = mkdtempSync(join(tmpdir(), "curfew-settings-"));
   const file = join(folder, "ca.pem");
   const pem = "-----BEGIN CERTIFICATE-----\nAAAA";
-  const read = (): string | null => resolveSettings({ apiKey }, { CURFEW_CA_FILE: `"${file}"` }).ca;
+  const read = (): string | null => resolveSettings({ apiKey }, { CURFEW_CA_FILE: `"${file}"` }).ca.value;
   writeFileSync(file, `\uFEFF${pem}\r\n`);
   assert.equal(read(), pem);
   writeFileSync(file, "");

@@ -12,20 +12,39 @@ export const GUARDS = { me: {}, download: {}, events: {}, strong: { acr: "aal2",
 
 const JSON_TYPE = { "content-type": "application/json" };
 const PUBLIC = { "cache-control": "public, max-age=60" };
-let client;
+let sharedClient;
+const client = () => (sharedClient ??= new Client());
 
-async function login({ session, query: { user, role, ttl } }) {
-  await session.login(user, { factors: ["pwd"], claims: role ? { role } : {}, ttl_seconds: ttl ? Number(ttl) : undefined });
+async function login({ session, query: { user, role, ttl, remember, limit } }) {
+  const limits = { ttl_seconds: ttl && Number(ttl), sessions_per_user_max: limit && Number(limit) };
+  await session.login(user, { factors: ["pwd"], claims: role ? { role } : {}, remember: remember !== "0", ...limits });
   return { headers: { ...PUBLIC, "set-cookie": "theme=dark" } };
 }
 
-async function rotation({ session, query: { action, user, mode }, json }) {
+async function rotation({ session, query: { action, user, mode, remember }, json }) {
   const refreshToken = (await json()).refresh_token;
-  if (action === "login") await session.login(user, { factors: ["pwd"], rotation: mode });
+  if (action === "login") await session.login(user, { factors: ["pwd"], rotation: mode, remember: remember !== "0" });
   if (action === "refresh") await session.refresh(refreshToken);
   if (action === "factor") await session.addFactor("otp");
   if (action === "logout") await session.logout({ refreshToken });
   return { headers: { ...JSON_TYPE, ...PUBLIC }, body: JSON.stringify({ jwt: session.jwt, refresh_token: session.refreshToken }) };
+}
+
+async function data({ session, query }) {
+  const steps = {
+    get: (key) => session.data.get(key),
+    set: (key, value) => session.data.set(key, value),
+    remove: (key) => session.data.remove(key),
+    append: (key, value) => session.data.update(key, (list = []) => [...list, value]),
+    fill: (key, length) => session.data.set(key, "x".repeat(length)),
+    login: (user) => session.login(user),
+    logout: () => session.logout(),
+    wait: (ms) => sleep(ms),
+    revoke: async (session_id) => void (await client().revoke({ session_id })),
+  };
+  const results = [];
+  for (const [name, ...values] of JSON.parse(query.steps)) results.push(await steps[name](...values));
+  return { headers: JSON_TYPE, body: JSON.stringify({ results }) };
 }
 
 async function* streamLines(count, line) {
@@ -56,13 +75,16 @@ const HANDLERS = {
   },
   login,
   rotation,
+  data,
+  extend: ({ session, query }) => session.extend(Number(query.seconds)),
+  role: async ({ query: { user, role } }) => ({ headers: JSON_TYPE, body: JSON.stringify({ changed: await client().changeClaims(user, { role }) }) }),
   callback: login,
   logout: ({ session }) => session.logout(),
   "logout-everywhere": ({ session, query }) => session.logoutEverywhere({ keepThis: query.keep === "1" }),
   factor: ({ session }) => session.addFactor("otp"),
   download: ({ query }) => ({ headers: { "content-type": "text/csv" }, body: streamLines(Number(query.rows), () => "a,b\n") }),
   events: ({ session }) => ({ headers: { "content-type": "text/event-stream" }, body: streamLines(Infinity, () => `data: ${session.claims.role}\n\n`) }),
-  client: async ({ json }) => ({ headers: JSON_TYPE, body: JSON.stringify(await (client ??= new Client()).request(await json())) }),
+  client: async ({ json }) => ({ headers: JSON_TYPE, body: JSON.stringify(await client().request(await json())) }),
 };
 
 export const ROUTES = Object.keys(HANDLERS);

@@ -8,7 +8,7 @@ import { SessionCookie } from "../../src/web/cookies/session-cookie.js";
 import type { WebSettings } from "../../src/web/sessions.js";
 
 const TOKEN = `cft_${"a".repeat(43)}`;
-const SESSION = { last_seen_at: "2026-01-01T10:00:00.000Z", expires_at: "2026-01-01T11:00:00.000Z" } as Parameters<SessionCookie["create"]>[2];
+const SESSION = { attributes: {}, last_seen_at: "2026-01-01T10:00:00.000Z", expires_at: "2026-01-01T11:00:00.000Z" } as Parameters<SessionCookie["create"]>[2];
 
 function cookieOf(settings: WebSettings): SessionCookie {
   return new SessionCookie(settings, new CrossSitePolicy(settings));

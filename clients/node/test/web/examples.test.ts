@@ -68,6 +68,19 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
       });
     }
 
+    test("cart-shop.js", async () => {
+      const browser = await serve("cart-shop.js");
+      await browser.post("/cart/tea");
+      assert.equal((await browser.get("/admin")).headers.location, "/login");
+      assert.equal((await browser.post("/login")).headers.location, "/admin");
+      assert.equal((await browser.get("/admin")).status, 200);
+      await browser.post("/cart/milk");
+      assert.equal((await browser.get("/")).text, '{"cart":["tea","milk"]}');
+      await browser.post("/logout");
+      assert.equal((await browser.get("/")).text, '{"flash":"Goodbye"}');
+      assert.equal((await browser.get("/")).text, "{}");
+    });
+
     test("payments.js", async () => {
       const browser = await serve("payments.js");
       await browser.post("/login");

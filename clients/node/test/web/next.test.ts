@@ -9,6 +9,7 @@ import { freePorts } from "../../src/testing/node.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser, type Page } from "./support/browser.js";
 import { isNextExample, writeExamples } from "./support/examples.js";
+import { startProxy } from "./support/proxy.js";
 
 const FOLDER = resolve("build/next");
 const NEXT = resolve("node_modules/next/dist/bin/next");
@@ -32,8 +33,33 @@ export function POST() {
   }
 }`;
 
+const REPEATED_PAGE = `import { curfew } from "curfew/next";
+const User = async () => <p>{(await curfew()).userId}</p>;
+export default async function Page() {
+  await curfew();
+  return <><User /><User /></>;
+}`;
+
+const CART_PAGE = `import { curfew } from "curfew/next";
+async function add() {
+  "use server";
+  for (const item of ["tea", "milk"]) await (await curfew()).data.update("cart", (cart = []) => [...cart, item]);
+}
+export default async function Page() {
+  return <form action={add}>{"cart:" + await (await curfew()).data.get("cart")}</form>;
+}`;
+
+const BRIEF_LOGIN_PAGE = `import { curfew } from "curfew/next";
+async function login() {
+  "use server";
+  await (await curfew()).login("ada", { remember: false });
+}
+export default async function Page() {
+  return <form action={login}>{"user:" + (await curfew()).userId}</form>;
+}`;
+
 const INSTRUMENTATION = `import { configure } from "curfew/next";
-export const register = () => configure({ cookie: "sid" });`;
+export const register = () => configure({ cookie: "sid", feed: process.env.FEED !== "off" });`;
 
 describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
   let cluster: Cluster;
@@ -50,11 +76,15 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     await writeFile(join(FOLDER, "app/plain/route.js"), UNWRAPPED_ROUTE);
     await mkdir(join(FOLDER, "app/odd"));
     await writeFile(join(FOLDER, "app/odd/route.js"), UNAWAITED_ROUTE);
+    for (const [name, page] of Object.entries({ repeated: REPEATED_PAGE, cart: CART_PAGE, brief: BRIEF_LOGIN_PAGE })) {
+      await mkdir(join(FOLDER, "app", name));
+      await writeFile(join(FOLDER, "app", name, "page.js"), page);
+    }
     cluster = await Cluster.start();
-    const build = next("build");
+    const build = next(["build"]);
     assert.equal(await new Promise((exited) => build.on("exit", exited)), 0, "next build");
     const [port = 0] = await freePorts(1);
-    server = next("start", "--hostname", "127.0.0.1", "--port", String(port));
+    server = next(["start", "--hostname", "127.0.0.1", "--port", String(port)]);
     browser = new Browser(`http://127.0.0.1:${port}`);
     await waitUntil("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200);
   });
@@ -63,8 +93,8 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     await cluster.stop();
   });
 
-  function next(...args: string[]): ChildProcess {
-    const env = { ...process.env, CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, NEXT_TELEMETRY_DISABLED: "1" };
+  function next(args: string[], variables: Record<string, string> = {}): ChildProcess {
+    const env = { ...process.env, CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, NEXT_TELEMETRY_DISABLED: "1", ...variables };
     return spawn(process.execPath, [NEXT, ...args], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
   }
 
@@ -87,6 +117,41 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     assert.equal((await browser.post("/devices?end=others", { origin: "https://evil.example" })).status, 403);
     assert.equal((await submitForm("/account")).headers.location, "/");
     assert.equal((await browser.get("/api/me")).status, 401);
+  });
+
+  test("a page shows the data and the login that its server action has just stored", async () => {
+    assert.match((await submitForm("/cart")).text, /cart:tea,milk</);
+    const { text, headers } = await submitForm("/brief");
+    assert.match(text, /user:ada</);
+    assert.doesNotMatch(headers["set-cookie"]?.find((line) => line.startsWith("sid=cft_")) ?? assert.fail("no cookie"), /max-age|expires/i);
+    assert.match((await submitForm("/cart")).text, /cart:tea,milk,tea,milk</);
+    await submitForm("/account");
+    assert.match((await browser.get("/cart")).text, /cart:undefined</);
+  });
+
+  test("after a revocation, a server action sends the router to the login page", async () => {
+    await submitForm("/");
+    const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
+    await cluster.revoke({ user_id: "ada" });
+    const { status, headers, text } = await browser.post("/account", { origin: browser.origin, "next-action": action }, "[]");
+    assert.deepEqual([status, headers["x-action-redirect"], headers.location, text], [401, `${browser.origin}/;replace`, undefined, ""]);
+  });
+
+  test("without the feed, each page makes one node request", async (t) => {
+    const proxy = await startProxy(cluster.urls[0] ?? "");
+    const [port = 0] = await freePorts(1);
+    const feedless = next(["start", "--hostname", "127.0.0.1", "--port", String(port)], { CURFEW_URL: proxy.url, FEED: "off" });
+    t.after(() => {
+      feedless.kill();
+      proxy.close();
+    });
+    const client = new Browser(`http://127.0.0.1:${port}`);
+    await waitUntil("the server answers", async () => (await client.get("/").catch(() => null))?.status === 200);
+    client.cookies.set("sid", (await cluster.client.start({ user_id: "bob" })).session_token);
+    for (const count of [1, 2]) {
+      assert.match((await client.get("/repeated")).text, /<p>bob<\/p><p>bob<\/p>/);
+      assert.equal(proxy.authenticateCount(), count);
+    }
   });
 
   test("a route handler that calls curfew() sets a cookie to prevent caching", async () => {

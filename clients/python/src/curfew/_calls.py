@@ -12,7 +12,7 @@ import re
 import time
 import uuid
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
@@ -24,6 +24,7 @@ from .settings import STAND_IN_KEY, key_is_missing
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
 
+    from ._credentials import Reloadable
     from .settings import Settings
 
 ATTEMPT_SECONDS_MAX = 3.0
@@ -32,6 +33,8 @@ PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
 RETRYABLE_STATUSES = frozenset({408, 502, 503, 504})
 API_KEY_ERROR_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
+UNCHANGEABLE_CODES = frozenset({"session_ended", "session_not_found"})
+"""A listed session may have just ended, or belong to another application that has the same users."""
 is_probing = ContextVar("is_probing", default=False)
 """While this is set, a call tries each node only once."""
 
@@ -47,6 +50,7 @@ class Call:
     """Writes carry an ``Idempotency-Key``, so a retried write is applied only once."""
     may_wait: bool = False
     """The node may delay its response deliberately, so an attempt may use half of the remaining time."""
+    preconditions: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -86,14 +90,22 @@ def get(session_id: str) -> Call:
     return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
-def list_page(user_id: str, status: str, cursor: str | None) -> Call:
-    query = {"status": status, "limit": PAGE_LIMIT, **({} if cursor is None else {"cursor": cursor})}
+def list_page(user_id: str, cursor: str | None, **parameters: str) -> Call:
+    query = {**parameters, "limit": PAGE_LIMIT, **({} if cursor is None else {"cursor": cursor})}
     return Call("GET", f"/v1/users/{_path_segment(user_id)}/sessions?{urlencode(query)}")
 
 
 def change(session_id: str, changes: Mapping[str, Any]) -> Call:
     may_wait = changes.get("confirm") == "everywhere"
     return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
+
+
+def put_data(session_id: str, data: Mapping[str, str], version: int | None) -> Call:
+    """Replaces a session's data if it is still at this version. ``None`` means that it has no data."""
+    preconditions = {"If-None-Match": "*"} if version is None else {"If-Match": f'"{version}"'}
+    return Call(
+        "PUT", f"/v1/sessions/{_path_segment(session_id)}/data", data, is_write=True, preconditions=preconditions
+    )
 
 
 def revoke(sessions: Mapping[str, Any]) -> Call:
@@ -139,10 +151,10 @@ def _is_later(position: str, known: str | None) -> bool:
 
 
 def attempts(
-    call: Call, settings: Settings, nodes: Nodes
+    call: Call, settings: Settings, nodes: Nodes, api_key: Reloadable[str]
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
     """Tries a call on each node in turn until the timeout expires, and returns the response body."""
-    headers = _headers(call, settings)
+    headers = _headers(call)
     body = None if call.body is None else _json(call.body)
     if _process.fake_cluster is not None:
         return _process.fake_cluster.answer(call, body, settings.audience)
@@ -161,7 +173,8 @@ def attempts(
             untried = len(order) - index
             timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
             position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
-            response = yield Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
+            request = Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
+            response = yield from _authorize(request, call.bearer, api_key)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
                 # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
@@ -191,10 +204,23 @@ def attempts(
         rounds += 1
 
 
-def _headers(call: Call, settings: Settings) -> dict[str, str]:
+def _authorize(
+    request: Request, bearer: str | None, api_key: Reloadable[str]
+) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
+    """Sends a request, and repeats it if the API key was rejected and its file contains a new one."""
+    while True:
+        key = api_key.value
+        response = yield replace(request, headers={**request.headers, "Authorization": f"Bearer {bearer or key}"})
+        if bearer is not None or not isinstance(response, Response) or response.status not in (401, 403):
+            return response
+        if not (isinstance(_parse_response(response), ApiKeyRefused) and api_key.reload(key)):
+            return response
+
+
+def _headers(call: Call) -> dict[str, str]:
     if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
         raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
-    headers = {"Authorization": f"Bearer {call.bearer or settings.api_key}", "Accept": "application/json"}
+    headers = {"Accept": "application/json", **call.preconditions}
     if call.body is not None:
         headers["Content-Type"] = "application/json"
     if call.is_write:

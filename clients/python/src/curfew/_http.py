@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import httpx
 
+from ._credentials import Reloadable
 from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
 
@@ -80,10 +81,13 @@ class Sender:
     A request never imports a module, because a process forked during the import would wait forever for its lock.
     """
 
-    def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
+    def __init__(self, context: Callable[[], ssl.SSLContext], ca: Reloadable[str | None] | None = None) -> None:
         _preload_transport_modules()
+        self._context = context
+        self._ca = ca or Reloadable(None)
         # A running verifier keeps sending while a fake cluster is active, and `close` must find those connections.
-        self._transport = PerProcess(functools.partial(_make_transport, context), per_fake=False)
+        self._transports: PerProcess[dict[str | None, httpx.HTTPTransport]] = PerProcess(dict, per_fake=False)
+        """Keyed by CA. After the CA changes, other threads may still be using the previous transport."""
 
     def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
@@ -111,15 +115,26 @@ class Sender:
 
     def close(self) -> None:
         """Closes the connections. A later request opens new ones."""
-        if transport := self._transport.take():
+        for transport in list((self._transports.take() or {}).values()):
             transport.close()
 
     def _handle(self, request: httpx.Request) -> httpx.Response:
         request.extensions["trace"] = _block_forks_during_handshake
+        ca = self._ca.value
+        transports = self._transports.get()
+        transport = transports.get(ca) or transports.setdefault(ca, _make_transport(self._context))
         try:
-            return self._transport.get().handle_request(request)
+            return transport.handle_request(request)
+        except httpx.ConnectError as error:
+            if not (_is_untrusted(error) and self._ca.reload(ca)):
+                raise
         finally:
             leave_openssl()  # Not earlier, because TLS 1.3 session tickets arrive just before the first response.
+        return self._handle(request)
+
+
+def _is_untrusted(error: httpx.TransportError) -> bool:
+    return "CERTIFICATE_VERIFY_FAILED" in str(error)
 
 
 def _make_transport(context: Callable[[], ssl.SSLContext]) -> httpx.HTTPTransport:
@@ -141,28 +156,32 @@ def _preload_transport_modules() -> None:
 
 
 class _LoopConnections(NamedTuple):
-    transport: httpx.AsyncHTTPTransport
+    transports: dict[str | None, httpx.AsyncHTTPTransport]
+    """Keyed by CA."""
     closer: AsyncGenerator[None, None]
 
 
-async def _close_with_loop(transport: httpx.AsyncHTTPTransport) -> AsyncGenerator[None, None]:
-    """Closes the transport at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
+async def _close_with_loop(transports: Mapping[str | None, httpx.AsyncHTTPTransport]) -> AsyncGenerator[None, None]:
+    """Closes the transports at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
     try:
         yield
     finally:
-        await transport.aclose()
+        for transport in list(transports.values()):
+            await transport.aclose()
 
 
 class AsyncSender:
     """Sends requests from asyncio. Each event loop has separate connections, which close with the loop."""
 
-    def __init__(self, context: Callable[[], ssl.SSLContext]) -> None:
-        self._context = PerProcess(context)
+    def __init__(self, context: Callable[[], ssl.SSLContext], ca: Reloadable[str | None]) -> None:
+        self._context = context
+        self._ca = ca
         self._loops: PerProcess[dict[asyncio.AbstractEventLoop, _LoopConnections]] = PerProcess(dict)
 
     async def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
-        transport = await self._transport()
+        ca = self._ca.value
+        transport = await self._transport(ca)
         body = _BodyBuffer(request.timeout)
         try:
             response = await transport.handle_async_request(request.build())
@@ -172,6 +191,8 @@ class AsyncSender:
             finally:
                 await response.aclose()
         except httpx.TransportError as error:
+            if _is_untrusted(error) and self._ca.reload(ca):
+                return await self.send(request)
             raise NodeError(_reason(error)) from None
         return Response(response.status_code, response.headers, body.join())
 
@@ -180,16 +201,19 @@ class AsyncSender:
         if connections := self._loops.get().pop(asyncio.get_running_loop(), None):
             await connections.closer.aclose()
 
-    async def _transport(self) -> httpx.AsyncHTTPTransport:
+    async def _transport(self, ca: str | None) -> httpx.AsyncHTTPTransport:
         loop = asyncio.get_running_loop()
         loops = self._loops.get()
         if loop not in loops:
             for closed_loop in [other_loop for other_loop in list(loops) if other_loop.is_closed()]:
                 loops.pop(closed_loop, None)
-            transport = httpx.AsyncHTTPTransport(self._context.get(), limits=_LIMITS)
-            loops[loop] = _LoopConnections(transport, _close_with_loop(transport))
+            transports: dict[str | None, httpx.AsyncHTTPTransport] = {}
+            loops[loop] = _LoopConnections(transports, _close_with_loop(transports))
             await anext(loops[loop].closer)
-        return loops[loop].transport
+        transports = loops[loop].transports
+        if ca not in transports:
+            transports[ca] = httpx.AsyncHTTPTransport(self._context(), limits=_LIMITS)
+        return transports[ca]
 
 
 _LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=KEEP_ALIVE_SECONDS)

@@ -7,7 +7,9 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from . import _calls as calls
+from ._credentials import Credentials
 from ._http import AsyncSender, NodeError, Response, Sender
+from .errors import RequestRefused
 from .settings import Settings
 
 if TYPE_CHECKING:
@@ -50,7 +52,8 @@ class Client:
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
         self._nodes = calls.Nodes(self._settings.nodes)
-        self._sender = Sender(self._settings.ssl_context)
+        self._credentials = Credentials(self._settings)
+        self._sender = Sender(self._credentials.ssl_context, self._credentials.ca)
 
     def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """Creates a session for a user, or an anonymous session if ``user_id`` is omitted.
@@ -81,9 +84,12 @@ class Client:
 
     def list(self, user_id: str, *, status: Literal["active", "all"] = "active") -> Iterator[Session]:
         """Yields the sessions of a user, oldest first."""
+        yield from self._list(user_id, status=status)
+
+    def _list(self, user_id: str, **parameters: str) -> Iterator[Session]:
         cursor = None
         while True:
-            page = self._call(calls.list_page(user_id, status, cursor))
+            page = self._call(calls.list_page(user_id, cursor, **parameters))
             yield from page["sessions"]
             cursor = page["next_cursor"]
             if cursor is None:
@@ -97,6 +103,21 @@ class Client:
         """
         response: SessionAnswer = self._call(calls.change(session_id, changes))
         return response
+
+    def change_claims(self, user_id: str, claims: Mapping[str, Any]) -> int:
+        """Merges claims into all of a user's active sessions with ``apply="now"``, and returns how many it changed.
+
+        It is safe to repeat after a failure. A login that completes during the call may keep the old claims.
+        """
+        changed = 0
+        for session in self._list(user_id, status="active", consistency="strict"):
+            try:
+                self.change(session["session_id"], claims=dict(claims), apply="now")
+                changed += 1
+            except RequestRefused as error:
+                if error.code not in calls.UNCHANGEABLE_CODES:
+                    raise
+        return changed
 
     def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
         """Revokes the sessions identified by ``session_id``, ``session_token``, or ``user_id``.
@@ -113,7 +134,7 @@ class Client:
         return self._call(calls.custom_call(method, path, body, bearer))
 
     def _call(self, call: calls.Call) -> Any:
-        steps = calls.attempts(call, self._settings, self._nodes)
+        steps = calls.attempts(call, self._settings, self._nodes, self._credentials.api_key)
         outcome: Response | NodeError | None = None
         while True:
             try:
@@ -153,7 +174,8 @@ class AsyncClient:
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
         self._nodes = calls.Nodes(self._settings.nodes)
-        self._sender = AsyncSender(self._settings.ssl_context)
+        self._credentials = Credentials(self._settings)
+        self._sender = AsyncSender(self._credentials.ssl_context, self._credentials.ca)
 
     async def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """See :meth:`Client.start`."""
@@ -177,9 +199,13 @@ class AsyncClient:
 
     async def list(self, user_id: str, *, status: Literal["active", "all"] = "active") -> AsyncIterator[Session]:
         """See :meth:`Client.list`."""
+        async for session in self._list(user_id, status=status):
+            yield session
+
+    async def _list(self, user_id: str, **parameters: str) -> AsyncIterator[Session]:
         cursor = None
         while True:
-            page = await self._call(calls.list_page(user_id, status, cursor))
+            page = await self._call(calls.list_page(user_id, cursor, **parameters))
             for session in page["sessions"]:
                 yield session
             cursor = page["next_cursor"]
@@ -190,6 +216,18 @@ class AsyncClient:
         """See :meth:`Client.change`."""
         response: SessionAnswer = await self._call(calls.change(session_id, changes))
         return response
+
+    async def change_claims(self, user_id: str, claims: Mapping[str, Any]) -> int:
+        """See :meth:`Client.change_claims`."""
+        changed = 0
+        async for session in self._list(user_id, status="active", consistency="strict"):
+            try:
+                await self.change(session["session_id"], claims=dict(claims), apply="now")
+                changed += 1
+            except RequestRefused as error:
+                if error.code not in calls.UNCHANGEABLE_CODES:
+                    raise
+        return changed
 
     async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
         """See :meth:`Client.revoke`."""
@@ -203,7 +241,7 @@ class AsyncClient:
         return await self._call(calls.custom_call(method, path, body, bearer))
 
     async def _call(self, call: calls.Call) -> Any:
-        steps = calls.attempts(call, self._settings, self._nodes)
+        steps = calls.attempts(call, self._settings, self._nodes, self._credentials.api_key)
         outcome: Response | NodeError | None = None
         while True:
             try:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from .types import AcrName
-    from .web import Answer
+    from .web import Answer, AsyncSessionData, SessionData
 
 V = TypeVar("V", bound="Callable[..., Any]")
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
@@ -63,6 +63,17 @@ class DjangoSession(Session):
         self.aended = session.ended
         self.refusal: CurfewError | None = None
         """The error that prevents the request from reaching its view."""
+
+    @property
+    @async_unsafe
+    def data(self) -> SessionData:
+        """The values stored with the session, such as a cart."""
+        return super().data
+
+    @property
+    def adata(self) -> AsyncSessionData:
+        """The same as :attr:`data`, for asynchronous views."""
+        return self.for_asyncio.data
 
     @property
     @async_unsafe

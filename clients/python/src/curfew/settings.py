@@ -76,6 +76,9 @@ class Settings:
     other_issuers: tuple[str, ...] = ()
     accept_seconds: int = 0
     """0 if the verifier fails closed."""
+    key_file: str = field(default="", compare=False)
+    """The file that the API key came from, if any."""
+    ca_file: str = field(default="", compare=False)
 
     @classmethod
     def load(cls, **options: Unpack[SettingsOptions]) -> Settings:
@@ -88,16 +91,21 @@ class Settings:
         check_options(options)
         is_real = _process.fake_cluster is None
         issuers = _parse_issuers(options.get("issuer")) or _parse_issuers(os.environ.get("CURFEW_ISSUER"))
+        api_key = _clean(options.get("api_key")) or _clean(os.environ.get("CURFEW_API_KEY"))
+        key_file = _path_from_env("CURFEW_KEY_FILE") if is_real and not api_key else ""
+        ca_file = _path_from_env("CURFEW_CA_FILE") if is_real and not options.get("ca") else ""
         settings = cls(
             nodes=_parse_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
-            api_key=_api_key(options.get("api_key")),
+            api_key=check_api_key(api_key or (read_file("CURFEW_KEY_FILE", key_file) if is_real else STAND_IN_KEY)),
             issuer=issuers[0] if issuers else None,
             other_issuers=issuers[1:],
             audience=_clean(options.get("audience")) or _clean(os.environ.get("CURFEW_AUDIENCE")) or "curfew",
             leeway_seconds=options.get("leeway_seconds", 5),
             timeout=float(options.get("timeout", 10.0)),
-            ca=options.get("ca") or (_read_file_from_env("CURFEW_CA_FILE") if is_real else None) or None,
+            ca=options.get("ca") or read_file("CURFEW_CA_FILE", ca_file) or None,
             accept_seconds=_accept_seconds(options.get("stale"), options.get("accept_seconds")),
+            key_file=key_file,
+            ca_file=ca_file,
         )
         settings.ssl_context()
         return settings
@@ -179,9 +187,8 @@ def key_is_missing() -> ApiKeyRefused:
     return ApiKeyRefused(f"there is no API key; {_CREATE_KEY_HINT}{hint}", code="api_key_missing")
 
 
-def _api_key(option: str | None) -> str:
-    key = _clean(option) or _clean(os.environ.get("CURFEW_API_KEY"))
-    key = key or (_read_file_from_env("CURFEW_KEY_FILE") if _process.fake_cluster is None else STAND_IN_KEY)
+def check_api_key(key: str) -> str:
+    """Returns the key, or raises if it is missing or malformed."""
     if not key:
         raise key_is_missing()
     if not re.fullmatch("[!-~]+", key):
@@ -189,8 +196,14 @@ def _api_key(option: str | None) -> str:
     return key
 
 
-def _read_file_from_env(variable: str) -> str:
+def _path_from_env(variable: str) -> str:
+    """Returns an absolute path, because the working directory may change before the file is read again."""
     path = _clean(os.environ.get(variable))
+    return path and str(Path(path).absolute())
+
+
+def read_file(variable: str, path: str) -> str:
+    """Returns the contents of the file that a variable specifies, or an empty string if ``path`` is empty."""
     if not path:
         return ""
     try:

@@ -8,7 +8,7 @@ import os
 import time
 from typing import TYPE_CHECKING, Any
 
-from curfew import Client, SettingsError
+from curfew import AsyncClient, Client, SettingsError
 from curfew.testing import install
 
 if TYPE_CHECKING:
@@ -30,6 +30,7 @@ VARY_HEADERS = {"Vary": "Accept-Language"}
 if os.environ.get("STAND_IN"):
     install()
 client = Client()
+async_client = AsyncClient()
 
 
 def seconds(query: Mapping[str, Any]) -> float:
@@ -38,7 +39,47 @@ def seconds(query: Mapping[str, Any]) -> float:
 
 def login_options(query: Mapping[str, Any]) -> Any:
     options: dict[str, Any] = {"factors": ["pwd"], "claims": {"role": query["role"]} if "role" in query else {}}
-    return {**options, "ttl_seconds": int(query["ttl"])} if "ttl" in query else options
+    limits = {"ttl": "ttl_seconds", "limit": "sessions_per_user_max"}
+    options |= {option: int(query[name]) for name, option in limits.items() if name in query}
+    return {**options, "remember": query.get("remember") != "0"}
+
+
+def data_steps(session: Any, query: Mapping[str, Any], sleep: Any, revoke: Any) -> Iterator[Any]:
+    """Runs the steps for `/data`. With an asynchronous session, await each result."""
+    steps = {
+        "get": session.data.get,
+        "set": session.data.set,
+        "remove": session.data.remove,
+        "append": lambda key, value: session.data.update(key, lambda items: [*items, value], []),
+        "fill": lambda key, length: session.data.set(key, "x" * length),
+        "login": session.login,
+        "logout": session.logout,
+        "wait": lambda ms: sleep(ms / 1000),
+        "revoke": revoke,
+    }
+    return (steps[name](*values) for name, *values in json.loads(query["steps"]))
+
+
+def data(session: Any, query: Mapping[str, Any]) -> dict[str, Any]:
+    def revoke(session_id: str) -> None:
+        client.revoke(session_id=session_id)
+
+    return {"results": list(data_steps(session, query, time.sleep, revoke))}
+
+
+async def adata(session: Any, query: Mapping[str, Any]) -> dict[str, Any]:
+    async def revoke(session_id: str) -> None:
+        await async_client.revoke(session_id=session_id)
+
+    return {"results": [await step for step in data_steps(session, query, asyncio.sleep, revoke)]}
+
+
+def change_role(query: Mapping[str, Any]) -> dict[str, int]:
+    return {"changed": client.change_claims(query["user"], {"role": query["role"]})}
+
+
+async def achange_role(query: Mapping[str, Any]) -> dict[str, int]:
+    return {"changed": await async_client.change_claims(query["user"], {"role": query["role"]})}
 
 
 def me(session: Any) -> dict[str, Any]:
@@ -50,7 +91,7 @@ def rotation(session: Any, query: Mapping[str, Any], body: bytes) -> Any:
     token = json.loads(body).get("refresh_token")
     match query["action"]:
         case "login":
-            return session.login(query["user"], factors=["pwd"], rotation=query["mode"])
+            return session.login(query["user"], rotation=query["mode"], **login_options(query))
         case "refresh":
             return session.refresh(token)
         case "factor":

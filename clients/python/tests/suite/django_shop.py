@@ -57,6 +57,12 @@ def handle(request: Any, name: str) -> Any:
         case "rotation":
             common.rotation(session, query, request.body)
             return JsonResponse(common.tokens(session), headers=common.PUBLIC_HEADERS)
+        case "data":
+            return JsonResponse(common.data(session, query))
+        case "role":
+            return JsonResponse(common.change_role(query))
+        case "extend":
+            session.extend(int(query["seconds"]))
         case "factor":
             session.add_factor("otp")
         case "download":

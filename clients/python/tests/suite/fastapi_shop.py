@@ -71,6 +71,21 @@ async def rotation(request: Request, session: Session) -> Response:
     return JSONResponse(common.tokens(session), headers=common.PUBLIC_HEADERS)
 
 
+@app.api_route("/data", methods=["GET", "POST"])
+async def data(request: Request, session: Session) -> Any:
+    return await common.adata(session, request.query_params)
+
+
+@app.post("/role")
+async def role(request: Request) -> Any:
+    return await common.achange_role(request.query_params)
+
+
+@app.post("/extend")
+async def extend(session: Session, seconds: int) -> None:
+    await session.extend(seconds)
+
+
 @app.post("/factor")
 async def factor(session: Session) -> None:
     await session.add_factor("otp")

@@ -44,6 +44,12 @@ def handle(name: str) -> Any:
         case "rotation":
             common.rotation(session, query, request.data)
             return common.tokens(session), common.PUBLIC_HEADERS
+        case "data":
+            return common.data(session, query)
+        case "role":
+            return common.change_role(query)
+        case "extend":
+            session.extend(int(query["seconds"]))
         case "factor":
             session.add_factor("otp")
         case "download":

@@ -46,6 +46,12 @@ async def handle(request: Request) -> Response:
         case "/rotation":
             await common.rotation(session, query, await request.body())
             return JSONResponse(common.tokens(session), headers=common.PUBLIC_HEADERS)
+        case "/data":
+            return JSONResponse(await common.adata(session, query))
+        case "/role":
+            return JSONResponse(await common.achange_role(query))
+        case "/extend":
+            await session.extend(int(query["seconds"]))
         case "/factor":
             await session.add_factor("otp")
         case "/download":

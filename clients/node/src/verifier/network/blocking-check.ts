@@ -16,12 +16,12 @@ export function checkBlocking(jwt: string, core: Core, { nodes, apiKey, ca, time
   const request = {
     method: "POST",
     path: "/v1/sessions/authenticate",
-    headers: { authorization: `Bearer ${apiKey}`, "content-type": "application/json" },
+    headers: { authorization: `Bearer ${apiKey.value}`, "content-type": "application/json" },
     body: JSON.stringify({ session_jwt: jwt }),
     timeoutMs: Math.min(timeoutMs, TIMEOUT_MS) / nodes.length,
   };
   for (const node of nodes) {
-    const response = sendBlocking({ ...request, node }, ca);
+    const response = sendBlocking({ ...request, node }, ca.value);
     if (response === null || response.status >= 500) continue;
     if (response.status === 200) {
       checkNodeVerdict(claims, response.json as AuthenticatedSession);

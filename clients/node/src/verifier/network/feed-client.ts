@@ -18,7 +18,7 @@ export class BadRequest extends NodeError {}
 /** The verifier's HTTP client for the revocation feed and key endpoints. */
 export class FeedClient {
   readonly #http: HttpClient;
-  readonly #apiKey: string;
+  readonly #apiKey: ResolvedSettings["apiKey"];
   readonly #signal: AbortSignal;
   readonly #staleMode: Readonly<Record<string, string>>;
 
@@ -42,35 +42,43 @@ export class FeedClient {
   /** Fetches one page of the revocation list. */
   async list(node: URL, query: Readonly<Record<string, string>>, timeoutMs = TIMEOUT_MS): Promise<Buffer> {
     const path = withQuery("/v1/revocations", query);
-    return checkStatus(await this.#http.send({ node, path, headers: this.#headers(), timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body;
+    return this.#withApiKey(async (headers) => checkStatus(await this.#http.send({ node, path, headers, timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body);
   }
 
   /** Opens the revocation stream. */
   async stream(node: URL, query: Readonly<Record<string, string>>): Promise<IncomingMessage> {
     const path = withQuery("/v1/revocations/stream", { ...query, ...this.#staleMode });
-    const response = await this.#http.open({ node, path, headers: this.#headers(), timeoutMs: TIMEOUT_MS, signal: this.#signal });
-    try {
-      checkStatus({ status: response.statusCode ?? 0 });
-    } catch (error) {
-      response.destroy();
-      throw error;
-    }
-    return response;
+    return this.#withApiKey(async (headers) => {
+      const response = await this.#http.open({ node, path, headers, timeoutMs: TIMEOUT_MS, signal: this.#signal });
+      try {
+        checkStatus({ status: response.statusCode ?? 0 });
+      } catch (error) {
+        response.destroy();
+        throw error;
+      }
+      return response;
+    });
   }
 
   async acknowledge(node: URL, body: object): Promise<Buffer> {
-    const headers = { ...this.#headers(), "content-type": "application/json" };
-    const request = { node, path: "/v1/revocations/ack", method: "POST", headers, body: JSON.stringify(body) };
-    return checkStatus(await this.#http.send({ ...request, timeoutMs: TIMEOUT_MS, signal: this.#signal }, 65_536)).body;
+    const request = { node, path: "/v1/revocations/ack", method: "POST", body: JSON.stringify(body), timeoutMs: TIMEOUT_MS, signal: this.#signal };
+    return this.#withApiKey(async (headers) => checkStatus(await this.#http.send({ ...request, headers: { ...headers, "content-type": "application/json" } }, 65_536)).body);
   }
 
-  #headers(): Record<string, string> {
-    return {
-      authorization: `Bearer ${this.#apiKey}`,
-      "cache-control": "no-cache",
-      // Nodes send only the revocation scopes listed here.
-      "curfew-scopes": "session, user, all, key, change, application",
-    };
+  /** Sends a request, and repeats it if the API key was rejected and its file contains a new one. */
+  async #withApiKey<Result>(send: (headers: Record<string, string>) => Promise<Result>): Promise<Result> {
+    const apiKey = this.#apiKey.value;
+    try {
+      return await send({
+        authorization: `Bearer ${apiKey}`,
+        "cache-control": "no-cache",
+        // Nodes send only the revocation scopes listed here.
+        "curfew-scopes": "session, user, all, key, change, application",
+      });
+    } catch (error) {
+      if (error instanceof ApiKeyRejected && this.#apiKey.reload(apiKey)) return this.#withApiKey(send);
+      throw error;
+    }
   }
 }
 

@@ -18,7 +18,7 @@ export class CookieExpiryTracker {
     const entry = this.#expiries.get(key);
     // A login sets a lifetime in whole seconds, so a fractional lifetime indicates an extension.
     const needsUpdate = entry === undefined ? (expiresAtMs - Date.parse(session.started_at)) % 1000 !== 0 : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
-    this.#put(key, { expiresAtMs, pendingMaxAge: needsUpdate ? maxAgeOf(session) : null });
+    this.#put(key, { expiresAtMs, pendingMaxAge: needsUpdate && !endsWithBrowser(session) ? maxAgeOf(session) : null });
   }
 
   /** Records that the browser's cookie matches the session's expiration time. */
@@ -47,6 +47,16 @@ export class CookieExpiryTracker {
       this.#expiries.delete(oldest);
     }
   }
+}
+
+/** Returns the attributes that record a login's `remember` option, so that every process sets the same kind of cookie. */
+export function lifetimeAttributes(remember: unknown = true): { cookie_lifetime?: "browser" } {
+  if (typeof remember !== "boolean") throw new TypeError("login: remember must be true or false");
+  return remember ? {} : { cookie_lifetime: "browser" };
+}
+
+export function endsWithBrowser({ attributes }: SessionShape): boolean {
+  return attributes.cookie_lifetime === "browser";
 }
 
 /** Uses only the node's timestamps, so local clock skew has no effect. */

@@ -1,5 +1,6 @@
 import type { SessionShape } from "../../client/api.js";
 import { CurfewError } from "../../errors.js";
+import { AnonymousCookie } from "./anonymous-cookie.js";
 import type { Cookie } from "./cookies.js";
 import type { WebRequest } from "../request.js";
 import { RefreshTokens } from "./refresh-tokens.js";
@@ -26,6 +27,8 @@ export class CookieState {
   /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
+  readonly #anonymousCookie: SessionCookie;
+  #anonymous: AnonymousCookie | null = null;
   #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
@@ -33,9 +36,10 @@ export class CookieState {
   /** When the cookies' sessions were confirmed to have ended. */
   #endedMs: number | null = null;
 
-  constructor(cookie: SessionCookie, refreshCookie: SessionCookie, request: WebRequest, response: WebResponse) {
+  constructor({ cookie, refreshCookie, anonymousCookie }: Record<"cookie" | "refreshCookie" | "anonymousCookie", SessionCookie>, request: WebRequest, response: WebResponse) {
     this.refresh = new RefreshTokens(refreshCookie, request, response);
     this.#cookie = cookie;
+    this.#anonymousCookie = anonymousCookie;
     this.#request = request;
     this.#response = response;
     this.#found = cookie.find(request);
@@ -46,6 +50,19 @@ export class CookieState {
   /** The request's cookies that look like session tokens. */
   get found(): readonly FoundCookie[] {
     return this.#found;
+  }
+
+  /** Parsed on first use, because most requests don't need it. */
+  get anonymous(): AnonymousCookie {
+    return (this.#anonymous ??= new AnonymousCookie(this.#anonymousCookie, this.#request, this.#response));
+  }
+
+  get anonymousChange(): Cookie | null {
+    return this.#anonymous?.change ?? null;
+  }
+
+  get hasBegun(): boolean {
+    return this.#hasBegun || this.#response.hasBegun();
   }
 
   /** Only navigations delete an ended session's cookie, because scripts send concurrent requests. */
@@ -66,7 +83,7 @@ export class CookieState {
   }
 
   warnIfLate(): void {
-    if (this.#hasBegun) process.emitWarning("the response began before its cookie was ready; add `await` to `login`, `refresh`, `addFactor` or `extend`");
+    if (this.#hasBegun) process.emitWarning("the response began before its cookie was ready; add `await` to `login`, `refresh`, `addFactor`, `extend`, or the `data` method");
   }
 
   set(token: string, session: SessionShape): void {

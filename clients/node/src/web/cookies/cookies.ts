@@ -4,6 +4,8 @@ export interface Cookie {
   /** An empty value with a `maxAgeSeconds` of 0 deletes the cookie. */
   readonly value: string;
   readonly maxAgeSeconds: number;
+  /** Omits `Max-Age`, so that the browser deletes the cookie when it closes. */
+  readonly endsWithBrowser?: boolean;
   readonly secure: boolean;
   readonly domain: string | null;
   /** Default: `lax`. */
@@ -27,8 +29,9 @@ export function cookieValues(header: string | null, name: string): string[] {
 /** Returns the `Set-Cookie` header value. */
 export function serializeCookie(cookie: Cookie): string {
   const domain = cookie.domain === null ? "" : `; Domain=${cookie.domain}`;
+  const maxAge = cookie.endsWithBrowser === true ? "" : `; Max-Age=${cookie.maxAgeSeconds}`;
   const secure = cookie.secure ? "; Secure" : "";
   const sameSite = cookie.sameSite === "none" ? "None" : "Lax";
   const partitioned = cookie.partitioned === true ? "; Partitioned" : "";
-  return `${cookie.name}=${cookie.value}; Path=/${domain}; Max-Age=${cookie.maxAgeSeconds}; HttpOnly${secure}; SameSite=${sameSite}${partitioned}`;
+  return `${cookie.name}=${cookie.value}; Path=/${domain}${maxAge}; HttpOnly${secure}; SameSite=${sameSite}${partitioned}`;
 }

@@ -1,7 +1,6 @@
 import type { SessionShape } from "../../client/api.js";
 import { LoginRequired } from "../../errors.js";
 import type { WebRequest } from "../request.js";
-import { maxAgeOf } from "./cookie-expiry.js";
 import type { WebResponse } from "./cookie-state.js";
 import type { Cookie } from "./cookies.js";
 import { type FoundCookie, isRefreshToken, type SessionCookie } from "./session-cookie.js";
@@ -47,7 +46,7 @@ export class RefreshTokens {
 
   /** Overwrites the cookie under the same name, because a leftover token would later look like a stolen copy. */
   replace(name: string, token: string, session: SessionShape): void {
-    this.#change(this.#cookie.extend(this.#request, { name, token }, maxAgeOf(session)));
+    this.#change(this.#cookie.replace(this.#request, name, token, session));
   }
 
   clear(keptTokens: readonly string[] = []): void {

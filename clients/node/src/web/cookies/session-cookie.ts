@@ -1,6 +1,6 @@
 import type { SessionShape } from "../../client/api.js";
 import { SettingsError } from "../../errors.js";
-import { maxAgeOf } from "./cookie-expiry.js";
+import { endsWithBrowser, maxAgeOf } from "./cookie-expiry.js";
 import { type Cookie, cookieValues } from "./cookies.js";
 import type { CrossSitePolicy } from "./cross-site.js";
 import { isPlainLoopback, type Environment, detectEnvironment } from "./environment.js";
@@ -31,8 +31,9 @@ export const REFRESH_SUFFIX = "-refresh";
  * could leave a retired token in the other cookie, which would later look like a stolen copy.
  */
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
+const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous" };
 
-/** Determines the name and attributes of the cookie that contains the session token or the refresh token. */
+/** Determines the name and attributes of a cookie that contains a session token or a refresh token. */
 export class SessionCookie {
   /** The number of session cookies that this process has issued, used to detect concurrent logins. */
   loginCount = 0;
@@ -43,7 +44,7 @@ export class SessionCookie {
   readonly #suffix: string;
   readonly #isToken: (text: string) => boolean;
 
-  constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy, kind: "session" | "refresh" = "session") {
+  constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy, kind: keyof typeof SUFFIXES = "session") {
     if (secure !== undefined && typeof secure !== "boolean") throw new SettingsError("secure must be true or false");
     if (secure === false && (crossSite.sameSite === "none" || /^__(?:host|secure)-/i.test(cookie ?? ""))) {
       throw new SettingsError("secure: browsers reject a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`");
@@ -61,8 +62,8 @@ export class SessionCookie {
     this.#secure = secure ?? null;
     this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
-    this.#suffix = kind === "refresh" ? REFRESH_SUFFIX : "";
-    this.#isToken = kind === "refresh" ? isRefreshToken : isSessionToken;
+    this.#suffix = SUFFIXES[kind];
+    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken }[kind];
   }
 
   /** Returns the request's cookies that contain well-formed tokens. */
@@ -85,10 +86,15 @@ export class SessionCookie {
 
   create(request: WebRequest, token: string, session: SessionShape): Cookie {
     const name = this.#environment(request) === "development" ? this.#plainName : this.name;
-    const cookie = this.#build(request, name, token, maxAgeOf(session));
+    const cookie = this.replace(request, name, token, session);
     // Browsers that block third-party cookies accept only a partitioned cookie in response to another site's script.
     const isThirdParty = cookie.sameSite === "none" && request.header("sec-fetch-site") === "cross-site" && request.header("sec-fetch-mode") === "cors";
-    return isThirdParty ? this.#build(request, this.#partitioned(name), token, cookie.maxAgeSeconds) : cookie;
+    return isThirdParty ? this.replace(request, this.#partitioned(name), token, session) : cookie;
+  }
+
+  /** Like `create`, but with a given name. */
+  replace(request: WebRequest, name: string, token: string, session: SessionShape): Cookie {
+    return { ...this.#build(request, name, token, maxAgeOf(session)), ...(endsWithBrowser(session) && { endsWithBrowser: true }) };
   }
 
   extend(request: WebRequest, { name, token }: FoundCookie, maxAgeSeconds: number): Cookie {
@@ -110,7 +116,7 @@ export class SessionCookie {
 
   /** Only the refresh cookie has a partitioned variant. */
   #partitioned(name: string): string {
-    return this.#suffix === "" ? name : name.slice(0, -REFRESH_SUFFIX.length) + PARTITIONED_SUFFIX;
+    return this.#suffix !== REFRESH_SUFFIX ? name : name.slice(0, -REFRESH_SUFFIX.length) + PARTITIONED_SUFFIX;
   }
 
   #environment(request: WebRequest): Environment {
@@ -137,6 +143,11 @@ function findByNames(names: readonly string[], request: WebRequest, isToken: (te
 /** Whether a string looks like a Curfew session token. */
 export function isSessionToken(text: string): boolean {
   return /^cft_[\w-]{16,252}$/.test(text);
+}
+
+/** Requires exactly 32 bytes of Base64, because a node rejects a login whose `visitor_token` is malformed. */
+function isCanonicalToken(text: string): boolean {
+  return /^cft_[\w-]{42}[AEIMQUYcgkosw048]$/.test(text);
 }
 
 /** Whether a value has the format of a refresh token. */

@@ -10,8 +10,8 @@ import threading
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
+from .._credentials import Credentials
 from .._http import NodeError, Request, Response, Sender
-from .._process import PerProcess
 from .clock import Clocks
 from .core import Core
 from .tracker import Tracker
@@ -59,12 +59,15 @@ class Feed:
         self.last_error = NO_RESPONSE_YET
         self.key_rejection_status: int | None = None
         """The HTTP status, if every node has rejected the API key."""
-        self._headers = {
-            "Authorization": f"Bearer {settings.api_key}",
+        self.credentials = Credentials(settings)
+
+    @property
+    def _headers(self) -> dict[str, str]:
+        return {
+            "Authorization": f"Bearer {self.credentials.api_key.value}",
             "Cache-Control": "no-cache",
             "Curfew-Scopes": SCOPES,
         }
-        self._context = PerProcess(settings.ssl_context)
 
     @property
     def is_closed(self) -> bool:
@@ -86,7 +89,7 @@ class Feed:
 
     def sender(self) -> Sender:
         """Creates a connection pool for one thread."""
-        return Sender(self._context.get)
+        return Sender(self.credentials.ssl_context, self.credentials.ca)
 
     def is_ready(self) -> bool:
         """Whether the verifier is fresh, and has the keys and the issuer."""

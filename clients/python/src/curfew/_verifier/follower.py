@@ -53,6 +53,7 @@ class Follower:
         nodes = self._nodes
         while not feed.is_closed:
             node = nodes.current
+            api_key = feed.credentials.api_key.value
             rejection_status = None
             better_node = None
             is_behind = False
@@ -70,6 +71,8 @@ class Follower:
                 reason = "the stream has a gap"
             except StatusError as error:
                 rejection_status = error.status if error.status in (401, 403) else None
+                if rejection_status and feed.credentials.api_key.reload(api_key):
+                    continue
                 reason = str(error)
                 if error.status == 400:
                     with feed.lock:

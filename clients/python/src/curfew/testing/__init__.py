@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from .. import _process
 from ..client import Client
 from ..web.cookie import STAND_IN_COOKIE, is_refresh_token, is_session_token
+from ..web.cookie_ends import lifetime_attributes
 from ..web.refresh_tokens import DELIVERY_ATTRIBUTE
 from .node import RunningNode, start_node
 from .routes import Routes
@@ -59,6 +60,7 @@ class StandIn:
         claims: Mapping[str, Any] | None = None,
         factors: Iterable[str | Mapping[str, str]] = ("pwd",),
         rotation: Literal["cookie", "body"] | None = None,
+        remember: bool = True,
         **members: Any,
     ) -> Login:
         """Creates a session and sets its cookie on a Django, Flask, Starlette, Litestar, or httpx test client.
@@ -69,9 +71,10 @@ class StandIn:
         if _process.fake_cluster is not self._routes:
             raise RuntimeError("this StandIn is not active; use it in a `with` block")
         verified = [{"method": factor} if isinstance(factor, str) else dict(factor) for factor in factors]
+        members["attributes"] = {**members.get("attributes", {}), **lifetime_attributes(remember)}
         body = {"user_id": user_id, "claims": dict(claims or {}), "factors": verified, **members}
         if rotation:
-            body.update(rotation=True, attributes={**members.get("attributes", {}), DELIVERY_ATTRIBUTE: rotation})
+            body.update(rotation=True, attributes={**members["attributes"], DELIVERY_ATTRIBUTE: rotation})
         with self._routes.store.lock:
             record = self._routes.start_session(body, None)
         if client is not None and rotation != "body":

@@ -236,6 +236,8 @@ def free_ports(count: int) -> list[int]:
 
 
 def _find_binary(option: str | os.PathLike[str] | None) -> str:
+    if os.name == "nt":
+        raise RuntimeError("a node does not run on Windows; run the tests in WSL")
     configured = os.fspath(option) if option is not None else os.environ.get("CURFEW_BIN") or None
     if configured is not None:
         if path := shutil.which(configured):

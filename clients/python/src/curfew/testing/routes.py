@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import secrets
@@ -21,7 +22,7 @@ from .rotation import TokenReused
 from .store import SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from .._calls import Call
     from .._verifier.feed import Feed
@@ -30,8 +31,10 @@ if TYPE_CHECKING:
 RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_change|events|exp|iat|iss|jti|may_act|nbf|rev|sid|status|sub|sub_id"
 )
-LACKING_MEMBERS = frozenset({"application", "data", "dry_run", "issued_before", "visitor_token", "with_data"})
+LACKING_MEMBERS = frozenset({"application", "dry_run", "issued_before"})
 ACTING_SECONDS = 3600
+ANONYMOUS_TTL_SECONDS = 14 * 86400
+DATA_MAX_BYTES = 65_536
 
 
 class Asked(NamedTuple):
@@ -43,6 +46,8 @@ class Asked(NamedTuple):
     """The body fields and query parameters."""
     bearer: str | None
     audience: str
+    body: bytes = b""
+    preconditions: Mapping[str, str] = {}
 
 
 class Routes:
@@ -61,7 +66,8 @@ class Routes:
         for pattern, route in _ROUTES.items():
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
                 with self.store.lock:
-                    return route(self, Asked(unquote("".join(match.groups())), fields, call.bearer, audience))
+                    name = unquote("".join(match.groups()))
+                    return route(self, Asked(name, fields, call.bearer, audience, body or b"", call.preconditions))
         raise _unsupported_error(f"{call.method} {path}")
 
     def open_feed(self, settings: Settings) -> Feed:
@@ -81,6 +87,13 @@ class Routes:
             raise _problem(400, "invalid_field", "user_id must be a string")
         if members.get("rotation") and ("user_id" not in members or members.keys() & {"actor", "session_token"}):
             raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
+        if "visitor_token" in members and ("user_id" not in members or "replaces_token" in members):
+            raise _problem(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token")
+        data = base64.b64decode(members.get("data", "") + "==")  # Nodes don't require padding.
+        if len(data) > DATA_MAX_BYTES:
+            raise _problem(400, "invalid_field", "data exceeds session_data_max_bytes")
+        if "user_id" not in members:
+            ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
         now = moment()
         session = {
             "session_id": f"ses_{encode(secrets.token_bytes(16))}",
@@ -104,6 +117,12 @@ class Routes:
         if previous := self.store.find({"session_token": members.get("replaces_token")}):
             self.store.end([previous], REPLACED)
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
+        anonymous = self.store.find({"session_token": members.get("visitor_token")})
+        if anonymous and anonymous.is_active and anonymous.session["user_id"] is None:
+            del self.store.records[anonymous.session["session_id"]]
+            record.data, record.data_version = anonymous.data, anonymous.data_version
+        if "data" in members:
+            record.data, record.data_version = data, 1
         record.issue_token(members.get("session_token"))
         record.touch()
         self.store.records[session["session_id"]] = record
@@ -139,7 +158,10 @@ class Routes:
         if fields.get("touch") is not False:
             record.touch()
         record.session["expires_at"] = max(record.session["expires_at"], moment(fields.get("extend_seconds", 0)))
-        return self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
+        response = self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
+        if fields.get("with_data") and record.data_version:
+            response.update(data=base64.b64encode(record.data).decode(), data_version=record.data_version)
+        return response
 
     def _require_current(self, record: Record, jwt: str) -> None:
         """A rotating session's JWT is validated but never renewed."""
@@ -162,9 +184,7 @@ class Routes:
 
     def _change(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, ChangeRequest.__annotations__)
-        record = self._find_session({"session_id": request.name})
-        if not record.is_active:
-            raise _problem(409, "session_ended", "the session has ended")
+        record = self._find_updatable_session(request.name)
         session = record.session
         rotated = {}
         for name in ("claims", "attributes"):
@@ -178,6 +198,16 @@ class Routes:
             self.store.publish("change", record)
             record.change = self.store.index
         return {"session": record.shown(), **rotated}
+
+    def _put_data(self, request: Asked) -> None:
+        if len(request.body) > DATA_MAX_BYTES:
+            raise _problem(413, "body_too_large", "the body exceeds session_data_max_bytes")
+        record = self._find_updatable_session(request.name)
+        expected = '"0"' if "If-None-Match" in request.preconditions else request.preconditions.get("If-Match")
+        if expected not in (None, f'"{record.data_version}"'):
+            raise _problem(412, "version_mismatch", "the data has changed")
+        record.data = request.body
+        record.data_version += 1
 
     def _revoke(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
@@ -229,6 +259,12 @@ class Routes:
             raise _problem(status, code, "there is no such session")
         return record
 
+    def _find_updatable_session(self, session_id: str) -> Record:
+        record = self._find_session({"session_id": session_id})
+        if not record.is_active:
+            raise _problem(409, "session_ended", "the session has ended")
+        return record
+
     def _find_active_session(self, credential: dict[str, Any]) -> Record:
         if is_refresh_token(credential.get("session_token")):
             raise _problem(401, "token_invalid", "a refresh token is not a session token")
@@ -243,6 +279,7 @@ _ROUTES = {
     "POST /v1/sessions/explain": Routes._explain,
     "GET /v1/sessions/([^/]+)": Routes._get,
     "PATCH /v1/sessions/([^/]+)": Routes._change,
+    "PUT /v1/sessions/([^/]+)/data": Routes._put_data,
     "DELETE /v1/sessions/([^/]+)": Routes._revoke,
     "GET /v1/users/([^/]+)/sessions": Routes._list,
     "GET /v1/devices": Routes._devices,

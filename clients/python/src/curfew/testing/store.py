@@ -37,6 +37,9 @@ class Record:
     rotation: Rotation | None = field(init=False)
     replaced: list[Record] = field(init=False, default_factory=list, repr=False, compare=False)
     """Copies from before each step-up. Their tokens can only revoke the session."""
+    data: bytes = field(default=b"", repr=False)
+    data_version: int = 0
+    """0 if the session has no data."""
 
     def issue_token(self, custom_token: str | None = None) -> None:
         """Replaces the session token, or the refresh token if the session rotates."""

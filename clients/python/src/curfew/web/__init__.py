@@ -2,12 +2,14 @@
 
 :mod:`curfew.asgi`, :mod:`curfew.fastapi`, :mod:`curfew.django` and :mod:`curfew.flask` are thin layers over it.
 
-Internal, except for :class:`AsyncSession`, :class:`Session`, :class:`LoginOptions` and :class:`WebOptions`.
+Internal, except for :class:`AsyncSession`, :class:`Session`, their data classes, :class:`LoginOptions`, and
+:class:`WebOptions`.
 """
 
 from .answer import Answer, answer_to
 from .app import Web, WebOptions
 from .blocking import Session
+from .data import AsyncSessionData, SessionData
 from .request import WebRequest
 from .session import AsyncSession, LoginOptions
 from .state import LoginState
@@ -15,9 +17,11 @@ from .state import LoginState
 __all__ = [
     "Answer",
     "AsyncSession",
+    "AsyncSessionData",
     "LoginOptions",
     "LoginState",
     "Session",
+    "SessionData",
     "Web",
     "WebOptions",
     "WebRequest",

@@ -261,17 +261,17 @@ class Web(WebSettings):
 
     def refuse_cross_site(self, request: WebRequest, *, is_login: bool = True) -> None:
         """Rejects a request that another site may have forged."""
-        if self._is_forgeable(request) and not (is_login and request.bare_path in self.cross_site_paths):
-            raise RequestRefused(
-                "another site sent this request; if you trust that site, add its origin to trusted_origins",
-                code="cross_site_request",
-                status=403,
-            )
+        if self.is_forged(request, is_login=is_login):
+            raise cross_site_error()
+
+    def is_forged(self, request: WebRequest, *, is_login: bool = True) -> bool:
+        """Whether another site may have forged the request. ``is_login`` exempts the cross-site paths."""
+        return self._is_forgeable(request) and not (is_login and request.bare_path in self.cross_site_paths)
 
     def _is_forgeable(self, request: WebRequest) -> bool:
         return not request.is_safe and request.is_cross_site(self.trusted_origins)
 
-    def set_cookie(self, state: LoginState, token: str, max_age_seconds: int) -> None:
+    def set_cookie(self, state: LoginState, token: str, max_age_seconds: int | None) -> None:
         """Sets the session cookie in the response, and deletes session cookies with other names."""
         self.identifier.memory.login_at = time.monotonic()
         for previous_token in state.tokens.keys() - {token}:
@@ -286,6 +286,15 @@ class Web(WebSettings):
         names = sorted(set(state.tokens.values())) or [self.cookie.name(state.request)]
         *state.deletions, state.set_cookie = [self.cookie.delete(state.request, name) for name in names]
         state.is_tidying = False
+
+
+def cross_site_error() -> RequestRefused:
+    """Creates the error for a request from an untrusted site."""
+    return RequestRefused(
+        "another site sent this request; if you trust that site, add its origin to trusted_origins",
+        code="cross_site_request",
+        status=403,
+    )
 
 
 def _string_list(setting: str, option: object) -> list[str]:

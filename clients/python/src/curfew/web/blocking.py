@@ -9,6 +9,7 @@ import time
 from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar, runtime_checkable
 
 from .cut import GRACE_SECONDS, end_response
+from .data import SessionData
 from .nodes import run
 from .session import AsyncSession
 from .state import Visitor
@@ -47,6 +48,11 @@ class Session(Visitor):
     def jwt(self) -> str | None:
         """The current JWT, for calls to other services."""
         return self.steps.jwt
+
+    @property
+    def data(self) -> SessionData:
+        """The values stored with the session, such as a cart. They carry over at login and are deleted at logout."""
+        return SessionData(self.steps.data)
 
     def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""

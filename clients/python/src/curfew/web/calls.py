@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
 
 from ..errors import CurfewError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from .state import Visitor
+    from .state import LoginState
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+
+class _HasState(Protocol):
+    state: LoginState
 
 
 class Noted(Generic[P, T]):
@@ -21,7 +25,7 @@ class Noted(Generic[P, T]):
 
     def __init__(self, method: Callable[Concatenate[Any, P], Awaitable[T]]) -> None:
         @functools.wraps(method)
-        async def call(session: Visitor, /, *arguments: P.args, **options: P.kwargs) -> T:
+        async def call(session: _HasState, /, *arguments: P.args, **options: P.kwargs) -> T:
             try:
                 return await method(session, *arguments, **options)
             except CurfewError as error:
@@ -30,7 +34,7 @@ class Noted(Generic[P, T]):
 
         self._call: Any = call
 
-    def __get__(self, session: Visitor | None, _kind: object = None) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __get__(self, session: _HasState | None, _kind: object = None) -> Callable[P, Coroutine[Any, Any, T]]:
         if session is None:
             return cast("Callable[P, Coroutine[Any, Any, T]]", self._call)
         bound = _TrackedMethod(self._call, session)

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")
 _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
+_CANONICAL_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{42}[AEIMQUYcgkosw048]")
+"""Exactly 32 bytes of Base64. A node rejects a login whose ``visitor_token`` is malformed."""
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
 _PREFIXES = ("__Host-", "__Secure-")
 _PARTITIONED_SUFFIX = "-partitioned-refresh"
@@ -51,6 +53,8 @@ class SessionCookie:
     trusted_origins: frozenset[str] = frozenset()
     is_refresh: bool = False
     """Whether this is the refresh cookie, whose names end with ``-refresh``."""
+    is_anonymous: bool = False
+    """Whether this is the anonymous session's cookie, whose names end with ``-anonymous``."""
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
@@ -79,7 +83,7 @@ class SessionCookie:
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """Maps each of the request's tokens to its cookie name."""
-        names = [STAND_IN_COOKIE] if _process.fake_cluster else []
+        names = [STAND_IN_COOKIE] if _process.fake_cluster and not self.is_anonymous else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # A proxied request can look local, and applications on localhost share their cookies.
@@ -114,13 +118,14 @@ class SessionCookie:
         """Whether a safe request from an untrusted site includes the cookie only because of ``SameSite=None``."""
         return request.is_safe and self.crosses_sites(request) and not request.gets_lax_cookie(self.trusted_origins)
 
-    def set(self, request: WebRequest, token: str, max_age_seconds: int, name: str | None = None) -> str:
-        """Returns the ``Set-Cookie`` value that stores a token."""
+    def set(self, request: WebRequest, token: str, max_age_seconds: int | None, name: str | None = None) -> str:
+        """Returns the ``Set-Cookie`` value that stores a token. Without a maximum age, it ends with the browser."""
         name = name or self.name(request)
         is_partitioned = name != self.name(request) and name == self._partitioned(self.name(request))
         is_plain = not is_partitioned and (self._is_development(request) or name != self.name(request))
         same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
-        header = f"{name}={token}; Path=/; Max-Age={max_age_seconds}; HttpOnly; SameSite={same_site}"
+        max_age = "" if max_age_seconds is None else f"; Max-Age={max_age_seconds}"
+        header = f"{name}={token}; Path=/{max_age}; HttpOnly; SameSite={same_site}"
         allows_secure = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
         if not is_plain or allows_secure or name.startswith("__"):
             header += "; Secure"
@@ -135,7 +140,7 @@ class SessionCookie:
 
     @property
     def _suffix(self) -> str:
-        return "-refresh" if self.is_refresh else ""
+        return "-refresh" if self.is_refresh else "-anonymous" if self.is_anonymous else ""
 
     @property
     def _secure_name(self) -> str:
@@ -152,7 +157,7 @@ class SessionCookie:
         return self.secure is False or self._is_local(request)
 
     def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
-        is_token = is_refresh_token if self.is_refresh else is_session_token
+        is_token = (_REFRESH_TOKEN if self.is_refresh else _CANONICAL_TOKEN if self.is_anonymous else _TOKEN).fullmatch
         names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]

@@ -36,7 +36,7 @@ class CookieEnds:
                 needs_update = (expires_at - _parse_timestamp(session["started_at"])).microseconds != 0
             else:
                 needs_update = entry.pending_max_age is not None or expires_at > entry.expires_at
-            self._expiries[key] = _Expiry(expires_at, max_age_of(session) if needs_update and not is_sent else None)
+            self._expiries[key] = _Expiry(expires_at, cookie_max_age(session) if needs_update and not is_sent else None)
             if len(self._expiries) > SESSIONS_MAX:
                 self._expiries.popitem(last=False)
 
@@ -53,6 +53,18 @@ class CookieEnds:
         """Removes a replaced token, so that a late response can't restore its cookie."""
         with self._lock:
             self._expiries.pop(key, None)
+
+
+def lifetime_attributes(remember: object) -> dict[str, str]:
+    """Returns the attributes that record a login's ``remember`` option, so that every process honors it."""
+    if not isinstance(remember, bool):
+        raise TypeError("remember must be True or False")
+    return {} if remember else {"cookie_lifetime": "browser"}
+
+
+def cookie_max_age(session: Session) -> int | None:
+    """Returns ``None`` if the session's cookie ends with the browser."""
+    return None if session["attributes"].get("cookie_lifetime") == "browser" else max_age_of(session)
 
 
 def max_age_of(session: Session) -> int:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..errors import LoginRequired
 from .cookie import is_refresh_token
-from .cookie_ends import max_age_of
+from .cookie_ends import cookie_max_age
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -43,7 +43,7 @@ class RefreshTokens:
 
     def set_cookie(self, name: str, token: str, session: Session) -> None:
         """Stores a token in the named cookie."""
-        self._state.refresh_cookies[name] = self._cookie.set(self._state.request, token, max_age_of(session), name)
+        self._state.refresh_cookies[name] = self._cookie.set(self._state.request, token, cookie_max_age(session), name)
 
     def clear(self, kept_tokens: Container[str] = ()) -> None:
         """Deletes the cookies, and discards any token that the response would have delivered."""

@@ -16,8 +16,9 @@ from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired,
 from ..settings import wrong_setting
 from .calls import Noted
 from .cookie import is_session_token
-from .cookie_ends import max_age_of
+from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
+from .data import AsyncSessionData, DataStore
 from .guard import Guard
 from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
@@ -59,6 +60,8 @@ class LoginOptions(TypedDict, total=False):
     """Enables refresh token rotation. Return ``jwt`` to the client. With ``cookie``, the refresh token is stored in an
     ``HttpOnly`` cookie. With ``body``, you must also return ``refresh_token``.
     """
+    remember: bool
+    """If false, the browser deletes the cookie when it closes. The session's TTL is unaffected. Default: true."""
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int
@@ -78,6 +81,15 @@ class AsyncSession(Visitor):
         identity = self.state.read()
         return self.web.identifier.current_jwt(identity) if identity else None
 
+    @property
+    def data(self) -> AsyncSessionData:
+        """The values stored with the session, such as a cart. They carry over at login and are deleted at logout."""
+        return AsyncSessionData(self._data_store)
+
+    @functools.cached_property
+    def _data_store(self) -> DataStore:
+        return DataStore(self.web, self.state, self._nodes)
+
     @functools.cached_property
     def _refresh_tokens(self) -> RefreshTokens:
         return RefreshTokens(self.web.cookie, self.state)
@@ -92,6 +104,9 @@ class AsyncSession(Visitor):
         self.state.require_checked_credentials()
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
+        has_other_user = self.user_id not in (None, user_id) or self.actor is not None
+        if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
+            fields |= await self._data_store.carry_over(replaces_session=previous_token is not None)
         async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
             response = await self._start(user_id, fields, previous_token)
         if previous_token is not None:
@@ -101,6 +116,7 @@ class AsyncSession(Visitor):
                 self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_over=False))
             self._refresh_tokens.clear()
         await self._revoke_retired_tokens(REPLACED)
+        await self._data_store.end_anonymous_session(REPLACED, fields.get("visitor_token"))
         if "refresh_token" in response:
             if self.state.tokens:
                 self.web.delete_cookie(self.state)
@@ -210,7 +226,8 @@ class AsyncSession(Visitor):
         client = self._nodes.client
         identity = state.read()
         bearer = state.bearer
-        if state.tokens or state.retired_tokens or self._refresh_tokens.revocable:
+        has_login_cookie = state.tokens or state.retired_tokens or self._refresh_tokens.revocable
+        if has_login_cookie or self._data_store.has_anonymous_cookie:
             self.web.refuse_cross_site(state.request, is_login=False)
         if refresh_token is not None:
             await client.revoke(session_token=read_refresh_token(refresh_token), reason="logout")
@@ -230,6 +247,8 @@ class AsyncSession(Visitor):
         if state.rejected_bearer is not None and is_session_token(state.rejected_bearer):
             # The session is still active if a step-up has replaced this token.
             await client.revoke(session_token=state.rejected_bearer, reason="logout")
+        state.rejected_bearer = None
+        await self._data_store.end_anonymous_session("logout")
         self.forget()
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
@@ -257,6 +276,7 @@ class AsyncSession(Visitor):
             await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
             await self._revoke_refresh_cookies()
             await self._revoke_retired_tokens("logout")
+            await self._data_store.end_anonymous_session("logout")
             self.forget()
 
     def require(
@@ -450,13 +470,14 @@ class AsyncSession(Visitor):
         token = response["session_token"]
         session = response["session"]
         self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
-        self.web.set_cookie(self.state, token, max_age_of(session))
+        self.web.set_cookie(self.state, token, cookie_max_age(session))
 
     def _login_fields(self, options: LoginOptions) -> Any:
         request = self.state.request
         device = {"user_agent": (request.header("user-agent") or "")[:USER_AGENT_MAX], "ip_address": request.client}
         device_attributes = {name: value for name, value in device.items() if value}
         fields: dict[str, Any] = {**options, "attributes": {**device_attributes, **(options.get("attributes") or {})}}
+        fields["attributes"] |= lifetime_attributes(fields.pop("remember", True))
         fields["audience"] = options.get("audience") or [self.web.audience]
         fields["factors"] = [
             {"method": factor} if isinstance(factor, str) else factor for factor in options.get("factors", ())

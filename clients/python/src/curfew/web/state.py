@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import threading
 import time
 import warnings
 from dataclasses import dataclass, field
@@ -30,6 +31,20 @@ class StepUpNeeded(StepUpRequired):
         super().__init__("verify another factor first", code="reauthentication_required", status=401)
         self.acr = acr
         self.max_age_seconds = max_age_seconds
+
+
+@dataclass(repr=False)
+class DataState:
+    """What a request knows about its session data and its anonymous session."""
+
+    anonymous_token: str | None
+    cookie_name: str | None
+    was_active: bool = False
+    """Whether a node has accepted the anonymous token during this request."""
+    set_cookie: str | None = None
+    cache: tuple[str | None, dict[str, str]] | None = None
+    """The session whose data was last read or written, and its entries."""
+    lock: threading.Lock = field(default_factory=threading.Lock)
 
 
 @dataclass
@@ -84,6 +99,8 @@ class LoginState:
     """Why the credentials couldn't be checked, if the request continued regardless."""
     rejected_bearer: str | None = field(default=None, repr=False)
     """The Curfew credential in ``Authorization``, if it was rejected."""
+    data: DataState | None = None
+    """Created on first use, because most requests don't need it."""
 
     def require_checked_credentials(self) -> None:
         """Raises during an outage, in which the request may have a session that is not recorded here."""
@@ -137,6 +154,8 @@ class LoginState:
             cookie = self.extended_cookie()
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
+        if self.data is not None and self.data.set_cookie is not None:
+            cookies.append(self.data.set_cookie)
         if not cookies and not self.has_issued_tokens:
             return changes, []
         return {**changes, **caching.NEVER_STORED}, cookies

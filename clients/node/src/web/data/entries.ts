@@ -1,0 +1,43 @@
+/**
+ * The stored form of session data, which all SDKs share: a JSON object whose values are strings of JSON. An SDK
+ * therefore never alters a value that it didn't write, for example by rounding a large integer.
+ */
+import { isUtf8 } from "../../builtins.js";
+import { CurfewError } from "../../errors.js";
+
+/** Maps each key to the JSON text of its value. */
+export type Entries = ReadonlyMap<string, string>;
+
+export function decodeEntries(base64: string | null | undefined): Entries {
+  const bytes = Buffer.from(base64 ?? "", "base64");
+  if (bytes.length === 0) return new Map();
+  const object = isUtf8(bytes) ? decodeValue(bytes.toString()) : null;
+  if (typeof object !== "object" || object === null || Array.isArray(object)) throw invalidDataError();
+  if (!Object.values(object).every((value) => typeof value === "string")) throw invalidDataError();
+  return new Map(Object.entries(object as Record<string, string>));
+}
+
+/** Returns `undefined` for a missing entry. */
+export function decodeValue(text: string | undefined): unknown {
+  try {
+    return text === undefined ? undefined : JSON.parse(text);
+  } catch {
+    // The parser's message would quote the data.
+    throw invalidDataError();
+  }
+}
+
+/** Returns `undefined` for `undefined`, which removes the entry. */
+export function encodeValue(value: unknown): string | undefined {
+  if (value === undefined) return undefined;
+  return JSON.stringify(value, (_, item: unknown) => {
+    // JSON would silently drop the contents of these.
+    const isLossy = ["function", "symbol"].includes(typeof item) || [Promise, Map, Set].some((type) => item instanceof type);
+    if (isLossy) throw new TypeError("session data must be JSON, so it cannot contain a promise, function, symbol, Map, or Set");
+    return item;
+  });
+}
+
+function invalidDataError(): CurfewError {
+  return new CurfewError("the session's data is in a different format from the one that the SDK writes; read it through the HTTP API", { code: "session_data_invalid", status: 500 });
+}

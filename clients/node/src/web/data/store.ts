@@ -1,0 +1,169 @@
+import { sleep } from "../../builtins.js";
+import type { SessionAnswer, StartRequest } from "../../client/api.js";
+import { CurfewError, LoginRequired, Unavailable } from "../../errors.js";
+import { CrossSiteRequest } from "../../problem.js";
+import type { CookieState } from "../cookies/cookie-state.js";
+import type { Credential } from "../identity/checker.js";
+import type { WebRequest } from "../request.js";
+import type { Services } from "../services.js";
+import { decodeEntries, type Entries } from "./entries.js";
+
+const CONFLICT_TIMEOUT_MS = 10_000;
+const BACKOFF_MS = { min: 5, max: 250 };
+
+/** The JSON text of an entry before and after a write. */
+interface Change {
+  readonly before: string | undefined;
+  readonly after: string | undefined;
+}
+
+/** Reads and writes one request's session data, which belongs to its login or otherwise to its anonymous session. */
+export class DataStore {
+  readonly #services: Services;
+  readonly #cookies: CookieState;
+  readonly #currentLogin: () => Credential | null;
+  readonly #isCrossSite: boolean;
+  #cache: { readonly credential: string | undefined; readonly entries: Entries } | null = null;
+  /** The anonymous token that a node has accepted during this request. */
+  #activeToken: string | null = null;
+  #queue: Promise<unknown> = Promise.resolve();
+
+  constructor(services: Services, request: WebRequest, cookies: CookieState, currentLogin: () => Credential | null) {
+    const { crossSite } = services;
+    this.#services = services;
+    this.#cookies = cookies;
+    this.#currentLogin = currentLogin;
+    this.#isCrossSite = crossSite.isForged(request) ? !crossSite.isExempt(request) : crossSite.violatesLax(request);
+  }
+
+  read(key: string): Promise<string | undefined> {
+    return this.#enqueue(async (login) => {
+      const credential = login?.value ?? this.#anonymousToken;
+      if (this.#cache !== null && this.#cache.credential === credential) return this.#cache.entries.get(key);
+      const entries = decodeEntries((await this.#fetch(login))?.data);
+      this.#cache = { credential, entries };
+      return entries.get(key);
+    });
+  }
+
+  clearCache(): void {
+    this.#cache = null;
+  }
+
+  /** Changes one entry with a conditional write, and starts over if another request has written first. */
+  write(key: string, change: (text: string | undefined) => string | undefined): Promise<Change> {
+    return this.#enqueue(async (login) => {
+      const deadlineMs = performance.now() + CONFLICT_TIMEOUT_MS;
+      this.clearCache();
+      for (let attempt = 0; performance.now() < deadlineMs; attempt++) {
+        const stored = await this.#fetch(login);
+        const entries = new Map(decodeEntries(stored?.data));
+        const before = entries.get(key);
+        const after = change(before);
+        if (after === undefined) entries.delete(key);
+        else entries.set(key, after);
+        if (after === before || (await this.#save(login, stored, Object.fromEntries(entries)))) {
+          this.#cache = { credential: login?.value ?? this.#anonymousToken, entries };
+          return { before, after };
+        }
+        await sleep(Math.random() * Math.min(BACKOFF_MS.min * 2 ** attempt, BACKOFF_MS.max));
+      }
+      throw new Unavailable("other requests keep changing the session's data; try again", { code: "session_data_conflict", status: 503, retryAfter: 1 });
+    });
+  }
+
+  /** Returns the login fields that pass the current data on to the new session. */
+  carryOver(replacesSession: boolean): Promise<Pick<StartRequest, "data" | "visitor_token">> {
+    return this.#enqueue(async (login) => {
+      const token = this.#anonymousToken;
+      // Nodes don't accept `visitor_token` together with `replaces_token`.
+      if (login === null && token !== undefined && !replacesSession) return { visitor_token: token };
+      const stored = await this.#fetch(login).catch((error: unknown) => {
+        // A login requires neither a valid earlier session nor the `sessions:read` scope.
+        if (error instanceof LoginRequired || hasCode(error, "insufficient_scope")) return null;
+        throw error;
+      });
+      return stored?.data == null ? {} : { data: stored.data };
+    });
+  }
+
+  /** Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie. */
+  endAnonymousSession(reason: string, consumedToken?: string | null): Promise<void> {
+    return this.#enqueue(async () => {
+      const token = this.#anonymousToken;
+      if (token === undefined) return;
+      if (token !== consumedToken) await this.#services.client.revoke({ session_token: token, reason });
+      this.#cookies.anonymous.remove();
+    });
+  }
+
+  get #anonymousToken(): string | undefined {
+    return this.#isCrossSite ? undefined : this.#cookies.anonymous.token;
+  }
+
+  /** Runs a request's calls in order, so that they create at most one session. Each keeps the login that it started with. */
+  #enqueue<Result>(action: (login: Credential | null) => Promise<Result>): Promise<Result> {
+    const login = this.#currentLogin();
+    const result = this.#queue.then(() => action(login));
+    this.#queue = result.catch(() => undefined);
+    return result;
+  }
+
+  /** Returns the session with its data, or `null` if there is no active session. */
+  async #fetch(login: Credential | null): Promise<SessionAnswer | null> {
+    const { checker, client, loginDefaults } = this.#services;
+    const value = login?.value ?? this.#anonymousToken;
+    if (value === undefined) return null;
+    try {
+      const credential = login?.kind === "jwt" ? { session_jwt: value } : { session_token: value };
+      const stored = await checker.breaker.run((options) => client.authenticate({ ...credential, with_data: true }, options));
+      if (login !== null) return stored;
+      const { user_id, audience } = stored.session;
+      if (user_id !== null || !audience.includes(loginDefaults.audience?.[0] ?? "curfew")) return null;
+      this.#activeToken = value;
+      return stored;
+    } catch (error) {
+      if (login === null ? error instanceof LoginRequired : hasCode(error, "session_revoked", "session_expired")) return null;
+      throw error;
+    }
+  }
+
+  /** Returns `false` if the data has changed since it was read. */
+  async #save(login: Credential | null, stored: SessionAnswer | null, data: object): Promise<boolean> {
+    if (stored === null) {
+      // A new session would hand what this request has read to the browser's next user.
+      if (login !== null || this.#activeToken === this.#anonymousToken) throw sessionEndedError();
+      await this.#startAnonymousSession(data);
+      return true;
+    }
+    try {
+      await this.#services.client.putData(stored.session.session_id, data, stored.data_version ?? null);
+      return true;
+    } catch (error) {
+      if (hasCode(error, "version_mismatch")) return false;
+      throw hasCode(error, "session_ended", "session_not_found") ? sessionEndedError() : error;
+    }
+  }
+
+  async #startAnonymousSession(data: object): Promise<void> {
+    const { checker, client, loginDefaults } = this.#services;
+    if (this.#isCrossSite) throw new CrossSiteRequest();
+    if (this.#cookies.hasBegun) {
+      throw new CurfewError("the response has already started, so the cookie cannot be set; store session data before you send anything", { code: "response_begun", status: 500 });
+    }
+    const request = { ...loginDefaults, data: Buffer.from(JSON.stringify(data)).toString("base64") };
+    const { session, session_token } = await checker.breaker.runWrite((options) => client.start(request, options));
+    checker.checkAudience(session.audience);
+    this.#activeToken = session_token;
+    this.#cookies.warnIfLate();
+    this.#cookies.anonymous.set(session_token, session);
+  }
+}
+
+function hasCode(error: unknown, ...codes: string[]): boolean {
+  return error instanceof CurfewError && codes.includes(error.code);
+}
+
+function sessionEndedError(): LoginRequired {
+  return new LoginRequired("the session has ended, so its data was not saved", { code: "session_revoked", status: 401 });
+}

@@ -1,0 +1,44 @@
+"""The stored form of session data, which all SDKs share: a JSON object whose values are strings of JSON.
+
+An SDK therefore never alters a value that it didn't write, for example by rounding a large integer.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import TYPE_CHECKING, Any
+
+from ...errors import CurfewError
+
+if TYPE_CHECKING:
+    from ...types import SessionAnswer
+
+
+def decode_entries(stored: SessionAnswer | None) -> dict[str, str]:
+    """Maps each key to the JSON text of its value."""
+    if stored is None or not stored.get("data"):
+        return {}
+    entries = decode_value(base64.b64decode(stored["data"]))
+    if not isinstance(entries, dict) or not all(isinstance(text, str) for text in entries.values()):
+        raise _invalid_data_error()
+    return entries
+
+
+def decode_value(text: str | bytes | None, default: object = None) -> Any:
+    try:
+        return default if text is None else json.loads(text)
+    except ValueError:
+        raise _invalid_data_error() from None
+
+
+def encode_value(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+def _invalid_data_error() -> CurfewError:
+    return CurfewError(
+        "the session's data is in a different format from the one that the SDK writes; read it through the HTTP API",
+        code="session_data_invalid",
+        status=500,
+    )

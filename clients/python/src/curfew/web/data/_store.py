@@ -1,0 +1,202 @@
+"""Reads and writes one request's session data, which belongs to its login or otherwise to its anonymous session."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import dataclasses
+import random
+import time
+from typing import TYPE_CHECKING, Any
+
+from ... import _calls as calls
+from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
+from ..app import cross_site_error
+from ..cookie_ends import max_age_of
+from ..state import DataState
+from ._entries import decode_entries, encode_value
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from ...types import SessionAnswer
+    from ..app import Web
+    from ..identity import Identity
+    from ..nodes import Nodes
+    from ..state import LoginState
+
+CONFLICT_TIMEOUT_SECONDS = 10.0
+BACKOFF_MIN_SECONDS = 0.005
+BACKOFF_MAX_SECONDS = 0.25
+
+
+class DataStore:
+    """The anonymous session has a separate cookie, which never authenticates and can't overwrite a login."""
+
+    def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
+        self.state = state
+        self._web = web
+        self._nodes = nodes
+        self._cookie = dataclasses.replace(web.cookie, is_anonymous=True)
+        self._is_cross_site = web.is_forged(state.request) or web.cookie.is_beyond_lax(state.request)
+        if state.data is None:
+            state.data = DataState(*next(iter(self._cookie.found(state.request).items()), (None, None)))
+        self._data = state.data
+
+    @property
+    def has_anonymous_cookie(self) -> bool:
+        return self._data.anonymous_token is not None
+
+    async def read(self, key: str) -> str | None:
+        identity = self._begin(key)
+        async with self._exclusive():
+            cache = self._data.cache
+            # A stream or a WebSocket must see later changes.
+            if cache is None or cache[0] != self._owner(identity) or self.state.has_begun:
+                cache = self._data.cache = (self._owner(identity), decode_entries(await self._fetch(identity)))
+            return cache[1].get(key)
+
+    async def write(self, key: str, change: Callable[[str | None], str | None]) -> tuple[str | None, str | None]:
+        """Changes one entry, starting over if another request writes first. Returns its text before and after."""
+        identity = self._begin(key)
+        async with self._exclusive():
+            self._data.cache = None
+            deadline = time.monotonic() + CONFLICT_TIMEOUT_SECONDS
+            backoff = BACKOFF_MIN_SECONDS
+            while time.monotonic() < deadline:
+                stored = await self._fetch(identity)
+                entries = decode_entries(stored)
+                before = entries.pop(key, None)
+                after = change(before)
+                if after is not None:
+                    entries[key] = after
+                if after == before or await self._save(identity, stored, entries):
+                    self._data.cache = (self._owner(identity), entries)
+                    return before, after
+                await self._nodes.sleep(random.uniform(0, backoff))
+                backoff = min(backoff * 2, BACKOFF_MAX_SECONDS)
+        raise _conflict_error()
+
+    async def carry_over(self, *, replaces_session: bool) -> dict[str, str]:
+        """Returns the login fields that pass the current data on to the new session."""
+        identity = self.state.identity
+        async with self._exclusive():
+            # Nodes don't accept `visitor_token` together with `replaces_token`.
+            if identity is None and self._anonymous_token is not None and not replaces_session:
+                return {"visitor_token": self._anonymous_token}
+            try:
+                stored = await self._fetch(identity)
+            except CurfewError as error:
+                # A login requires neither a valid earlier session nor the `sessions:read` scope.
+                if isinstance(error, LoginRequired) or error.code == "insufficient_scope":
+                    return {}
+                raise
+        return {"data": stored["data"]} if stored and stored.get("data") else {}
+
+    async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
+        """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""
+        async with self._exclusive():
+            if (token := self._anonymous_token) is None:
+                return
+            if token != consumed_token:
+                await self._nodes.client.revoke(session_token=token, reason=reason)
+            self._data.anonymous_token = None
+            self._data.was_active = False
+            self._data.set_cookie = self._cookie.delete(self.state.request, self._data.cookie_name)
+
+    @property
+    def _anonymous_token(self) -> str | None:
+        return None if self._is_cross_site else self._data.anonymous_token
+
+    def _owner(self, identity: Identity | None) -> str | None:
+        return identity.session.session_id if identity else self._anonymous_token
+
+    def _begin(self, key: object) -> Identity | None:
+        """Returns the login whose data a call uses, and records that the response depends on it."""
+        if not isinstance(key, str):
+            raise TypeError("a session data key must be a string")
+        state = self.state
+        if (identity := state.read()) is None:
+            state.require_checked_credentials()
+            # A client with an outdated JWT must refresh it instead of writing to an anonymous session.
+            if state.rejected_bearer is not None and state.refused is not None:
+                raise state.refused
+            state.was_read_for_user |= self.has_anonymous_cookie
+        return identity
+
+    @contextlib.asynccontextmanager
+    async def _exclusive(self) -> AsyncIterator[None]:
+        """Runs a request's calls one at a time. It polls, because they can come from both threads and tasks."""
+        deadline = time.monotonic() + CONFLICT_TIMEOUT_SECONDS
+        while not self._data.lock.acquire(blocking=False):
+            if time.monotonic() >= deadline:
+                raise _conflict_error()
+            await self._nodes.sleep(BACKOFF_MIN_SECONDS)
+        try:
+            yield
+        finally:
+            self._data.lock.release()
+
+    async def _fetch(self, identity: Identity | None) -> SessionAnswer | None:
+        """Returns the session with its data, or ``None`` if there is no active session."""
+        credential: dict[str, Any]
+        if identity is not None:
+            credential = {"session_token": identity.token} if identity.token else {"session_jwt": identity.jwt}
+        elif self._anonymous_token is not None:
+            credential = {"session_token": self._anonymous_token}
+        else:
+            return None
+        try:
+            async with self._web.identifier.breaker.guard(self._nodes.sleep):
+                stored = await self._nodes.client.authenticate(**credential, with_data=True)
+        except LoginRequired as error:
+            if identity is None or error.code in ("session_revoked", "session_expired"):
+                return None
+            raise
+        if identity is None:
+            if stored["session"]["user_id"] is not None or self._web.audience not in stored["session"]["audience"]:
+                return None
+            self._data.was_active = True
+        return stored
+
+    async def _save(self, identity: Identity | None, stored: SessionAnswer | None, entries: dict[str, str]) -> bool:
+        """Returns ``False`` if the data has changed since it was read."""
+        if stored is None:
+            # A new session would hand what this request has read to the browser's next user.
+            if identity is not None or self._data.was_active:
+                raise _session_ended_error()
+            await self._start_anonymous_session(entries)
+            return True
+        try:
+            await self._nodes.send(calls.put_data(stored["session"]["session_id"], entries, stored.get("data_version")))
+        except RequestRefused as error:
+            if error.code == "version_mismatch":
+                return False
+            if error.code in ("session_ended", "session_not_found"):
+                raise _session_ended_error() from None
+            raise
+        return True
+
+    async def _start_anonymous_session(self, entries: dict[str, str]) -> None:
+        request = self.state.request
+        if self._is_cross_site:
+            raise cross_site_error()
+        # The response to a WebSocket handshake sets no cookies.
+        if self.state.has_begun or (request.header("upgrade") or "").lower() == "websocket":
+            raise RuntimeError("this response can no longer set a cookie; store session data earlier")
+        fields = {"audience": [self._web.audience], "data": base64.b64encode(encode_value(entries).encode()).decode()}
+        async with self._web.identifier.breaker.guard_write(self._nodes.sleep):
+            started = await self._nodes.send(calls.start(None, fields))
+        data = self._data
+        data.anonymous_token = token = started["session_token"]
+        data.was_active = True
+        # Keep the name of an ended session's cookie, which would otherwise hide the new one.
+        data.set_cookie = self._cookie.set(request, token, max_age_of(started["session"]), data.cookie_name)
+
+
+def _conflict_error() -> Unavailable:
+    return Unavailable("the session's data keeps changing; try again", code="session_data_conflict", status=503)
+
+
+def _session_ended_error() -> LoginRequired:
+    return LoginRequired("the session has ended, so its data was not saved", code="session_revoked", status=401)

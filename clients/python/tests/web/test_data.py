@@ -1,0 +1,85 @@
+"""What is specific to this package's session data. clients/suite tests the behavior that all SDKs share."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+import pytest
+from django.core.exceptions import SynchronousOnlyOperation
+
+from curfew import LoginRequired
+from curfew.django import DjangoSession
+from curfew.web import LoginState, Web, WebRequest
+
+if TYPE_CHECKING:
+    from cluster import Cluster
+
+    from curfew.testing import StandIn
+
+
+def open_session(web: Web) -> DjangoSession:
+    """Django's session has both the blocking and the asynchronous methods."""
+    request = WebRequest(
+        method="POST", scheme="https", host="shop.example", path="/", client=None, header=lambda _: None
+    )
+    return DjangoSession(web, LoginState(request))
+
+
+@pytest.fixture
+def session(curfew: StandIn) -> DjangoSession:
+    return open_session(Web())
+
+
+def test_parallel_writes_in_one_request_share_a_session(cluster: Cluster) -> None:
+    web = Web(nodes=cluster.urls, api_key=cluster.key, feed=False)
+    session = open_session(web)
+
+    async def write() -> None:
+        await asyncio.gather(*(session.adata.set(key, key) for key in "abc"))
+        with pytest.raises(SynchronousOnlyOperation):
+            session.data.get("a")
+
+    asyncio.run(write())
+    assert [session.data.get(key, "missing") for key in "abcd"] == ["a", "b", "c", "missing"]
+
+
+def test_mistakes_that_would_lose_a_value_raise(session: DjangoSession) -> None:
+    session.data.set("cart", ["tea"])
+    with pytest.raises(TypeError, match="must return"):
+        session.data.update("cart", lambda cart: cart.append("milk"))
+    with pytest.raises(TypeError, match="JSON"):
+        session.data.set("cart", {"milk"})
+    with pytest.raises(AttributeError):
+        session.data.cart = []  # type: ignore[attr-defined]
+    assert session.data.get("cart") == ["tea"]
+    unawaited = session.adata.set("cart", [])
+    with pytest.raises(RuntimeError, match="`await` is missing"):
+        session.state.begin_response()
+    unawaited.close()
+
+
+def test_no_session_is_created_after_the_response_has_started(session: DjangoSession) -> None:
+    session.state.begin_response()
+    with pytest.raises(RuntimeError, match="store session data earlier"):
+        session.data.set("cart", [])
+
+
+def test_logout_between_reading_and_saving_fails_the_save(session: DjangoSession, curfew: StandIn) -> None:
+    def revoke_and_change(_: object) -> str:
+        curfew.revoke("ada")
+        return "tea"
+
+    session.login("ada")
+    with pytest.raises(LoginRequired, match="not saved"):
+        session.data.update("cart", revoke_and_change)
+
+
+def test_data_passes_neither_into_nor_out_of_an_impersonation(session: DjangoSession) -> None:
+    session.login("staff")
+    session.data.set("cart", ["tea"])
+    session.login("ada", actor={"reason": "ticket 4711"})
+    assert session.data.get("cart") is None
+    session.data.set("cart", ["milk"])
+    session.login("ada")
+    assert session.data.get("cart") is None

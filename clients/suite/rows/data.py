@@ -1,0 +1,262 @@
+"""Session data, before and after login."""
+
+from __future__ import annotations
+
+import base64
+import json
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from urllib.parse import quote
+
+from cluster import AUDIENCE, SESSIONS_PER_USER_MAX
+from proxy import Fault
+from rows import rotation
+from rows.trouble import fail
+from shop import FROM_STRANGER, Shop, bearer, row
+from wire import Headers, Response
+
+LOGIN = "__Host-session"
+ANONYMOUS = "__Host-session-anonymous"
+Step = tuple[object, ...]
+GET_CART = ("get", "cart")
+SET_CART = ("set", "cart", "tea")
+WRITERS = 8
+
+
+def data_request(*steps: Step, method: str = "POST") -> str:
+    return f"{method} /data?steps={quote(json.dumps(steps))}"
+
+
+class Browser:
+    """A client with a cookie jar."""
+
+    def __init__(self, shop: Shop, cookies: Headers | None = None, headers: Headers | None = None) -> None:
+        self._shop, self._headers = shop, headers or {}
+        self.cookies = dict(cookies or {})
+
+    @property
+    def headers(self) -> dict[str, str]:
+        cookie = "; ".join(f"{name}={value}" for name, value in self.cookies.items())
+        return {**self._headers, **({"cookie": cookie} if cookie else {})}
+
+    def ask(self, request: str) -> Response:
+        response = self._shop.ask(request, self.headers)
+        self.cookies |= {cookie.name: cookie.value for cookie in response.cookies}
+        self.cookies = {name: value for name, value in self.cookies.items() if value}
+        return response
+
+    def run(self, *steps: Step) -> Any:
+        """Returns the result of the last step."""
+        return self.ask(data_request(*steps)).expect(200).json["results"][-1]
+
+
+def with_cart(shop: Shop, user: str | None = None) -> Browser:
+    browser = Browser(shop)
+    browser.run(*([("login", user)] if user else []), SET_CART)
+    return browser
+
+
+def stored(shop: Shop, token: str) -> Any:
+    return shop.call("POST", "/v1/sessions/authenticate", {"session_token": token, "with_data": True})
+
+
+def encode(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+@row("sessions")
+def only_a_write_creates_a_session(shop: Shop) -> None:
+    browser = Browser(shop)
+    assert browser.run(GET_CART, ("remove", "cart")) is None and not browser.cookies
+    response = browser.ask(data_request(SET_CART, ("set", "note", 1))).expect(200)
+    [cookie] = response.cookies
+    assert cookie.name == ANONYMOUS and {"httponly", "secure"} <= cookie.attributes.keys(), cookie
+    assert 0 <= 14 * 86400 - int(cookie.attributes["max-age"]) <= 10, cookie
+    assert response.words("cache-control") == {"no-store"}, response
+    page = browser.ask(data_request(GET_CART, ("get", "note"), method="GET")).expect(200)
+    assert page.json["results"] == ["tea", 1] and not page.cookies, page
+    assert "private" in page.words("cache-control") and "cookie" in page.words("vary"), page
+
+
+@row("sessions")
+def values_round_trip_at_localhost(shop: Shop) -> None:
+    browser = Browser(shop, headers={"host": "127.0.0.1:8080"})
+    value = {"text": 'thé "🍵"', "items": [1.5, False, None]}
+    for key in ("cart", "__proto__", "constructor", ""):
+        assert browser.run(("get", key)) is None
+        assert browser.run(("get", key), ("set", key, value), ("get", key)) == value
+        assert browser.run(("remove", key)) == value
+        assert browser.run(("get", key)) is None
+
+
+@row("sessions")
+def anonymous_session_is_never_a_login(shop: Shop) -> None:
+    browser = with_cart(shop)
+    token = browser.cookies[ANONYMOUS]
+    for headers in (browser.headers, {"cookie": f"{LOGIN}={token}"}, bearer(token)):
+        shop.ask("GET /me", headers).expect(401)
+        assert shop.ask("GET /hello", headers).expect(200).text == "nobody"
+
+
+@row("sessions")
+def unsuitable_token_is_never_adopted(shop: Shop) -> None:
+    data = encode(json.dumps({"cart": "1"}))
+    foreign = shop.call("POST", "/v1/sessions", {"audience": [f"not-{AUDIENCE}"], "data": data})["session_token"]
+    for token in (f"cft_{secrets.token_urlsafe(32)}", shop.start(data=data).token, foreign):
+        browser = Browser(shop, {ANONYMOUS: token})
+        browser.ask("GET /me").expect(401)
+        assert browser.run(GET_CART) is None
+        browser.run(SET_CART)
+        assert browser.cookies[ANONYMOUS] != token and browser.run(GET_CART) == "tea"
+
+
+@row("sessions")
+def damaged_anonymous_cookie_blocks_neither_login_nor_logout(shop: Shop) -> None:
+    for token in ("cft_" + "B" * 20, "cft_" + "B" * 43, "cft_" + "A" * 43, "cft_" + "A" * 96):
+        for step in (("login", shop.user), ("logout",), SET_CART):
+            Browser(shop, {ANONYMOUS: token}).run(step, ("logout",))
+
+
+@row("sessions")
+def login_keeps_the_data_and_ends_the_anonymous_session(shop: Shop) -> None:
+    ended = shop.start().token
+    shop.revoke()
+    for leftovers in ({}, {LOGIN: ended}):
+        browser = with_cart(shop)
+        copy = Browser(shop, browser.cookies)
+        browser.cookies |= leftovers
+        assert browser.run(("login", shop.user), GET_CART) == "tea"
+        assert browser.cookies.keys() == {LOGIN} and browser.cookies[LOGIN] != copy.cookies[ANONYMOUS]
+        assert copy.run(GET_CART) is None
+        copy.run(("set", "cart", "planted"))
+        assert browser.run(GET_CART) == "tea"
+    browser = Browser(shop)
+    browser.run(SET_CART, ("login", shop.user))
+    assert browser.cookies.keys() == {LOGIN} and browser.run(GET_CART) == "tea"
+
+
+@row("sessions", "network")
+def rejected_login_keeps_the_data(shop: Shop) -> None:
+    browser = with_cart(shop)
+    for _ in range(SESSIONS_PER_USER_MAX):
+        shop.start()
+    browser.ask(data_request(("login", shop.user))).expect(409)
+    assert browser.run(GET_CART) == "tea"
+
+
+@row("sessions")
+def data_stays_with_its_user(shop: Shop) -> None:
+    browser = with_cart(shop, shop.user)
+    browser.ask("POST /factor").expect(200)
+    assert browser.run(("login", shop.user), GET_CART) == "tea"
+    leftover = with_cart(shop)
+    browser.cookies |= leftover.cookies
+    assert browser.run(GET_CART, ("login", f"{shop.user}-next"), GET_CART) is None
+    assert browser.cookies.keys() == {LOGIN} and leftover.run(GET_CART) is None
+
+
+@row("sessions")
+def logout_deletes_the_data(shop: Shop) -> None:
+    for user in (None, shop.user):
+        browser = with_cart(shop, user)
+        copy = Browser(shop, browser.cookies)
+        assert browser.run(GET_CART, ("logout",), GET_CART) is None and not browser.cookies
+        assert copy.run(GET_CART) is None
+        browser = with_cart(shop, user)
+        browser.run(GET_CART, ("logout",), ("set", "flash", "Goodbye"))
+        assert browser.cookies.keys() == {ANONYMOUS}
+        assert (browser.run(GET_CART), browser.run(("remove", "flash"))) == (None, "Goodbye")
+
+
+@row("sessions")
+def late_save_fails_and_restores_nothing(shop: Shop) -> None:
+    for user in (None, shop.user):
+        browser = with_cart(shop, user)
+        [token] = browser.cookies.values()
+        session_id = stored(shop, token)["session"]["session_id"]
+        response = browser.ask(data_request(GET_CART, ("revoke", session_id), ("set", "cart", "late"))).expect(401)
+        assert not any(cookie.value for cookie in response.cookies), response
+        assert not shop.is_active(session_id) and browser.run(GET_CART) is None
+
+
+@row("sessions")
+def concurrent_requests_lose_nothing(shop: Shop) -> None:
+    for user in (None, shop.user):
+        browser = with_cart(shop, user)
+
+        def write(number: int, cookies: Headers = browser.cookies) -> Any:
+            changes = (("set", f"key-{number}", number), ("append", "list", number), ("remove", "cart"))
+            return Browser(shop, cookies).run(GET_CART, ("wait", 100), *changes)
+
+        with ThreadPoolExecutor(WRITERS) as pool:
+            assert list(pool.map(write, range(WRITERS))).count("tea") == 1
+        values = [browser.run(("get", f"key-{number}")) for number in range(WRITERS)]
+        assert values == sorted(browser.run(("get", "list"))) == list(range(WRITERS))
+
+
+@row("sessions")
+def oversized_value_fails_the_request(shop: Shop) -> None:
+    for browser, cart in ((Browser(shop), None), (with_cart(shop), "tea")):
+        browser.ask(data_request(("fill", "cart", 70_000))).expect(500)
+        assert browser.run(GET_CART) == cart
+    browser.run(("fill", "cart", 65_000), ("login", shop.user))
+    assert len(browser.run(("login", shop.user), GET_CART)) == 65_000
+
+
+@row("sessions")
+def all_sdks_share_one_format(shop: Shop) -> None:
+    entries = {"cart": '["tea"]', "id": "18446744073709551615", "price": "1.0"}
+    session = shop.start(data=encode(json.dumps(entries)))
+    for number, headers in enumerate((session.cookie, bearer(session.token), bearer(session.jwt))):
+        assert Browser(shop, headers=headers).run(("set", "count", number), GET_CART) == ["tea"]
+        assert json.loads(base64.b64decode(stored(shop, session.token)["data"])) == {**entries, "count": str(number)}
+
+
+@row("sessions")
+def data_in_another_format_is_not_overwritten(shop: Shop) -> None:
+    for data in map(encode, ("a basket", '["tea"]', '{"cart": 1}')):
+        session = shop.start(data=data)
+        shop.ask(data_request(SET_CART), session.cookie).expect(500)
+        assert stored(shop, session.token)["data"] == data
+
+
+@row("sessions")
+def rejected_jwt_gets_no_anonymous_session(shop: Shop) -> None:
+    session = shop.start()
+    shop.demote(session)
+    for step in (GET_CART, SET_CART):
+        assert not shop.ask(data_request(step), bearer(session.jwt)).expect(401).cookies
+
+
+@row("sessions")
+def another_site_cannot_use_the_data(shop: Shop) -> None:
+    browser = with_cart(shop)
+    forged = {**browser.headers, **FROM_STRANGER}
+    for method in ("GET", "POST"):
+        assert shop.ask(data_request(GET_CART, method=method), forged).expect(200).json["results"] == [None]
+        for headers in (forged, FROM_STRANGER):
+            assert not shop.ask(data_request(("set", "cart", "forged"), method=method), headers).expect(403).cookies
+    shop.ask("POST /logout", forged).expect(403)
+    assert browser.run(GET_CART) == "tea"
+
+
+@row("sessions", "rotation")
+def rotating_login_keeps_the_data(shop: Shop) -> None:
+    previous = rotation.Device(shop, "cookie")
+    for leftovers in ({}, {rotation.COOKIE: previous.token}):
+        browser = Browser(shop, with_cart(shop).cookies | leftovers)
+        device = rotation.Device(shop, "cookie", browser.headers)
+        assert Browser(shop, headers=bearer(device.jwt)).run(GET_CART) == "tea"
+        assert browser.run(GET_CART) is None
+    assert not shop.is_active(previous.session_id)
+
+
+@row("sessions", "network", alone=True)
+def only_data_calls_need_a_node(shop: Shop) -> None:
+    browser, unchecked = with_cart(shop), shop.start()
+    fail(shop, Fault.DOWN, Fault.DOWN)
+    browser.ask("GET /me").expect(401, "token_missing")
+    assert Browser(shop).run(GET_CART, ("remove", "cart")) is None
+    for step, headers in ((GET_CART, browser.headers), (GET_CART, unchecked.cookie), (SET_CART, {})):
+        assert not shop.ask(data_request(step), headers).expect(503).cookies
