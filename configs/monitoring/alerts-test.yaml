@@ -392,3 +392,21 @@ tests:
       - {series: 'curfew_raft_fresh{job="curfew", instance="node-1"}', values: "1x10 stale"}
       - {series: 'curfew_raft_role{job="curfew", instance="node-1", role="leader"}', values: "1x10 stale"}
     promql_expr_test: *no_leader
+
+  - name: a finding raises one alert for the cluster until it clears
+    interval: 5s
+    input_series:
+      - {series: 'curfew_findings{job="curfew", instance="node-1", name="node_down", level="warning"}', values: "1x40 0x20"}
+      - {series: 'curfew_findings{job="curfew", instance="node-2", name="node_down", level="warning"}', values: "1x40 0x20"}
+      - {series: 'curfew_findings{job="curfew", instance="node-1", name="backup_made", level="ok"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: CurfewFinding, eval_time: 1m, exp_alerts: []}
+      - {alertname: CurfewFinding, eval_time: 4m, exp_alerts: []}
+      - alertname: CurfewFinding
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, name: node_down, level: warning}
+            exp_annotations:
+              summary: "Cluster curfew reports the warning node_down."
+              description: "Run `curfew doctor` on a node for the cause and the fix."
+              runbook: docs/run/monitoring.md#prometheus-and-grafana

@@ -19,6 +19,16 @@ groups:
           description: "Run `systemctl start curfew` on that machine. If the process exits again, check `journalctl -u curfew` for the cause."
           runbook: docs/run/troubleshooting.md#the-node-does-not-start
 
+      # To accept a finding, exclude it here, as in name!="backup_missing".
+      - alert: CurfewFinding
+        expr: max by (job, name, level) (curfew_findings{level!="ok"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} reports the {{ $labels.level }} {{ $labels.name }}."
+          description: "Run `curfew doctor` on a node for the cause and the fix."
+          runbook: docs/run/monitoring.md#prometheus-and-grafana
+
       - alert: CurfewNodeStale
         expr: curfew_raft_fresh == 0
         for: 10s

@@ -357,7 +357,11 @@ impl Hub {
         let invalid_keys: HashSet<SecretHash> = {
             let state = self.0.view.read();
             keys.into_iter()
-                .filter(|key| !state.is_api_key_valid(key, now))
+                .filter(|hash| {
+                    let key = state.api_key_by_hash(hash);
+                    !state.is_api_key_valid(hash, now)
+                        || key.is_some_and(|key| !key.can_read_revocations())
+                })
                 .collect()
         };
         if !invalid_keys.is_empty() {

@@ -189,6 +189,7 @@ fn start_command(session_id: SessionId) -> Command {
         data: None,
         actor: None,
         rotation: false,
+        sessions_per_user_max: None,
     })
 }
 

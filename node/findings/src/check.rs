@@ -128,7 +128,7 @@ checks! {
         SessionsFull "sessions_full" Failure;
         /// A member is up to date but hasn't received a certificate from the cluster's CA yet.
         CertificateMissing "certificate_missing" Failure;
-        /// A listener's certificate has expired.
+        /// A listener's certificate or the cluster's CA has expired.
         CertificateExpired "certificate_expired" Failure;
         /// A listener's certificate isn't valid yet.
         CertificateNotYetValid "certificate_not_yet_valid" Failure;
@@ -158,7 +158,7 @@ checks! {
         /// A member is ignoring its wall clock, or its wall clock is behind cluster time.
         ClockWrong "clock_wrong" Warning;
         /// A certificate expires in less than 14 days and has less than a quarter of its lifetime
-        /// remaining.
+        /// remaining, or the cluster's CA expires in less than 180 days.
         CertificateExpires "certificate_expires" Warning;
     }
     "Backups and maintenance" {
@@ -349,7 +349,7 @@ checks! {
         KeyLacksScope "key_lacks_scope" Warning;
         /// The API key has an `admin` scope.
         KeyTooWide "key_too_wide" Warning;
-        /// The API key expires in less than 14 days.
+        /// The API key expires in less than 14 days. With `admin:read`, all API keys are checked.
         KeyExpires "key_expires" Warning;
         /// The audience and issuer that the application expects match those in its JWTs. This
         /// finding also notes if the issuer is one node's address.

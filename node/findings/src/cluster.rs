@@ -8,6 +8,7 @@ use super::formatting::{SEE_STATUS, format_nodes, format_since, pluralize};
 use super::rejections::{check_missing_passwords, check_rejections};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
 use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
+use curfew_platform::clock::Outage;
 use curfew_state::Capacity;
 
 /// The minimum needed to tolerate a node failure.
@@ -344,10 +345,8 @@ impl ClusterChecker<'_> {
             .filter(|member| !is_reachable(member));
         unreachable.map(|member| {
             let id = member.node_id;
-            // The `peers` condition lists each rejected handshake after the node's ID.
-            let label = format!("node {id}: ");
-            let mut reports = self.status.members.iter().filter_map(|other| condition_failure(other, "peers"));
-            if reports.any(|report| report.contains(&label)) {
+            let mut reports = self.status.members.iter().flat_map(|other| &other.health);
+            if reports.any(|health| health.rejected_peers.contains(&id)) {
                 return format!("Node {id} is running, but can't take part in the cluster. The `node_not_reached` finding gives the cause and the fix.");
             }
             let target = match self.has_details {
@@ -467,8 +466,8 @@ impl ClusterChecker<'_> {
                 Check::NodeBehind => finding.with_summary("Replication is stalled"),
                 _ => finding,
             };
-            let secret_step = reason.contains("cluster secret").then(|| {
-                "Restart the node that has a different secret, using the cluster secret of the other members.".to_owned()
+            let secret_step = (!health.rejected_peers.is_empty()).then(|| {
+                "If a node has a different secret, restart it with the cluster secret of the other members.".to_owned()
             });
             Some(
                 finding
@@ -610,5 +609,6 @@ fn fails_data_check(member: &MemberStatus) -> bool {
 }
 
 fn has_unconfirmed_clock(member: &MemberStatus) -> bool {
-    condition_failure(member, "clock").is_some_and(|reason| reason.starts_with("clock_unconfirmed"))
+    condition_failure(member, "clock")
+        .is_some_and(|reason| reason.split(':').next() == Some(Outage::CODE))
 }

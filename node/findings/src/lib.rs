@@ -12,6 +12,7 @@ mod capacity;
 pub mod certificates;
 pub mod check;
 pub mod cluster;
+pub mod expiry;
 pub mod formatting;
 pub mod logouts;
 pub mod production;

@@ -265,9 +265,11 @@ fn secret_mismatch_is_reported_before_restart_advice() {
         kill(status, 2);
         kill(status, 3);
         fail_condition(status, 1, "peers", "no cluster secret in common");
+        health(status, 1).rejected_peers = vec![2];
     });
     assert_eq!(names(&findings), ["no_majority", "node_not_reached"]);
     assert!(findings[0].remedy[0].contains("no cluster secret in common"));
+    assert!(findings[0].remedy[1].starts_with("Node 2 is running"));
     assert!(findings[1].remedy[1].contains("secret of the other members"));
 }
 
@@ -606,4 +608,17 @@ fn production_requires_two_off_disk_backups_and_enough_memory() {
         "{findings:?}"
     );
     assert_eq!(check(&small, 180_000), []);
+}
+
+#[test]
+fn reports_the_ca_before_and_after_it_expires() {
+    let check = |days: u64| {
+        Vec::from_iter(crate::expiry::check_ca(
+            Timestamp(NOW + days * 24 * HOUR),
+            Timestamp(NOW),
+        ))
+    };
+    assert_eq!(check(180), []);
+    assert_eq!(names(&check(5)), ["certificate_expires"]);
+    assert_eq!(names(&check(0)), ["certificate_expired"]);
 }

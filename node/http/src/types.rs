@@ -25,6 +25,7 @@ pub use crate::routes::admin::cluster::{
 pub use crate::routes::admin::connection::{
     CA_FILE, ConnectionView, KEY_PLACEHOLDER, VariableView,
 };
+pub use crate::routes::admin::declarations::types::DeclarationResult;
 pub use crate::routes::admin::delivery_status::DeliveryStatus;
 pub use crate::routes::admin::fields::{
     FieldsRequest, FieldsView, KeyMovesView, KeysView, NonSessionKeysView,
@@ -65,6 +66,7 @@ pub use crate::routes::sessions::store_report::StoreReport;
 pub use crate::routes::sessions::validation::StartRequest;
 pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationView};
 pub use curfew_findings::check::{Check, Finding, Level};
+pub use curfew_findings::expiry::check_key_expiry;
 pub use curfew_findings::formatting::shell_quote;
 pub use curfew_service::error::document::ProblemDocument;
 pub use curfew_service::json::{DateTime, EmptyRequest};

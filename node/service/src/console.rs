@@ -101,6 +101,7 @@ impl ServiceCall<'_> {
             data: None,
             actor: None,
             rotation: false,
+            sessions_per_user_max: None,
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

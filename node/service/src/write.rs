@@ -151,7 +151,8 @@ impl ServiceCall<'_> {
         })
     }
 
-    pub(crate) fn without_idempotency(self) -> Self {
+    #[must_use]
+    pub fn without_idempotency(self) -> Self {
         Self {
             idempotency: None,
             ..self
@@ -256,7 +257,7 @@ impl ServiceCall<'_> {
 }
 
 /// Builds the error for a partially applied call. It must not claim that no changes were made.
-pub(crate) fn partial_write_error(summary: &str, problem: &Problem) -> Problem {
+pub fn partial_write_error(summary: &str, problem: &Problem) -> Problem {
     let cause = problems::extract_cause(problem);
     Problem::new(
         Kind::OutcomeUnknown,

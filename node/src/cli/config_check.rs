@@ -9,7 +9,7 @@ use curfew_connection::tls::{IssuedCertificate, ListenerTls};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::Clock;
 use curfew_server::config::ListenerCertificates;
-use curfew_server::config::{Config, NodeSecrets};
+use curfew_server::config::{Config, NodeSecrets, variable_warnings};
 
 pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), CliError> {
     let ConfigCommand::Check { serve, json } = args.command;
@@ -48,6 +48,7 @@ pub(super) fn run(console: &mut Console<'_>, args: ConfigArgs) -> Result<(), Cli
     }
     let warnings = config
         .user_field_warnings()
+        .chain(variable_warnings(std::env::vars_os()))
         .chain(config.stored_issuer_warning());
     for warning in warnings.chain(config.disabled_tasks().warning()) {
         console.eprint(&format!("warning: {warning}"));

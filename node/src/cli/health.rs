@@ -17,6 +17,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), Cl
         ca_file: args.ca_file.as_deref(),
     }
     .admin(args.admin_url.as_ref())?;
+    // Another node's readiness must not hide a failure of this one.
+    let server = server.candidates().remove(0);
     let client = NodeClient::without_key(RESPONSE_TIMEOUT, server.clone());
     let (status, text) = client.get_text("/readyz?verbose")?;
     if status == 200 {

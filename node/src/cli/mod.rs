@@ -122,6 +122,7 @@ fn run_with_console(
         Some(CurfewCommand::Ca(args)) => admin::ca::run(console, &args.target, &args.command),
         Some(CurfewCommand::Secret(args)) => admin::secret::run(console, args),
         Some(CurfewCommand::Applications(args)) => admin::applications::run(console, args),
+        Some(CurfewCommand::Apply(args)) => admin::apply::run(console, &args),
         Some(CurfewCommand::ApiKeys(args)) => admin::api_keys::run(console, args),
         Some(CurfewCommand::Providers(args)) => admin::providers::run(console, args),
         Some(CurfewCommand::Webhooks(args)) => admin::webhooks::run(console, args),

@@ -33,7 +33,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
                 .to_owned(),
         ));
     }
-    let server = args.target.first_api()?;
+    let server = args.target.any_api()?;
     let api_key = args.target.api_key()?;
     let needs_confirmation =
         matches!(&args.command, SessionCommand::Revoke(args) if args.confirm.confirm.is_some());
@@ -359,6 +359,9 @@ fn show_applications(console: &mut Console<'_>, response: &RevokeResponse) -> Re
     match response.revoked.saturating_sub(applications.values().sum()) {
         0 => {}
         rest => console.print(&format!("  {rest} not counted by application"))?,
+    }
+    for warning in &response.warnings {
+        console.eprint(&format!("warning: {}", render::escape_text(warning)));
     }
     let mut warnings = response.stored_sessions.iter().flat_map(report_lines);
     warnings.try_for_each(|line| console.print(&line))

@@ -2178,3 +2178,95 @@ fn rejected_secret_replacement_leaves_no_key_file() {
     );
     drop(server);
 }
+
+fn problem_response(status: u16, code: &str) -> String {
+    json_response(
+        status,
+        &json!({"status": status, "code": code, "detail": "try later"}),
+    )
+}
+
+#[test]
+fn apply_waits_for_a_cluster_that_is_starting_or_upgrading() {
+    let fixture = Fixture::new();
+    let file = fixture.path("cluster.toml");
+    std::fs::write(&file, "").unwrap();
+    let done = json_response(
+        200,
+        &json!({"changes": {}, "undeclared": [], "warnings": []}),
+    );
+    let (url, _) = spawn_server(vec![
+        problem_response(404, "not_found"),
+        problem_response(503, "not_formed"),
+        done,
+    ]);
+    let output = fixture.run(&url, &["apply", file.to_str().unwrap(), "--wait", "1m"], "");
+    assert_eq!(output.code, 0, "{output:?}");
+}
+
+#[test]
+fn session_write_fails_over_with_one_idempotency_key() {
+    let ok = json_response(200, &json!({}));
+    let (silent, first) = spawn_server(vec![ok.clone(), String::new()]);
+    let (healthy, second) = spawn_server(vec![ok]);
+    let urls = format!("http://{},{silent},{healthy}", test_support::free_address());
+    let output = Fixture::new().run(&urls, &["session", "revoke", SESSION_ID, "--json"], "");
+    assert_eq!(output.code, 0, "{output:?}");
+    let [first, second] = [first, second].map(|server| server.join().unwrap().pop().unwrap());
+    assert_eq!(
+        first.header("idempotency-key").unwrap(),
+        second.header("idempotency-key").unwrap()
+    );
+}
+
+#[test]
+fn admin_write_fails_over_only_if_it_was_not_applied() {
+    let ok = json_response(200, &json!({}));
+    for (response, code) in [
+        (problem_response(503, "no_leader"), 0),
+        (problem_response(504, "outcome_unknown"), 1),
+        (String::new(), 1),
+    ] {
+        let (failing, server) = spawn_server(vec![ok.clone(), response]);
+        let (healthy, _) = spawn_server(vec![ok.clone()]);
+        let output = Fixture::new().run(
+            &format!("{failing},{healthy}"),
+            &["applications", "remove", "shop", "--json"],
+            "",
+        );
+        assert_eq!(output.code, code, "{output:?}");
+        assert_eq!(server.join().unwrap()[1].header("idempotency-key"), None);
+    }
+}
+
+#[test]
+fn later_rejection_does_not_hide_an_unknown_outcome() {
+    for status in [401, 503] {
+        let (silent, _) = spawn_server(vec![json_response(200, &json!({})), String::new()]);
+        let (rejecting, _) = spawn_server(vec![problem_response(status, "rejected")]);
+        let output = Fixture::new().run(
+            &format!("{silent},{rejecting}"),
+            &["session", "revoke", SESSION_ID],
+            "",
+        );
+        assert!(
+            output.stderr.contains("may have taken effect"),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn usage_errors_point_to_the_right_command() {
+    for (args, hint) in [
+        (&["frobnicate"][..], "doctor"),
+        (&["sessions", "kill"], "revoke"),
+        (&["cluster", "add"], "curfew cluster invite"),
+    ] {
+        let output = run_cli(args);
+        assert!(
+            output.code == 2 && output.stderr.contains(hint),
+            "{output:?}"
+        );
+    }
+}

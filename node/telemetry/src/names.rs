@@ -51,6 +51,8 @@ names! {
     "Process" {
         Gauge Count BUILD_INFO = "curfew_build_info" {version}:
             "Always 1. The `version` label contains the Curfew release.";
+        Gauge Count FINDINGS = "curfew_findings" {name, level}:
+            "Findings about the cluster that `curfew doctor` gets from this node. The `level` label is `failure`, `warning`, or `ok`. The value can lag by one scrape, or by a minute for stored sessions.";
         Gauge Bytes MEMORY_BYTES = "curfew_memory_bytes":
             "Resident memory of the process. Available only on Linux.";
         Counter Count LOG_LINES_DROPPED_TOTAL = "curfew_log_lines_dropped_total":

@@ -225,6 +225,7 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         data: None,
         actor: None,
         rotation: false,
+        sessions_per_user_max: None,
     }
 }
 
@@ -535,7 +536,8 @@ fn commands_match_golden_bytes() {
         .chain(level_21_commands())
         .chain(level_22_commands())
         .chain(level_23_commands(0))
-        .chain(level_24_commands());
+        .chain(level_24_commands())
+        .chain(declaration_commands());
     assert_covers_all_variants::<Command>(
         "command",
         all_commands.map(|command| command.tag()).chain([42]),
@@ -1507,6 +1509,49 @@ fn level_24_counters_and_evidence_match_golden_bytes() {
     assert_golden("level-24-stores.txt", &lines);
 }
 
+fn declaration_commands() -> Vec<Command> {
+    let key = |n: u8| CreateApiKey {
+        id: ApiKeyId([n; 12]),
+        name: format!("declared-{n}"),
+        application: "declared".to_owned(),
+        scopes: 3,
+        hash: SecretHash([n; 32]),
+        expires_at: None,
+        created_by: "root".to_owned(),
+    };
+    vec![
+        Command::RaiseLevel(25),
+        Command::Declare(Declare::ApiKey(key(91))),
+        Command::Declare(Declare::ApiKeyUpdate((
+            CreateApiKey {
+                hash: SecretHash([92; 32]),
+                ..key(91)
+            },
+            1_000,
+        ))),
+        Command::Declare(Declare::Application(AddApplication {
+            api_key: key(93),
+            audience: "declared".to_owned(),
+            shares_users_with: None,
+        })),
+        Command::Declare(Declare::WebhookSecret(SecretHash([94; 32]))),
+        Command::Start(Start {
+            sessions_per_user_max: Some(2),
+            ..start(25, "ada")
+        }),
+    ]
+}
+
+#[test]
+fn level_25_declarations_match_golden_bytes() {
+    let mut lines = apply_and_encode(&mut populated_state(), declaration_commands());
+    lines.push(golden_line(
+        "URL",
+        &WebhookChange::SetUrl("https://example.com".to_owned()),
+    ));
+    assert_golden("level-25-declarations.txt", &lines);
+}
+
 #[test]
 fn level_25_shares_and_maximum_age_match_golden_bytes() {
     let mut state = populated_state();
@@ -1618,6 +1663,8 @@ fn outcomes_match_golden_bytes() {
         Rejection::BadValue(ValueError::NotAnInteger),
         Rejection::BadValue(ValueError::Overflow),
         Rejection::ShareExceeded(StateLimit::Sessions),
+        Rejection::SecretReused,
+        Rejection::PreviousSecretValid,
     ];
     let replayed = ReplayedWrite {
         index: 7,
@@ -1933,7 +1980,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq(1..=37),
+        (0..=u8::MAX).filter(is_known).eq(1..=38),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

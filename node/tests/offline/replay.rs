@@ -436,7 +436,7 @@ fn modeled_logs_cover_expected_rows_and_commands() {
     );
     assert_eq!(
         tags.into_iter().collect::<Vec<_>>(),
-        (1..=15).collect::<Vec<_>>()
+        (1..=15).chain([38]).collect::<Vec<_>>()
     );
 }
 
@@ -450,7 +450,7 @@ fn every_command_is_generated_and_takes_effect() {
     const IDEMPOTENCY_TAG: u8 = 13;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut counts: BTreeMap<_, _> = commands::NAMES.iter().map(|name| (*name, (0, 0))).collect();
-    let mut missing_tags: BTreeSet<u8> = (1..=37).collect();
+    let mut missing_tags: BTreeSet<u8> = (1..=38).collect();
     let logs = logs(LOG_STEPS_MAX);
     let is_rare = |(generated, effective): (u32, u32)| effective < 3 || effective * 10 < generated;
     for _ in 0..500 {

@@ -1,9 +1,11 @@
 //! Tests how `curfew api-keys` saves a new key.
 
-use crate::node::{CommandExt as _, curfew, curfew_with_shell_setup, serve};
+use crate::node::{
+    ApiClient, CommandExt as _, LocalNode, TestDir, curfew, curfew_with_shell_setup, serve,
+};
 use std::path::Path;
 use std::process::{Command, Output};
-use test_support::ServeProcess;
+use test_support::{ServeProcess, wait_until};
 
 /// Shell commands that make all file writes fail.
 const DISABLE_FILE_WRITES: &str = "trap '' XFSZ && ulimit -f 0";
@@ -97,4 +99,30 @@ fn rotation_keeps_the_other_variables_of_an_environment_file() {
     assert_ne!(new_key, old_key);
     assert_eq!((status, &contents), (Some(0), &environment(new_key)));
     assert!(run(&["list", "--key-file", "shop.env"]).status.success());
+}
+
+#[test]
+fn expiring_key_is_reported_by_doctor_and_in_the_metrics() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]);
+    let admin = ApiClient::admin(&node.node);
+    let gauge = || admin.metric(r#"curfew_findings{name="key_expires",level="warning"}"#);
+    for (name, lifetime) in [("soon", "5d"), ("later", "90d")] {
+        node.run(
+            &[
+                "api-keys",
+                "create",
+                name,
+                "--scope",
+                "sessions:read",
+                "--expires-in",
+                lifetime,
+            ],
+            0,
+        );
+    }
+    assert!(node.finding("key_expires").is_some());
+    wait_until("the finding is exported", || gauge() == Some(1.0));
+    node.run(&["api-keys", "revoke", "soon"], 0);
+    wait_until("the finding is cleared", || gauge() == Some(0.0));
 }

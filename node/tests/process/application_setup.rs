@@ -1,6 +1,8 @@
 //! Tests connecting an application with the environment variables that `curfew applications add`
 //! prints.
 
+mod apply;
+
 use crate::node::{ApiClient, CommandExt as _, curfew};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -507,6 +507,7 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         data,
         actor: None,
         rotation: false,
+        sessions_per_user_max: None,
     })
 }
 

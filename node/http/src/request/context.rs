@@ -6,6 +6,7 @@ use curfew_connection::certificate_tracker::CertificateTracker;
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::{LogKey, SecretRing};
+use curfew_findings::check::Finding;
 use curfew_model::domain::{NodeTiming, SecretHash};
 use curfew_platform::clock::{Clock, wait};
 use curfew_service::actors::Actors;
@@ -14,6 +15,7 @@ use curfew_service::outbound::{OutboundClient, OutboundRules};
 use curfew_service::rejections::RejectionCounts;
 use curfew_service::service::{Service, SigningKeySource};
 use curfew_telemetry::Telemetry;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -80,6 +82,15 @@ pub(crate) struct BoundListener {
     pub(crate) has_tls: bool,
 }
 
+/// What the `curfew_findings` gauge keeps between scrapes.
+#[derive(Default)]
+pub(crate) struct ExportedFindings {
+    /// The counts by name and level. A finding that clears is kept at 0, so that its alert resolves.
+    pub(crate) counts: BTreeMap<(String, &'static str), u32>,
+    pub(crate) stored_sessions: Vec<Finding>,
+    pub(crate) next_sample: Option<wait::Deadline>,
+}
+
 /// State shared by all requests.
 pub(crate) struct ApiContext {
     pub(crate) service: Arc<Service>,
@@ -96,6 +107,7 @@ pub(crate) struct ApiContext {
     pub(crate) listeners: [BoundListener; 2],
     /// When a client that cannot fail over last used this node's own address, or 0 if none has.
     pub(crate) used_directly_at: AtomicU64,
+    pub(crate) exported_findings: tokio::sync::Mutex<ExportedFindings>,
 }
 
 impl Deref for ApiContext {
@@ -141,6 +153,7 @@ impl ApiContext {
             certificates,
             listeners,
             used_directly_at: AtomicU64::new(0),
+            exported_findings: Default::default(),
         }
     }
 }

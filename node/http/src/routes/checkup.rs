@@ -11,7 +11,7 @@ use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
 use curfew_findings::application::{LogoutEvidence, check_non_redis_application};
 use curfew_findings::check::{Check, Finding, Level};
 use curfew_findings::production::{ProductionChecker, replace_systemd_steps};
-use curfew_findings::{logouts, rejections};
+use curfew_findings::{expiry, logouts, rejections};
 use curfew_model::domain::{ClusterId, NodeId, RejectionKind, Timestamp};
 use curfew_model::serde_string::AsText;
 use curfew_service::caller::Caller;
@@ -108,7 +108,7 @@ pub(crate) async fn get_findings(call: Call) -> HandlerResult {
 
 /// Checks whether an application stores sessions, whether its users can be identified, and whether
 /// its logouts take effect.
-async fn check_application(
+pub(super) async fn check_application(
     call: &Call,
     name: &str,
     status: &ClusterStatus,
@@ -184,7 +184,7 @@ pub(crate) async fn get_verdict(call: Call) -> HandlerResult {
 
 /// Returns the cluster's verdict, the findings about production readiness, and the status that they
 /// are based on.
-async fn run_checks(
+pub(super) async fn run_checks(
     call: &Call,
     has_details: bool,
     application: Option<&str>,
@@ -212,6 +212,17 @@ async fn run_checks(
             session_bytes: &|limit| state.projected_session_bytes(limit),
         };
         readiness_findings.extend(production.check_requirements());
+        let now = checkup.now.0;
+        readiness_findings.extend(
+            state
+                .ca_ring()
+                .and_then(|ring| expiry::check_ca(ring.signing.expires_at, now)),
+        );
+        for key in state.api_keys_after(None, usize::MAX) {
+            let expires_at = key.expires_at.filter(|at| now < *at);
+            readiness_findings
+                .extend(expires_at.and_then(|at| expiry::check_key_expiry(&key.name, at, now)));
+        }
         let mut findings = checkup.findings.iter().chain(&readiness_findings);
         if findings.all(|finding| finding.level == Level::Ok)
             && readiness_findings

@@ -113,6 +113,7 @@ pub(crate) fn register_health_source(shared: &Arc<ApiContext>) {
         Some(MemberHealth {
             disk_full_in_seconds: None,
             production_readiness: None,
+            rejected_peers: Vec::new(),
             rejected_commands: shared.rejections.recent(&shared.cluster),
             failed_handshakes: shared.certificates.api_failures.get(),
             used_directly_at: Some(Timestamp(shared.used_directly_at.load(Ordering::Relaxed)))
@@ -184,11 +185,6 @@ pub fn readiness_response(conditions: &[Condition], verbose: bool) -> HttpRespon
             failing,
             conditions,
         })
-}
-
-/// `GET /metrics`, in Prometheus text format 0.0.4.
-pub(crate) async fn metrics(call: Call) -> HandlerResult {
-    Ok(metrics_response(&call.shared.telemetry))
 }
 
 pub fn metrics_response(telemetry: &Telemetry) -> HttpResponse {

@@ -11,5 +11,6 @@ mod oauth;
 mod openapi;
 mod providers;
 pub(crate) mod revocations;
+mod scrape;
 pub(crate) mod sessions;
 pub(crate) mod table;

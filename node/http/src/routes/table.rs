@@ -16,6 +16,10 @@ use super::admin::cluster::{
     BuildSnapshotResponse, ClusterView, MembershipChangeResponse, NewMemberRequest, ReplaceRequest,
     TransferRequest,
 };
+use super::admin::declarations::ApplyDeclaration;
+use super::admin::declarations::types::{
+    Declaration, DeclarationResult, DeclaredApiKey, DeclaredApplication, DeclaredWebhook,
+};
 use super::admin::fields::{FieldsRequest, FieldsView};
 use super::admin::import::{ImportRequest, ImportResponse, ImportedPage};
 use super::admin::invitations::{InvitationList, InviteRequest, InviteResponse};
@@ -32,7 +36,7 @@ use super::admin::sessions::search::{SearchRequest, SearchResult};
 use super::admin::sessions::{DevicePage, DeviceResponse};
 use super::admin::webhook_messages::{NextMessages, SkipRequest, WebhookHeadersRequest};
 use super::admin::webhooks::{
-    WebhookList, WebhookRequest, WebhookSecretResponse, WebhookTestResponse,
+    WebhookList, WebhookRequest, WebhookSecretResponse, WebhookTestResponse, WebhookView,
 };
 use super::checkup::{self, Checkup};
 use super::console::sign_in::SignInResponse;
@@ -413,6 +417,13 @@ routes! {
         "Add a webhook": POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhooks::AddWebhook>,
             takes WebhookRequest, returns 201 WebhookSecretResponse, or [UnknownApplication];
+        /// Returns a webhook, without its secret.
+        "Get a webhook": GET "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminRead), Read, []
+            => admin::webhooks::show, returns 200 WebhookView, or [UnknownWebhook];
+        /// Creates or updates a webhook. Repeating the request changes nothing, and a secret that
+        /// was replaced returns 409. Also requires the `revocations:read` scope.
+        "Declare a webhook": PUT "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<ApplyDeclaration>, takes DeclaredWebhook, returns 200 DeclarationResult, or [UnknownApplication];
         /// Removes a webhook and its queued messages.
         "Remove a webhook": DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::webhooks::RemoveWebhook>, returns 200 WritePosition, or [UnknownWebhook];
@@ -499,7 +510,7 @@ routes! {
         ///
         /// If `admin.metrics_public` is enabled, no API key is required.
         "Get metrics": GET "/metrics" ADMIN Metrics, Immediate, []
-            => health::metrics, returns 200;
+            => super::scrape::metrics, returns 200;
 
         /// Returns this node's session actor counters.
         "Get actor counters": GET "/admin/v1/actors" ADMIN Needs(AdminRead), Immediate, []
@@ -654,6 +665,22 @@ routes! {
             => write::<admin::applications::CreateApplication>,
             takes ApplicationRequest, returns 201 ApplicationResponse, or [UnknownApplication];
 
+        /// Creates or updates an application and the API key that has its name.
+        ///
+        /// Repeating the request changes nothing, and a secret that was revoked or replaced returns
+        /// 409. Your key needs the same scopes as for registering an application.
+        "Declare an application": PUT "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<ApplyDeclaration>, takes DeclaredApplication, returns 200 DeclarationResult, or [UnknownApplication];
+
+        /// Declares the policy, applications, API keys, providers, and webhooks together.
+        ///
+        /// Everything is validated before anything changes, and nothing is deleted. If the request
+        /// is interrupted, send it again. Your key also needs `admin:read` and the scopes that each
+        /// object's own route requires. While any member runs an earlier release, all declarations
+        /// return 503.
+        "Apply a configuration": POST "/admin/v1/apply" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<ApplyDeclaration>, takes Declaration, up to Batch, returns 200 DeclarationResult, or [UnknownApplication];
+
         /// The response's `connection` contains `YOUR_API_KEY` in place of the key.
         "Get an application": GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::applications::ShowApplication>,
@@ -693,7 +720,14 @@ routes! {
         "Create an API key": POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeySecretResponse;
 
-        /// Returns an API key, without its secret.
+        /// Creates or updates the API key whose name is in the path.
+        ///
+        /// Repeating the request changes nothing, and a secret that was revoked or replaced returns
+        /// 409. Your key must also have the key's current and new scopes.
+        "Declare an API key": PUT "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<ApplyDeclaration>, takes DeclaredApiKey, returns 200 DeclarationResult;
+
+        /// Returns an API key by ID or name, without its secret.
         "Get an API key": GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 

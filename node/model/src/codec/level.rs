@@ -63,7 +63,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         FAIR_CAPACITY_LEVEL,
-        "application shares of the capacity limits, logouts at those limits, maximum session age",
+        "application shares of the capacity limits, logouts at those limits, maximum session age, \
+         declarations, session limits for one login",
     ),
 ];
 
@@ -123,6 +124,12 @@ pub const FAIR_CAPACITY_LEVEL: u32 = 25;
 pub const MAX_AGE_LEVEL: u32 = 25;
 /// Handshakes identify the process, so that members can refuse a copy of a running node.
 pub const COPY_CHECK_LEVEL: u32 = 25;
+/// From this level on, callers can supply secrets, and the cluster remembers which have been used.
+pub const DECLARATIONS_LEVEL: u32 = 25;
+/// From this level on, a login can lower the per-user session limit.
+pub const LOGIN_LIMIT_LEVEL: u32 = 25;
+/// From this level on, each member reports the peers whose handshakes were rejected.
+pub const REJECTED_PEERS_LEVEL: u32 = 25;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

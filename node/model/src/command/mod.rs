@@ -190,6 +190,22 @@ tagged! {
         63 => BeginTimeline(u64) since 24,
         /// Records that the archive writer found the archive's latest state in this history.
         64 => ConfirmArchive since 24,
+        65 => Declare(Declare) since 25,
+    }
+}
+
+tagged! {
+    /// A change with a secret that the caller chose. The state remembers the secret permanently, so
+    /// that repeating the change can't undo a revocation or a rotation.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum Declare {
+        1 => Application(AddApplication),
+        2 => ApiKey(CreateApiKey),
+        /// Replaces the secret, scopes, and expiry of the key with this ID. The number is how long
+        /// the previous secret stays valid, in milliseconds.
+        3 => ApiKeyUpdate((CreateApiKey, u64)),
+        /// Only remembers the secret.
+        4 => WebhookSecret(SecretHash),
     }
 }
 
@@ -315,6 +331,9 @@ pub struct Start {
     /// Whether `token` is the secret of a rotating refresh token.
     #[serde(with = "Since::<23>")]
     pub rotation: bool,
+    /// Lowers the policy's per-user session limit for this login.
+    #[serde(with = "Since::<25>")]
+    pub sessions_per_user_max: Option<u64>,
 }
 
 /// Rotates a refresh token, or revokes its session if the token was reused. The outcome is the
@@ -871,6 +890,10 @@ tagged! {
         44 => BadValue(ValueError),
         /// The rest of this limit is reserved for applications that use less of it.
         45 => ShareExceeded(StateLimit),
+        /// The supplied secret belongs to another key, or was revoked or replaced.
+        46 => SecretReused,
+        /// The update would give an API key's previous secret more permissions.
+        47 => PreviousSecretValid,
     }
 }
 

@@ -29,6 +29,9 @@ tagged! {
         /// Skips the notification that messages up to this index were dropped, if that notification
         /// is next in the queue.
         7 => SkipGap(LogIndex) since 22,
+        /// Keeps the queued messages, but removes the custom headers, which are credentials for the
+        /// previous receiver.
+        8 => SetUrl(String) since 25,
     }
 }
 

@@ -58,6 +58,7 @@ limits! {
     ProviderLogouts = "provider_logouts_max",
     Webhooks = "webhooks_max",
     ApiKeys = "api_keys_max",
+    UsedSecrets = "used_secrets_max",
     /// The number of API keys whose verifiers accept JWTs while stale.
     AcceptingApiKeys = "accepting_keys_max",
     /// The number of signing keys in use.

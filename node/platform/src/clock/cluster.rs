@@ -66,6 +66,9 @@ pub struct Outage {
 }
 
 impl Outage {
+    /// The code at the start of [`Self::advice`]. Other members read it, so it must not change.
+    pub const CODE: &str = "clock_unconfirmed";
+
     /// Returns a message for the operator that explains the problem and how to fix it.
     #[must_use]
     pub fn advice(self) -> String {
@@ -78,11 +81,13 @@ impl Outage {
             )
         };
         format!(
-            "clock_unconfirmed: the cluster serves no sessions until it knows the time: {reason}. \
+            "{}: the cluster serves no sessions until it knows the time: {reason}. \
              Its last entry is from {}, and this wall clock shows {}.{remedy} Correct all clocks \
              and run NTP. If this clock is correct, you can also run `{ACCEPT_COMMAND} \
              --data-dir DIR` on this machine",
-            self.last_at, self.wall
+            Self::CODE,
+            self.last_at,
+            self.wall
         )
     }
 }

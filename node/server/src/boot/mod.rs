@@ -119,7 +119,9 @@ impl Node {
         let redis_tls = certificates.track("redis", tls.redis.filter(|_| ports.redis.is_some()));
         let redis = redis_listener(&config, (ports.redis, ports.sentinel), redis_tls);
         let disabled_tasks_warning = config.disabled_tasks().warning();
-        for warning in config.user_field_warnings().chain(disabled_tasks_warning) {
+        let variables = crate::config::variable_warnings(std::env::vars_os());
+        let warnings = config.user_field_warnings().chain(variables);
+        for warning in warnings.chain(disabled_tasks_warning) {
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
         let settings = api_settings(&config);

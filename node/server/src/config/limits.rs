@@ -2,7 +2,7 @@
 
 pub const CONFIG_FILE_MAX_BYTES: u64 = 1024 * 1024;
 pub const SECRET_FILE_MAX_BYTES: u64 = 16 * 1024;
-pub const ROOT_KEY_MIN_CHARS: usize = 32;
+pub const ROOT_KEY_MIN_CHARS: usize = curfew_service::auth::API_KEY_MIN_BYTES;
 pub(super) const ROOT_KEY_MAX_CHARS: usize = 512;
 /// Maximum number of entries in `cluster.peers` or `cluster.join`.
 pub const MEMBERS_MAX: usize = 9;

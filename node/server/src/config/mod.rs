@@ -50,5 +50,7 @@ pub use sections::{
     MemberAddresses, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
     SentinelSettings, StoreSettings,
 };
-pub use text_file::{clean_value, decode};
+pub use settings_file::read_config_file;
+pub use text_file::{clean_value, decode, line_number};
 pub use tls::{CA_FILE, CertificateSource};
+pub use unknown_settings::variable_warnings;

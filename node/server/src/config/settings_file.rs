@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-pub(super) fn read_config_file(path: &Path) -> Result<String, ConfigError> {
+pub fn read_config_file(path: &Path) -> Result<String, ConfigError> {
     let to_error = |message: String| file_error(path, message);
     let read_error = |error: std::io::Error| to_error(format!("cannot be read: {error}"));
     let file = File::open(path).map_err(read_error)?;

@@ -72,7 +72,7 @@ fn is_ascii_as_utf16(bytes: &[u8], nul_offset: usize) -> bool {
 }
 
 /// Returns the 1-based line number of a byte offset.
-pub(crate) fn line_number(text: &str, offset: usize) -> usize {
+pub fn line_number(text: &str, offset: usize) -> usize {
     1 + text
         .bytes()
         .take(offset)

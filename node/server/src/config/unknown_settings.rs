@@ -5,11 +5,19 @@ use super::error::SettingProblem;
 use figment::providers::Serialized;
 use figment::value::{Dict, Value};
 use figment::{Figment, Profile, Provider as _};
+use std::ffi::OsString;
 
 /// Limits the output if the file belongs to a different program altogether.
 const PROBLEMS_MAX: usize = 20;
 /// Longer names get no spelling suggestion.
 const NAME_MAX_BYTES: usize = 64;
+/// The clients' variables that have the same name as a setting.
+const CLIENT_VARIABLES: [&str; 4] = [
+    "CURFEW_AUDIENCE",
+    "CURFEW_CA_FILE",
+    "CURFEW_ISSUER",
+    "CURFEW_KEY_FILE",
+];
 
 /// Returns a problem for each unknown section or setting. `key_source` describes where a key was
 /// set.
@@ -45,6 +53,47 @@ pub(super) fn find_problems(
     }
     problems.truncate(PROBLEMS_MAX);
     problems
+}
+
+/// Returns a warning for each environment variable that resembles a setting but has no effect. It
+/// isn't an error, because Kubernetes and other tools also set variables that begin with `CURFEW_`.
+pub fn variable_warnings(environment: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
+    let known = values(&Figment::from(Serialized::defaults(Config::default())));
+    let mut settings = Vec::new();
+    for (section, value) in &known {
+        settings.extend(
+            value
+                .as_dict()
+                .into_iter()
+                .flat_map(names)
+                .map(|name| (section, name)),
+        );
+    }
+    let squash = |text: &str| text.replace(['_', '-', '.'], "").to_ascii_lowercase();
+    environment
+        .filter_map(|(variable, _)| {
+            let variable = variable.into_string().ok()?;
+            if variable.starts_with("CURFEW__") || CLIENT_VARIABLES.contains(&variable.as_str()) {
+                return None;
+            }
+            let guess = squash(&variable).strip_prefix("curfew")?.to_owned();
+            let distances = settings
+                .iter()
+                .map(|(section, name)| match guess == squash(name) {
+                    true => (0, section, name),
+                    false => (
+                        edit_distance(&guess, &squash(&format!("{section}{name}"))),
+                        section,
+                        name,
+                    ),
+                });
+            let (distance, section, name) = distances.min()?;
+            let meant = format!("CURFEW__{section}__{name}").to_ascii_uppercase();
+            (distance <= guess.len() / 8).then(|| {
+                format!("the environment variable {variable} is ignored. Did you mean {meant}?")
+            })
+        })
+        .collect()
 }
 
 fn values(layers: &Figment) -> Dict {
@@ -124,6 +173,27 @@ fn edit_distance(from: &str, to: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn warns_only_about_variables_that_resemble_a_setting() {
+        let warnings = |name: &str| variable_warnings([(name.into(), "1".into())].into_iter());
+        for name in [
+            "CURFEW_NODE_DATA_DIR",
+            "CURFEW_NODE__DATA_DIR",
+            "curfew__node__data_dir",
+            "CURFEW_DATA_DIR",
+            "CURFEW_NODE_DATA_DIRS",
+        ] {
+            assert!(
+                warnings(name)[0].ends_with("CURFEW__NODE__DATA_DIR?"),
+                "{name}"
+            );
+        }
+        let valid = "_NODE__DATA_DIR URL ADMIN_URL REDIS_URL API_KEY ROOT_KEY CLUSTER_SECRET CONFIG INVITATION ISSUER CA_FILE PORT SERVICE_HOST";
+        for name in valid.split(' ') {
+            assert_eq!(warnings(&format!("CURFEW_{name}")), [""; 0]);
+        }
+    }
 
     #[test]
     fn computes_edit_distance() {

@@ -16,6 +16,8 @@ use curfew_model::domain::{
 use curfew_state::State;
 use std::sync::Arc;
 
+/// The minimum length of a key that an operator chooses.
+pub const API_KEY_MIN_BYTES: usize = 32;
 pub const API_KEY_MAX_BYTES: usize = 512;
 
 /// Returns whether `text` is a well-formed API key.

@@ -423,6 +423,18 @@ fn describe_rejection(rejection: Rejection) -> Problem {
                 format!("the limit {limit} has been reached; remove one first"),
             )
         }
+        Rejection::Overloaded(StateLimit::UsedSecrets) => Problem::new(
+            Kind::Conflict,
+            "the limit used_secrets_max has been reached; use the create and rotate commands, which generate secrets",
+        ),
+        Rejection::SecretReused => Problem::new(
+            Kind::Conflict,
+            "this secret was revoked or replaced, has expired, or belongs to another key; supply a new secret",
+        ),
+        Rejection::PreviousSecretValid => Problem::new(
+            Kind::Conflict,
+            "a key cannot gain permissions while its previous secret is valid; change the scopes before the secret, wait for the overlap to end, or set overlap_seconds to 0",
+        ),
         Rejection::Overloaded(limit) => Problem::new(
             Kind::Overloaded,
             format!("the limit {limit} has been reached; no changes were made. Retry later"),

@@ -105,6 +105,15 @@ pub struct JsonObject {
     rounding_error: Option<Problem>,
 }
 
+impl From<Map<String, Value>> for JsonObject {
+    fn from(fields: Map<String, Value>) -> Self {
+        Self {
+            fields,
+            rounding_error: None,
+        }
+    }
+}
+
 impl JsonObject {
     pub fn empty() -> Self {
         Self {

@@ -14,7 +14,7 @@ use crate::scope::ApiScope;
 use crate::service::Service;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{MintParams, MintedJwt, hash_session_secret};
-use curfew_model::codec::{APPLICATIONS_LEVEL, ROTATION_LEVEL};
+use curfew_model::codec::{APPLICATIONS_LEVEL, LOGIN_LIMIT_LEVEL, ROTATION_LEVEL};
 use curfew_model::command::{
     Command, ImpersonationRequest, Outcome, PreviousLogin, Rejection, Start,
 };
@@ -51,6 +51,8 @@ pub struct NewSession {
     pub audience: Option<Vec<String>>,
     /// Whether the session gets a rotating refresh token instead of a session token.
     pub rotation: bool,
+    /// Lowers the policy's per-user session limit for this login.
+    pub sessions_per_user_max: Option<u64>,
 }
 
 impl ServiceCall<'_> {
@@ -76,6 +78,10 @@ impl ServiceCall<'_> {
         }
         if request.rotation {
             self.require_format_level(ROTATION_LEVEL, "rotation")
+                .await?;
+        }
+        if request.sessions_per_user_max.is_some() {
+            self.require_format_level(LOGIN_LIMIT_LEVEL, "sessions_per_user_max")
                 .await?;
         }
         if let Some(token) = &request.replaced_token {
@@ -267,6 +273,7 @@ fn build_start_command(
         link: None,
         actor: None,
         rotation: request.rotation,
+        sessions_per_user_max: request.sessions_per_user_max,
     }
 }
 

@@ -22,6 +22,7 @@ use curfew_platform::clock::wait;
 use curfew_platform::random;
 use curfew_server::boot::{BootError, ResetRootRequest};
 use curfew_server::config::{ROOT_KEY_FILE, Secret, SecretWriter};
+use curfew_service::auth::API_KEY_MIN_BYTES;
 use curfew_store::check_owner;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -254,7 +255,7 @@ impl KeyOutput {
             return Ok(None);
         }
         let old_key = variable.and_then(|name| find_variable(&text, name));
-        let old_key = old_key.filter(|key| key.starts_with(tokens::API_KEY_PREFIX)).ok_or_else(|| {
+        let old_key = old_key.filter(|key| key.starts_with(tokens::API_KEY_PREFIX) || key.len() >= API_KEY_MIN_BYTES).ok_or_else(|| {
             CliError::Usage(format!(
                 "no changes were made: writing the secret would erase the variables in {}; pass a different file to --out",
                 path.display()

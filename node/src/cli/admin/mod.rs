@@ -3,9 +3,11 @@
 pub(crate) mod api_keys;
 pub(crate) mod application_fields;
 pub(crate) mod applications;
+pub(crate) mod apply;
 pub(crate) mod audit;
 pub(crate) mod ca;
 pub(crate) mod cluster;
+mod declaration_file;
 pub(crate) mod policy;
 pub(crate) mod providers;
 mod replace_secret;

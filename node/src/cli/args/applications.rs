@@ -4,6 +4,20 @@ use super::common::{KeyOutputArgs, TargetArgs, parse_duration};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// TOML file that declares the configuration
+    pub(crate) file: std::path::PathBuf,
+    /// Show the changes without making them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Keep trying for this long while the cluster is starting, unavailable, or being upgraded
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = super::common::seconds(0..=86_400))]
+    pub(crate) wait: u64,
+    #[command(flatten)]
+    pub(crate) target: TargetArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct ApplicationsArgs {
     #[command(flatten)]
     pub(crate) target: TargetArgs,

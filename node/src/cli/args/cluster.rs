@@ -32,7 +32,7 @@ pub(crate) enum ClusterCommand {
     /// Add a waiting node as a learner
     ///
     /// The node must be waiting to join through `cluster.join`. It replicates the data but doesn't
-    /// vote until you promote it.
+    /// vote until you promote it. To add a new machine, use `curfew cluster invite` instead.
     Add(AddMemberArgs),
     /// Admit a configured node that has no data
     ///

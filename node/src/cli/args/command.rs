@@ -1,7 +1,7 @@
 //! The top-level command and its subcommands.
 
 use super::api_keys::ApiKeysArgs;
-use super::applications::ApplicationsArgs;
+use super::applications::{ApplicationsArgs, ApplyArgs};
 use super::audit::AuditArgs;
 use super::backup::{BackupArgs, RecoverArgs, RestoreArgs, RevocationsArgs};
 use super::bench::BenchArgs;
@@ -104,6 +104,12 @@ pub(crate) enum CurfewCommand {
     Ca(CaArgs),
     /// Generate, save, rotate, or replace the cluster secret
     Secret(SecretArgs),
+    /// Apply a file of policy, applications, and keys
+    ///
+    /// The file can also declare providers and webhooks. Everything is validated before anything
+    /// changes, and you can safely run the command again. Objects that the file doesn't declare are
+    /// listed, but never deleted.
+    Apply(ApplyArgs),
     /// Manage applications, each with its own sessions and API key
     Applications(ApplicationsArgs),
     /// Create, list, rotate, and revoke API keys

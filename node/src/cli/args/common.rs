@@ -13,11 +13,12 @@ const CONNECTION_HEADING: &str = "Connection options";
 /// The flags that select a node and the credentials to use with it.
 #[derive(Debug, Args)]
 pub(crate) struct TargetArgs {
-    /// URL of a node's api listener. `revocations follow` accepts several and fails over between
-    /// them [default: CURFEW_URL, or the local node]
+    /// URL of a node's api listener, or several separated by commas, which are tried in order
+    /// [default: CURFEW_URL, or the local node]
     #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "URL")]
     pub(crate) url: Vec<String>,
-    /// URL of a node's admin listener [default: CURFEW_ADMIN_URL, or the local node]
+    /// URL of a node's admin listener, or several separated by commas, which are tried in order
+    /// [default: CURFEW_ADMIN_URL, or the local node]
     #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "URL")]
     pub(crate) admin_url: Option<String>,
     /// File containing the API key [default: CURFEW_API_KEY, or the local node's root API key]

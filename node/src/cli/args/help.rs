@@ -2,6 +2,7 @@
 //! Parsing, `--help`, shell completions, and man pages all use the resulting [`command`].
 
 use super::command::Args;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use std::ffi::OsString;
 
@@ -17,7 +18,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Getting started", "demo serve status doctor"),
     (
         "Sessions and applications",
-        "session applications policy revocations verifier import providers webhooks",
+        "session applications apply policy revocations verifier import providers webhooks",
     ),
     ("Cluster", "cluster join service config health audit"),
     ("Keys and secrets", "api-keys keys secret ca"),
@@ -98,6 +99,8 @@ curfew session revoke --user user-1 --confirm everywhere
 umask 077 && curfew applications add shop > shop.env
 # Specify the field of stored sessions that identifies the user
 curfew applications fields shop --user passport.user.id
+# Preview the changes that a file would make
+curfew apply cluster.toml --dry-run
 # Shorten the JWT lifetime to two minutes
 curfew policy set jwt_ttl_seconds=120
 # Verify JWTs for the application shop
@@ -157,7 +160,41 @@ pub(in crate::cli) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
         ] => [&args[..2], &["invite".into()], &args[4..]].concat(),
         _ => args.to_vec(),
     };
-    Args::from_arg_matches(&command().try_get_matches_from(args)?)
+    let matches = command().try_get_matches_from(args);
+    Args::from_arg_matches(&matches.map_err(|error| add_tip(error, &words))?)
+}
+
+/// Points to the commands that the user may have meant.
+fn add_tip(mut error: clap::Error, words: &[&str]) -> clap::Error {
+    let root = command();
+    let unknown = error
+        .get(ContextKind::InvalidSubcommand)
+        .map(ToString::to_string);
+    let known = words
+        .iter()
+        .skip(1)
+        .take_while(|word| Some(**word) != unknown.as_deref());
+    let parent = known.fold(&root, |parent, word| {
+        parent.find_subcommand(word).unwrap_or(parent)
+    });
+    let tip = match (error.kind(), words) {
+        (ErrorKind::InvalidSubcommand, _) if parent.has_subcommands() => {
+            let visible = parent
+                .get_subcommands()
+                .filter(|command| !command.is_hide_set());
+            let names: Vec<_> = visible.map(Command::get_name).collect();
+            format!("the subcommands are {}", names.join(", "))
+        }
+        (_, [_, "cluster" | "clusters", "add" | "create", ..]) => {
+            "to add a new machine, run `curfew cluster invite`".to_owned()
+        }
+        _ => return error,
+    };
+    error.insert(
+        ContextKind::Suggested,
+        ContextValue::StyledStrs(vec![tip.into()]),
+    );
+    error
 }
 
 /// Adds the alias and the examples to a command and to all of its subcommands.

@@ -25,7 +25,7 @@ pub(crate) use api_keys::{
     ApiKeysArgs, ApiKeysCommand, CreateKeyArgs, ListKeysArgs, RotateKeyArgs,
 };
 pub(crate) use applications::{
-    AddApplicationArgs, ApplicationsArgs, ApplicationsCommand, FieldsArgs, KeyRuleArgs,
+    AddApplicationArgs, ApplicationsArgs, ApplicationsCommand, ApplyArgs, FieldsArgs, KeyRuleArgs,
 };
 pub(crate) use audit::{AuditArgs, AuditCommand};
 pub(crate) use backup::{

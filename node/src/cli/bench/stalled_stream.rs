@@ -128,6 +128,7 @@ mod tests {
         });
         let result = open(
             &ListenerUrl {
+                fallbacks: Vec::new(),
                 url,
                 flag: "--node",
                 trust: ServerTrust::default(),

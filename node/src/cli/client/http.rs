@@ -1,4 +1,4 @@
-//! An HTTP client for one listener of a node.
+//! An HTTP client that fails over between the configured nodes.
 
 use super::target::ListenerUrl;
 use super::trust::ServerTrust;
@@ -7,6 +7,7 @@ use crate::cli::terminal::render::escape_text;
 use bytes::{Buf as _, Bytes};
 pub(crate) use curfew_http::percent_encode as encode_segment;
 use curfew_http::types::ProblemDocument;
+use curfew_platform::random;
 use curfew_verifier::{TlsFault, tls_fault};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{ClientBuilder, Method, RequestBuilder, Response};
@@ -18,6 +19,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
@@ -28,6 +30,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(80);
 /// The server may take up to 10 minutes to start sending a download.
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(660);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
+const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 const RESPONSE_MAX_BYTES: usize = 64 * 1024 * 1024;
 /// A lower limit for servers that may not be Curfew nodes.
 const DIAGNOSTIC_RESPONSE_MAX_BYTES: usize = 4 * 1024 * 1024;
@@ -48,12 +52,14 @@ impl TransportError {
     }
 }
 
-/// A blocking client for one listener.
+/// A blocking client for one kind of listener.
 pub(crate) struct NodeClient {
     /// Building the client can fail, for example if the system has no CA certificates.
     client: reqwest::Result<reqwest::Client>,
     runtime: Arc<Runtime>,
-    server: ListenerUrl,
+    servers: Vec<ListenerUrl>,
+    /// The position in `servers` of the node to try first.
+    current: AtomicUsize,
     api_key: Option<String>,
 }
 
@@ -120,11 +126,21 @@ impl NodeClient {
             .http1_only()
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(concat!("curfew-cli/", env!("CARGO_PKG_VERSION")));
+        let secure_url = server
+            .fallbacks
+            .iter()
+            .find(|url| url.starts_with("https:"));
         let runtime = Builder::new_current_thread().enable_all().build();
         Self {
-            client: set_timeout(server.trust.apply(client, &server.url)).build(),
+            client: set_timeout(
+                server
+                    .trust
+                    .apply(client, secure_url.unwrap_or(&server.url)),
+            )
+            .build(),
             runtime: Arc::new(runtime.expect("failed to create the Tokio runtime")),
-            server,
+            servers: server.candidates(),
+            current: AtomicUsize::new(0),
             api_key,
         }
     }
@@ -176,7 +192,7 @@ impl NodeClient {
     /// limit.
     pub(crate) fn diagnostic_get(&self, path: &str) -> Result<(u16, String), TransportError> {
         let client = self.client.as_ref().map_err(TransportError::new)?;
-        let mut request = client.get(format!("{}{path}", self.server.url));
+        let mut request = client.get(format!("{}{path}", self.server().url));
         if let Some(key) = &self.api_key {
             request = request.bearer_auth(key);
         }
@@ -233,7 +249,7 @@ impl NodeClient {
         path: &str,
         body: &impl Serialize,
     ) -> Result<NodeResponse, CliError> {
-        let key = idempotency_key.map(|key| ("Idempotency-Key", key));
+        let key = idempotency_key.map(|key| (IDEMPOTENCY_KEY, key));
         self.read_response(self.send(
             Method::POST,
             path,
@@ -259,8 +275,76 @@ impl NodeClient {
         self.read_response(self.send(Method::DELETE, path, &[], None)?)
     }
 
-    /// Sends a request and waits for the response headers.
+    fn server(&self) -> &ListenerUrl {
+        &self.servers[self.current.load(Ordering::Relaxed) % self.servers.len()]
+    }
+
+    /// Moves to the first node that is ready, so that a stalled node doesn't receive the request. If
+    /// none is ready, this comes back to the current node.
+    fn select_ready_node(&self) {
+        for _ in &self.servers {
+            let is_ready = self
+                .request(Method::GET, "/readyz", &[], None)
+                .is_ok_and(|request| {
+                    let response = self
+                        .runtime
+                        .block_on(async { request.timeout(READINESS_TIMEOUT).send().await });
+                    response.is_ok_and(|response| response.status().is_success())
+                });
+            if is_ready {
+                return;
+            }
+            self.current.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Tries each node until one is available. A write whose outcome is unknown is repeated only
+    /// with an idempotency key. Admin writes get none, because the cluster would store the secrets
+    /// in their responses, which would make `secret replace --keep-api-keys` unsafe.
     fn send(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Option<String>,
+    ) -> Result<Response, CliError> {
+        if self.servers.len() == 1 {
+            return self.send_once(method, path, headers, body);
+        }
+        self.select_ready_node();
+        let key = random::nonce();
+        let mut headers = headers.to_vec();
+        let is_write = method != Method::GET;
+        let is_keyed = is_write && !path.starts_with("/admin/");
+        if is_keyed && headers.iter().all(|(name, _)| *name != IDEMPOTENCY_KEY) {
+            headers.push((IDEMPOTENCY_KEY, &key));
+        }
+        let mut unknown_outcome = None;
+        let mut result = self.send_once(method.clone(), path, &headers, body.clone());
+        for _ in 1..self.servers.len() {
+            let is_unknown = match &result {
+                Ok(response) if !response.status().is_server_error() => break,
+                Ok(response) => response.status() != 503,
+                Err(error) => error.is_outcome_unknown(),
+            };
+            if is_write && is_unknown {
+                if !is_keyed {
+                    break;
+                }
+                unknown_outcome = Some(result);
+            }
+            self.current.fetch_add(1, Ordering::Relaxed);
+            result = self.send_once(method.clone(), path, &headers, body.clone());
+        }
+        match result {
+            Ok(response) if response.status().is_success() => Ok(response),
+            // A later failure doesn't prove that an earlier attempt had no effect.
+            failure => unknown_outcome.unwrap_or(failure),
+        }
+    }
+
+    /// Sends a request and waits for the response headers.
+    fn send_once(
         &self,
         method: Method,
         path: &str,
@@ -271,7 +355,7 @@ impl NodeClient {
         // `send` starts the timeout, and timers require the runtime.
         self.runtime
             .block_on(async { request.send().await })
-            .map_err(|error| connection_error(&self.server, &error))
+            .map_err(|error| connection_error(self.server(), &error))
     }
 
     fn request(
@@ -285,9 +369,9 @@ impl NodeClient {
         if let Some(dots) = route.split('/').find(|part| is_dot_segment(part)) {
             return Err(CliError::Usage(format!("{dots:?} is not a valid ID")));
         }
-        let to_error = |error: &reqwest::Error| connection_error(&self.server, error);
+        let to_error = |error: &reqwest::Error| connection_error(self.server(), error);
         let client = self.client.as_ref().map_err(to_error)?;
-        let mut request = client.request(method, format!("{}{path}", self.server.url));
+        let mut request = client.request(method, format!("{}{path}", self.server().url));
         if let Some(key) = &self.api_key {
             request = request.bearer_auth(key);
         }
@@ -306,7 +390,7 @@ impl NodeClient {
             Ok(response)
         } else {
             Err(response_error(
-                &self.server,
+                self.server(),
                 status.as_u16(),
                 &self.read_text(response)?,
             ))
@@ -326,7 +410,7 @@ impl NodeClient {
         let mut text = Vec::new();
         while text.len() < RESPONSE_MAX_BYTES {
             let bytes = body.next_chunk();
-            match bytes.map_err(|error| connection_error(&self.server, &error))? {
+            match bytes.map_err(|error| connection_error(self.server(), &error))? {
                 end if end.is_empty() => break,
                 bytes => text.extend_from_slice(&bytes),
             }
@@ -340,8 +424,8 @@ impl NodeClient {
             Ok(IgnoredAny) => Ok(NodeResponse { text }),
             Err(_) => Err(CliError::Failed(format!(
                 "{} does not respond like a Curfew node; {}",
-                self.server.url,
-                address_hint(&self.server)
+                self.server().url,
+                address_hint(self.server())
             ))),
         }
     }
@@ -496,6 +580,7 @@ mod tests {
     #[test]
     fn error_response_is_formatted_as_one_sanitized_line() {
         let server = ListenerUrl {
+            fallbacks: Vec::new(),
             url: "http://127.0.0.1:7400".to_owned(),
             flag: "--url",
             trust: ServerTrust::default(),

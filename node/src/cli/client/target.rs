@@ -41,6 +41,8 @@ pub(crate) struct ListenerUrl {
     pub(crate) url: String,
     pub(crate) flag: &'static str,
     pub(crate) trust: ServerTrust,
+    /// The URLs of the other nodes, to try if this one is unavailable.
+    pub(crate) fallbacks: Vec<String>,
 }
 
 impl ListenerUrl {
@@ -64,7 +66,28 @@ impl ListenerUrl {
             url: url.to_owned(),
             flag: source,
             trust: trust.clone(),
+            fallbacks: Vec::new(),
         })
+    }
+
+    fn with_fallbacks(servers: Vec<Self>) -> Option<Self> {
+        let mut servers = servers.into_iter();
+        let first = servers.next()?;
+        Some(Self {
+            fallbacks: servers.map(|server| server.url).collect(),
+            ..first
+        })
+    }
+
+    /// Returns this listener and each of its fallbacks separately.
+    pub(crate) fn candidates(&self) -> Vec<Self> {
+        let urls = std::iter::once(&self.url).chain(&self.fallbacks);
+        urls.map(|url| Self {
+            url: url.clone(),
+            fallbacks: Vec::new(),
+            ..self.clone()
+        })
+        .collect()
     }
 }
 
@@ -140,7 +163,7 @@ impl TargetResolver<'_> {
                 url.map_or(&[], std::slice::from_ref),
                 ADMIN_URL_VARIABLE,
             )?
-            .and_then(|servers| servers.into_iter().next())
+            .and_then(ListenerUrl::with_fallbacks)
         {
             Some(server) => Ok(server),
             None => self.local_listener(flag, "admin", &self.local_node()?.admin),
@@ -158,7 +181,8 @@ impl TargetResolver<'_> {
             let trust = self.trusted_cas()?;
             return urls
                 .iter()
-                .map(|url| ListenerUrl::new(url, flag, &trust))
+                .flat_map(|list| list.split(','))
+                .map(|url| ListenerUrl::new(url.trim(), flag, &trust))
                 .collect::<Result<_, _>>()
                 .map(Some);
         }
@@ -308,11 +332,8 @@ impl TargetArgs {
         self.resolver().api("--url", &self.url)
     }
 
-    pub(crate) fn first_api(&self) -> Result<ListenerUrl, CliError> {
-        let servers = self.api()?;
-        servers
-            .into_iter()
-            .next()
+    pub(crate) fn any_api(&self) -> Result<ListenerUrl, CliError> {
+        ListenerUrl::with_fallbacks(self.api()?)
             .ok_or_else(|| CliError::Usage("--url does not specify a node".to_owned()))
     }
 
@@ -627,7 +648,7 @@ mod tests {
 
     #[test]
     fn accepts_only_http_and_https_base_urls() {
-        assert_eq!(target().first_api().unwrap().url, "http://127.0.0.1:7410");
+        assert_eq!(target().any_api().unwrap().url, "http://127.0.0.1:7410");
         assert_eq!(target().admin().unwrap().url, "http://[::1]:7401");
         assert_eq!(
             ListenerUrl::new("https://x/", "--url", &ServerTrust::default())

@@ -4,15 +4,15 @@
 use super::environment::{ApplicationEnvironment, CA_FILE, SettingError};
 use super::probe::{ProbeError, ProbeResult, Protocol, TimedCheckup};
 use curfew_consensus::raft::is_loopback;
-use curfew_http::types::{ApiKeyDetails, Check, Finding, KEY_PLACEHOLDER, Level, NodeListeners};
+use curfew_http::types::{
+    ApiKeyDetails, Check, Finding, KEY_PLACEHOLDER, Level, NodeListeners, check_key_expiry,
+};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::STEP_MS;
 use curfew_service::scope::ApiScope;
 use curfew_verifier::TlsFault;
 use curfew_verifier::variables::parse_list;
 
-/// Warn 14 days before an API key expires.
-const KEY_EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
 /// The audience that client libraries expect if `CURFEW_AUDIENCE` is unset.
 const DEFAULT_AUDIENCE: &str = "curfew";
 const UNUSABLE_ADDRESS_EFFECT: &str = "An application on this machine cannot use this address.";
@@ -412,17 +412,10 @@ fn check_api_key(key: &ApiKeyDetails, is_for_redis: bool, now: Timestamp) -> Vec
         );
         findings.push(finding.step(ADD_APPLICATION_HINT));
     }
-    let expires_at = key.expires_at.map(|at| at.0);
-    if let Some(at) = expires_at.filter(|at| at.ms_since(now) < KEY_EXPIRES_SOON_MS) {
-        let title = format!("The API key {name} is valid only until {at}");
-        let finding = Check::KeyExpires.finding(
-            title,
-            "After that, the application cannot access its sessions.",
-        );
-        findings.push(finding.step(
-            "If the key was rotated, use its new secret. Otherwise, run `curfew api-keys create`.",
-        ));
-    }
+    findings.extend(
+        key.expires_at
+            .and_then(|at| check_key_expiry(name, at.0, now)),
+    );
     add_ok_if_empty(
         findings,
         Check::KeyWorks,

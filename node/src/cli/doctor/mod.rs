@@ -104,9 +104,15 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         Err(error) if args.key_file.is_some() => return Err(error),
         key => key,
     };
-    let admin = resolver.admin(args.admin_url.as_ref())?;
+    let mut candidates = resolver.admin(args.admin_url.as_ref())?.candidates();
     let trusted_cas = resolver.trusted_cas()?;
-    let admin_probe = probe::probe_admin(&admin, key.as_deref().ok());
+    let (admin, admin_probe) = loop {
+        let admin = candidates.remove(0);
+        let probe = probe::probe_admin(&admin, key.as_deref().ok());
+        if probe.checkup.is_some() || candidates.is_empty() {
+            break (admin, probe);
+        }
+    };
     if let (Err(error), Some(ProbeError::KeyRejected(_))) = (&key, &admin_probe.error) {
         return Ok(vec![diagnose::key_missing(
             &admin_probe,

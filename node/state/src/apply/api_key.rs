@@ -21,7 +21,7 @@ impl State {
         if self.api_key(command.id).is_some() || self.is_hash_in_use(&command.hash) {
             return Err(Rejection::AlreadyInUse);
         }
-        if command.name == ROOT_KEY_NAME || self.indexes.api_keys.has_name(&command.name) {
+        if command.name == ROOT_KEY_NAME || self.has_api_key_named(&command.name) {
             return Err(Rejection::NameTaken);
         }
         if self.tables.api_keys.len() >= API_KEYS_MAX {
@@ -103,24 +103,28 @@ impl State {
         pruned
     }
 
-    fn require_api_key(&self, id: ApiKeyId) -> Result<Arc<ApiKey>, Rejection> {
+    pub(super) fn require_api_key(&self, id: ApiKeyId) -> Result<Arc<ApiKey>, Rejection> {
         self.api_key(id).cloned().ok_or(Rejection::UnknownApiKey)
     }
 
     /// Whether any API key, including the root key, has this hash.
-    fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
+    pub(super) fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
         self.root_key() == Some(hash) || self.api_key_by_hash(hash).is_some()
     }
 
     pub(super) fn put_api_key(&mut self, key: ApiKey) {
-        if let Some(old) = self.tables.api_keys.get(key.index) {
-            self.indexes.api_keys.remove(old);
+        if let Some(old) = self.tables.api_keys.get(key.index).cloned() {
+            self.indexes.api_keys.remove(&old);
+            if old.hash != key.hash {
+                self.retire_secret(&old.hash);
+            }
         }
         self.indexes.api_keys.insert(&key);
         self.tables.api_keys.put(key, &mut self.ledger);
     }
 
     pub(super) fn remove_api_key(&mut self, key: &ApiKey) {
+        self.retire_secret(&key.hash);
         self.indexes.api_keys.remove(key);
         self.tables.api_keys.remove(key.index, &mut self.ledger);
     }

@@ -8,6 +8,7 @@ mod ca;
 mod clock_recovery;
 mod cluster;
 mod compromise;
+mod declaration;
 mod deduplication;
 mod invitation;
 mod policy;
@@ -282,6 +283,9 @@ impl State {
             }
             Command::AddApplication(add) => {
                 self.apply_once(entry, meta, |state| state.add_application(entry, add))
+            }
+            Command::Declare(declare) => {
+                self.apply_once(entry, meta, |state| state.declare(entry, declare))
             }
             Command::RemoveApplication(name) => {
                 self.apply_once(entry, meta, |state| state.remove_application(&name))

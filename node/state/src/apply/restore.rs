@@ -10,7 +10,7 @@ use super::sessions::termination::OPERATOR;
 use crate::index::live_sessions::UserHash;
 use crate::limits::PROVIDER_LOGOUT_RETENTION_MS;
 use crate::providers::LogoutRecord;
-use crate::rows::{ClusterMetadata, Cutoff, RootKey, SessionData};
+use crate::rows::{ClusterMetadata, Cutoff, RootKey, SessionData, UsedSecret};
 use crate::table::Record as _;
 use crate::{LoadError, State};
 use curfew_model::codec::{self, DecodeError, LINEAGE_LEVEL, TIMELINE_LEVEL};
@@ -153,6 +153,7 @@ impl State {
     /// their history up to the index `fork`. Ignores the revocations in `discarded`, which is an
     /// earlier state of `other`.
     pub fn merge_revocations(&mut self, other: &Self, fork: LogIndex, discarded: Option<&Self>) {
+        self.merge_used_secrets(other);
         let at = self.last_applied_at();
         let early_expiries = other.early_expiries_after(discarded.map_or(fork, Self::last_applied));
         let shared: Vec<_> = self.indexes.live.range(0, fork.saturating_add(1)).collect();
@@ -258,6 +259,7 @@ impl State {
                 let hash = new.map(|key| key.hash);
                 self.retain_api_keys(|key| key.index != index || Some(key.hash) == hash);
             }
+            (UsedSecret::TAG, Some(value)) => self.restore_used_secret(codec::decode(value)?),
             (LogoutRecord::TAG, Some(value)) => self.restore_provider_logout(value)?,
             _ => {}
         }

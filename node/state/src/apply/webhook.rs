@@ -43,6 +43,12 @@ impl State {
                 ..webhook
             },
             (WebhookChange::SetHeaders(headers), Some(webhook)) => Webhook { headers, ..webhook },
+            (WebhookChange::SetUrl(url), Some(webhook)) => Webhook {
+                url,
+                headers: WebhookHeaders::default(),
+                pause: webhook.pause.filter(|pause| *pause != WebhookPause::Gone),
+                ..webhook
+            },
             (WebhookChange::Skip(index), Some(mut webhook)) => {
                 if self.advance_cursor(&mut webhook, index..=index) {
                     webhook.dropped_through = webhook.dropped_through.max(Some(index));

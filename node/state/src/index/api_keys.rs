@@ -62,8 +62,8 @@ impl ApiKeyIndex {
         self.by_id.get(&id).copied()
     }
 
-    pub(crate) fn has_name(&self, name: &str) -> bool {
-        self.by_name.contains_key(name)
+    pub(crate) fn by_name(&self, name: &str) -> Option<LogIndex> {
+        self.by_name.get(name).copied()
     }
 
     /// Returns the earliest expiry and the index of its key.

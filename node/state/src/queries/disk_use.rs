@@ -6,7 +6,7 @@
 
 use crate::State;
 use curfew_model::command::{
-    Command, HashUpdate, NonSessionChange, NonSessionWrite, Refresh, RenewStoredSession,
+    Command, Declare, HashUpdate, NonSessionChange, NonSessionWrite, Refresh, RenewStoredSession,
     StoreSession, StoredWrite, WebhookChange,
 };
 use curfew_model::domain::{AuditKind, AuditRecord, RefreshAction, Timestamp, non_session_slot};
@@ -55,6 +55,9 @@ impl State {
             Command::Refresh(refresh) => DiskUse::minimal_if(self.is_token_reused(refresh, now)),
             Command::Audit(records) => DiskUse::minimal_if(records.iter().any(is_mutation)),
             Command::NoteProvider(status) => DiskUse::minimal_if(status.stream.is_some()),
+            Command::Declare(declare) => {
+                DiskUse::minimal_if(!matches!(declare, Declare::Application(_) | Declare::ApiKey(_)))
+            }
             Command::ChangeWebhook(webhook) => {
                 DiskUse::minimal_if(!matches!(webhook.change, WebhookChange::Add(_)))
             }

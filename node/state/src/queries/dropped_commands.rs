@@ -3,8 +3,8 @@
 
 use crate::State;
 use curfew_model::command::{
-    Command, Exclude, ExclusionTarget, NonSessionChange, NonSessionWrite, Selector, StoreSession,
-    StoredWrite, UserSelector, WebhookChange,
+    Command, Declare, Exclude, ExclusionTarget, NonSessionChange, NonSessionWrite, Selector,
+    StoreSession, StoredWrite, UserSelector, WebhookChange,
 };
 use curfew_model::domain::{
     ApiKeyId, CaChange, LogIndex, ProviderLogout, Session, SessionId, TokenHash,
@@ -66,6 +66,9 @@ impl State {
                 "new secret for {}",
                 self.describe_api_key(rotate.id)
             )),
+            Command::Declare(Declare::ApiKeyUpdate((key, _))) => {
+                single_line(format!("update of {}", self.describe_api_key(key.id)))
+            }
             Command::ResetRoot(_) => single_line("reset of the root API key".to_owned()),
             Command::WithdrawSigningKey(withdraw) => {
                 single_line(format!("withdrawal of the signing key {}", withdraw.kid))
@@ -99,6 +102,9 @@ impl State {
                 WebhookChange::Remove => {
                     single_line(format!("removal of the webhook {}", command.name))
                 }
+                WebhookChange::SetUrl(_) => {
+                    single_line(format!("new URL for the webhook {}", command.name))
+                }
                 WebhookChange::SetHeaders(_) => {
                     single_line(format!("new headers for the webhook {}", command.name))
                 }
@@ -123,6 +129,9 @@ impl State {
             | Command::RotateSigningKey(_)
             | Command::RewrapSigningKeys(_)
             | Command::CreateApiKey(_)
+            | Command::Declare(
+                Declare::Application(_) | Declare::ApiKey(_) | Declare::WebhookSecret(_),
+            )
             | Command::NoteApiKeys(_)
             | Command::Note(_)
             | Command::NoteAccepting(_)

@@ -196,7 +196,14 @@ impl State {
 
     #[must_use]
     pub fn has_api_key_named(&self, name: &str) -> bool {
-        self.indexes.api_keys.has_name(name)
+        self.api_key_by_name(name).is_some()
+    }
+
+    #[must_use]
+    pub fn api_key_by_name(&self, name: &str) -> Option<&Arc<ApiKey>> {
+        self.tables
+            .api_keys
+            .get(self.indexes.api_keys.by_name(name)?)
     }
 
     /// Returns up to `limit` API keys created after index `after`, oldest first.

@@ -23,6 +23,29 @@ impl Record for ApiKey {
     }
 }
 
+// Key space 38: secrets that can't be declared again. Rows are never removed.
+
+/// The first 64 bits of a secret's hash. A collision can only cause a new secret to be rejected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct UsedSecret(pub(crate) u64);
+
+impl From<&SecretHash> for UsedSecret {
+    fn from(hash: &SecretHash) -> Self {
+        Self(u64::from_be_bytes(std::array::from_fn(|index| {
+            hash.0[index]
+        })))
+    }
+}
+
+impl Record for UsedSecret {
+    const TAG: u8 = 38;
+    type Key = u64;
+
+    fn key(&self) -> u64 {
+        self.0
+    }
+}
+
 // Key space 4: the root API key (a single row). Written at initialization and replaced by a reset.
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ mod outcomes;
 mod sessions;
 
 pub use access::{AuditChain, CompromiseRecovery, ExposedCredentials};
-pub(crate) use access::{AuditCounts, RootKey};
+pub(crate) use access::{AuditCounts, RootKey, UsedSecret};
 pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
 pub(crate) use application_stores::{Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
@@ -72,6 +72,7 @@ pub(crate) struct StateTables {
     pub(crate) proposers: Table<ProposerWindow>,
     pub(crate) non_session: Table<NonSessionValue>,
     pub(crate) early_expiries: Table<EarlyExpiry>,
+    pub(crate) used_secrets: Table<UsedSecret>,
 }
 
 impl StateTables {
@@ -114,6 +115,7 @@ impl StateTables {
             .chain(self.proposers.rows())
             .chain(self.non_session.rows())
             .chain(self.early_expiries.rows())
+            .chain(self.used_secrets.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -177,6 +179,7 @@ impl StateTables {
             ProposerWindow::TAG => self.proposers.load(key, value),
             NonSessionValue::TAG => self.non_session.load(key, value),
             EarlyExpiry::TAG => self.early_expiries.load(key, value),
+            UsedSecret::TAG => self.used_secrets.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

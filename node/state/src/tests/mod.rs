@@ -200,6 +200,7 @@ fn start(user: &str, n: u8) -> Start {
         data: None,
         actor: None,
         rotation: false,
+        sessions_per_user_max: None,
     }
 }
 

@@ -101,5 +101,6 @@ fn start(number: u64) -> Command {
         data: None,
         actor: None,
         rotation: false,
+        sessions_per_user_max: None,
     })
 }

@@ -551,3 +551,68 @@ fn token_replaced_by_a_step_up_still_logs_out() {
     node.authenticate(&json!({"session_jwt": session.jwt}))
         .expect(401, "session_revoked");
 }
+
+#[test]
+fn login_can_lower_but_not_raise_the_session_limit() {
+    let (node, _stop) = crate::node::start_node("login-limit");
+    let login = |max: u64| {
+        node.post(
+            "/v1/sessions",
+            &json!({"user_id": "ada", "sessions_per_user_max": max}),
+        )
+    };
+    let tokens = [2, 2, 2].map(|max| login(max).json_string("/session_token"));
+    assert_eq!(
+        tokens.map(|token| node.authenticate(&json!({"session_token": token})).status),
+        [401, 200, 200]
+    );
+    let policy = json!({"sessions_per_user_max": 3, "sessions_per_user_mode": "refuse"});
+    node.request("PATCH", "/admin/v1/policy", Some(&policy))
+        .expect(200, "");
+    assert_eq!(
+        [0, 2, 9, 9].map(|max| login(max).status),
+        [400, 409, 201, 409]
+    );
+    node.post("/v1/sessions", &json!({"sessions_per_user_max": 1}))
+        .expect(400, "invalid_field");
+}
+
+#[test]
+fn revocation_reports_every_credential_in_the_wrong_field() {
+    let node = node();
+    let session = node.create_session("misplaced");
+    let refresh_token = node
+        .post(
+            "/v1/sessions",
+            &json!({"user_id": "misplaced", "rotation": true}),
+        )
+        .json_string("/refresh_token");
+    let key = node.create_api_key("misplaced", &["sessions:read"]).key;
+    for (right_field, value) in [
+        ("session_id", &session.id),
+        ("session_token", &session.token),
+        ("session_token", &refresh_token),
+        ("session_jwt", &session.jwt),
+        ("", &key),
+    ] {
+        for field in [
+            "session_id",
+            "session_token",
+            "session_jwt",
+            "user_id",
+            "application",
+        ] {
+            let response = node.post(
+                "/v1/sessions/revoke",
+                &json!({field: value, "dry_run": true}),
+            );
+            let is_reported = response.status >= 400 || response.body["warnings"][0].is_string();
+            assert_eq!(
+                is_reported,
+                field != right_field,
+                "{right_field} in {field}"
+            );
+            assert!(!response.text.contains(value));
+        }
+    }
+}

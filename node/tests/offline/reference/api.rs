@@ -185,8 +185,10 @@ fn objects(document: &Value, schemas: Schemas<'_>) -> String {
             referenced_name(&operation["requestBody"]["content"]["application/json"]["schema"])
         })
         .collect();
+    let definitions = schemas.0.to_string();
     for (name, schema) in entries(schemas.0) {
-        if has_fields(schema) && !request_bodies.contains(&name.as_str()) {
+        let is_nested = definitions.contains(&format!("/schemas/{name}\""));
+        if has_fields(schema) && (is_nested || !request_bodies.contains(&name.as_str())) {
             page.heading(2, name);
             schemas.describe(&mut page, schema);
         }

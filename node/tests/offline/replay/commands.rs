@@ -45,7 +45,7 @@ commands! {
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
-        Revoke 2, BeginTimeline 2, ConfirmArchive 2;
+        Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -119,6 +119,7 @@ impl<'a> Generator<'a> {
                 reason: None,
                 revoked_by: "root".to_owned(),
             }),
+            Kind::Declare => Command::Declare(self.declare()?),
             Kind::ConfirmArchive => Command::ConfirmArchive,
             Kind::RaiseLevel => {
                 let level = state.cluster()?.format_level.max(LAST_UNRECORDED_LEVEL);
@@ -236,6 +237,7 @@ impl Generator<'_> {
             audience: vec![client_id.clone()],
             has_custom_token: self.one_in(4),
             rotation: self.one_in(2),
+            sessions_per_user_max: self.one_in(8).then_some(2),
             anonymous_token: pick_token(),
             data: self.one_in(2).then(|| self.blob()),
             actor: None,
@@ -512,6 +514,24 @@ impl Generator<'_> {
             audience: name,
             shares_users_with: self.registered_application().filter(|_| self.one_in(2)),
         }
+    }
+
+    fn declare(&self) -> Option<Declare> {
+        let add = self.add_application();
+        Some(match self.random_below(4) {
+            0 => Declare::Application(add),
+            1 => Declare::ApiKey(add.api_key),
+            2 => Declare::WebhookSecret(add.api_key.hash),
+            _ => {
+                let old = self.pick(self.state.api_keys_after(None, usize::MAX).into_iter())?;
+                let key = CreateApiKey {
+                    id: old.id,
+                    scopes: old.scopes,
+                    ..add.api_key
+                };
+                Declare::ApiKeyUpdate((key, self.random_below(60_000)))
+            }
+        })
     }
 
     fn registered_application(&self) -> Option<String> {

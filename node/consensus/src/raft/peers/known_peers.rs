@@ -81,6 +81,10 @@ impl KnownPeers {
             .is_some_and(|rejection| rejection.is_this_node_removed)
     }
 
+    pub(crate) fn rejected(&self) -> Vec<NodeId> {
+        lock(&self.rejections).keys().copied().collect()
+    }
+
     /// Describes the rejected handshakes between this node and `members`.
     pub(crate) fn describe_rejections(&self, members: &[(NodeId, StoreUuid)]) -> Option<String> {
         let rejections = lock(&self.rejections);

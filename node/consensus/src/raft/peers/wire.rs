@@ -381,6 +381,9 @@ pub struct MemberHealth {
     /// When a plain JWT library or an introspection client last used this node's own address.
     #[serde(with = "codec::Since::<23>")]
     pub used_directly_at: Option<Timestamp>,
+    /// The nodes whose handshakes with this one were rejected.
+    #[serde(with = "codec::Since::<25>")]
+    pub rejected_peers: Vec<NodeId>,
 }
 
 /// The information needed to check whether a node is ready for production.

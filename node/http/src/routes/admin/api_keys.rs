@@ -14,7 +14,7 @@ use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_crypto::tokens;
 use curfew_model::command::{Command, CreateApiKey, Rejection, RevokeApiKey, RotateApiKey};
 use curfew_model::domain::{
-    ApiKey, ApiKeyId, LogIndex, NEW_KEY_AT_LOGIN, OWN_SESSIONS, Timestamp, check_name,
+    ApiKey, ApiKeyId, LogIndex, NEW_KEY_AT_LOGIN, OWN_SESSIONS, SecretHash, Timestamp, check_name,
 };
 use curfew_model::serde_string::AsText;
 use curfew_platform::random;
@@ -69,23 +69,21 @@ impl ReadRequest for ListApiKeys {
 }
 
 /// `GET /admin/v1/api-keys/{key_id}`
-pub(crate) struct ShowApiKey(ApiKeyId);
+pub(crate) struct ShowApiKey(String);
 
 impl ReadRequest for ShowApiKey {
     type Output = (Arc<ApiKey>, Timestamp);
 
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        parse_key_id(call).map(Self)
+        call.path_param("key_id").map(Self)
     }
 
     fn evaluate(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Output, Problem> {
-        Ok((
-            state
-                .api_key(self.0)
-                .cloned()
-                .ok_or_else(unknown_key_error)?,
-            now,
-        ))
+        let key = match self.0.parse() {
+            Ok(id) => state.api_key(id),
+            Err(_) => state.api_key_by_name(&self.0),
+        };
+        Ok((key.cloned().ok_or_else(unknown_key_error)?, now))
     }
 
     fn respond(&self, _: &Call, (key, now): Self::Output) -> HandlerResult {
@@ -124,21 +122,9 @@ impl WriteRequest for CreateKey {
             .state()
             .application(&new_key.application)
             .is_some();
-        if is_registered && new_key.scopes.has_admin() {
-            let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
-            return Err(Problem::invalid_field(detail).into());
-        }
         let secret = random::token_bytes();
-        let scopes = new_key.bits();
-        let command = CreateApiKey {
-            id: random::api_key_id(),
-            name: new_key.name,
-            application: new_key.application,
-            scopes,
-            hash: tokens::hash_api_key(&tokens::encode_api_key(secret)),
-            expires_at: new_key.expires_at,
-            created_by: call.caller.name().to_owned(),
-        };
+        let hash = tokens::hash_api_key(&tokens::encode_api_key(secret));
+        let command = new_key.into_command(&call.caller, hash, is_registered)?;
         let write = AppliedWrite::from_applied(
             call.service()
                 .propose(Command::CreateApiKey(command.clone()), Some(&secret))
@@ -373,7 +359,7 @@ impl ApiKeyView {
 
 /// A validated [`NewKeyRequest`].
 #[derive(Debug)]
-struct ValidatedApiKey {
+pub(super) struct ValidatedApiKey {
     name: String,
     application: String,
     scopes: ApiScopes,
@@ -385,6 +371,29 @@ struct ValidatedApiKey {
 }
 
 impl ValidatedApiKey {
+    /// `is_registered` says whether the key belongs to a registered application.
+    pub(super) fn into_command(
+        self,
+        caller: &Caller,
+        hash: SecretHash,
+        is_registered: bool,
+    ) -> Result<CreateApiKey, Problem> {
+        check_can_grant(caller, self.scopes)?;
+        if is_registered && self.scopes.has_admin() {
+            let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
+            return Err(Problem::invalid_field(detail));
+        }
+        Ok(CreateApiKey {
+            id: random::api_key_id(),
+            scopes: self.bits(),
+            name: self.name,
+            application: self.application,
+            hash,
+            expires_at: self.expires_at,
+            created_by: caller.name().to_owned(),
+        })
+    }
+
     /// Returns the scopes and flags as the bit set that the state stores.
     fn bits(&self) -> u32 {
         let bit = |is_set, bit| if is_set { bit } else { 0 };
@@ -393,7 +402,7 @@ impl ValidatedApiKey {
             | bit(self.new_key_at_login, NEW_KEY_AT_LOGIN)
     }
 
-    fn validate(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
+    pub(super) fn validate(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
         let name = validate_name("name", body.name)?;
         let application = body
             .application
@@ -509,8 +518,12 @@ fn resolve_expiry(
 }
 
 fn parse_overlap_ms(body: JsonObject) -> Result<u64, Problem> {
+    validate_overlap(body.deserialize::<RotateKeyRequest>()?.overlap_seconds)
+}
+
+pub(super) fn validate_overlap(seconds: Option<u64>) -> Result<u64, Problem> {
     const MAX_SECONDS: u64 = API_KEY_OVERLAP_MAX_MS / 1000;
-    match body.deserialize::<RotateKeyRequest>()?.overlap_seconds {
+    match seconds {
         Some(seconds) if seconds > MAX_SECONDS => Err(Problem::invalid_field(format!(
             "overlap_seconds must be at most {MAX_SECONDS}"
         ))),
@@ -521,7 +534,7 @@ fn parse_overlap_ms(body: JsonObject) -> Result<u64, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_model::domain::{PreviousApiKey, SecretHash};
+    use curfew_model::domain::PreviousApiKey;
     use curfew_service::json;
     use serde_json::{Value, json};
 

@@ -220,34 +220,7 @@ pub(crate) struct CreateApplication(ApplicationRequest);
 
 impl WriteRequest for CreateApplication {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let mut request: ApplicationRequest = call.body().await?.deserialize()?;
-        request.name = validate_name("name", request.name)?;
-        // The root key creates sessions under its own name, and `.` and `..` can't be used in a URL
-        // path.
-        if [ROOT_KEY_NAME, ".", ".."].contains(&request.name.as_str()) {
-            return Err(Problem::invalid_field(format!(
-                "name must not be {}; choose a different name",
-                request.name
-            )));
-        }
-        if request.name.trim() != request.name {
-            return Err(Problem::invalid_field(
-                "name begins or ends with whitespace; remove it",
-            ));
-        }
-        let audience = request.audience.get_or_insert_with(|| request.name.clone());
-        if audience.is_empty()
-            || audience.len() > AUDIENCE_MAX_BYTES
-            || !audience.bytes().all(|byte| byte.is_ascii_graphic())
-        {
-            // The audience must be valid in the `Curfew-Audience` header.
-            return Err(Problem::invalid_field(format!(
-                "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
-            )));
-        }
-        if RESERVED_AUDIENCES.contains(&audience.as_str()) {
-            return Err(problems::audience_taken());
-        }
+        let request = validate_application(call.body().await?.deserialize()?)?;
         call.set_audit_target(Some(format!("application {}", request.name)), None);
         check_can_grant(&call.caller, scopes())?;
         Ok(Self(request))
@@ -305,6 +278,40 @@ impl WriteRequest for CreateApplication {
             key: Some(key),
         }))
     }
+}
+
+/// Validates the name and the audience, and fills in the default audience.
+pub(super) fn validate_application(
+    mut request: ApplicationRequest,
+) -> Result<ApplicationRequest, Problem> {
+    request.name = validate_name("name", request.name)?;
+    // The root key creates sessions under its own name, and `.` and `..` can't be used in a URL
+    // path.
+    if [ROOT_KEY_NAME, ".", ".."].contains(&request.name.as_str()) {
+        return Err(Problem::invalid_field(format!(
+            "name must not be {}; choose a different name",
+            request.name
+        )));
+    }
+    if request.name.trim() != request.name {
+        return Err(Problem::invalid_field(
+            "name begins or ends with whitespace; remove it",
+        ));
+    }
+    let audience = request.audience.get_or_insert_with(|| request.name.clone());
+    if audience.is_empty()
+        || audience.len() > AUDIENCE_MAX_BYTES
+        || !audience.bytes().all(|byte| byte.is_ascii_graphic())
+    {
+        // The audience must be valid in the `Curfew-Audience` header.
+        return Err(Problem::invalid_field(format!(
+            "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
+        )));
+    }
+    if RESERVED_AUDIENCES.contains(&audience.as_str()) {
+        return Err(problems::audience_taken());
+    }
+    Ok(request)
 }
 
 fn scopes() -> ApiScopes {

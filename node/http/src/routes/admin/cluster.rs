@@ -814,6 +814,7 @@ mod tests {
                 )]
                 .into(),
                 used_directly_at: None,
+                rejected_peers: Vec::new(),
             }),
         };
         let node = NodeStatus {

@@ -35,7 +35,7 @@ const REINDEX_TIMEOUT: Duration = Duration::from_secs(2);
 const REINDEX_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Omitted settings are left unchanged. Each list can contain up to 16 paths or 32 patterns.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FieldsRequest {
     /// The paths to the user ID in a session value.
@@ -210,13 +210,13 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
 
 /// `POST /admin/v1/applications/{application}/fields`
 pub(crate) struct ChangeFields {
-    command: SetFields,
+    pub(super) command: SetFields,
     is_dry_run: bool,
     moves: ConversionCounts,
 }
 
-impl WriteRequest for ChangeFields {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+impl ChangeFields {
+    pub(super) fn new(application: String, request: FieldsRequest) -> Result<Self, Problem> {
         let FieldsRequest {
             user,
             browser,
@@ -227,7 +227,7 @@ impl WriteRequest for ChangeFields {
             new_key_at_login,
             quarantine_ms,
             dry_run,
-        } = call.body().await?.deserialize()?;
+        } = request;
         for (field, paths) in [
             ("user", &user),
             ("browser", &browser),
@@ -235,8 +235,6 @@ impl WriteRequest for ChangeFields {
         ] {
             check_paths(field, paths.as_deref().unwrap_or_default())?;
         }
-        let application = call.path_param("application")?;
-        call.set_audit_target(Some(format!("application {application}")), None);
         if plain_quota_bytes.is_some_and(|quota| quota > QUOTA_MAX_BYTES) {
             return Err(Problem::invalid_field(format!(
                 "plain_quota_bytes must be at most {QUOTA_MAX_BYTES}"
@@ -267,10 +265,10 @@ impl WriteRequest for ChangeFields {
         })
     }
 
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+    /// Checks the change against the format level and the stored keys.
+    pub(super) async fn check(&mut self, call: &Call) -> Result<(), Problem> {
         let service = call.service();
-        service.catch_up().await?;
-        let application = application_from_path(call)?;
+        let application = &self.command.application;
         let keys = &self.command.keys;
         if keys.quarantine_ms.is_some() {
             service
@@ -284,16 +282,36 @@ impl WriteRequest for ChangeFields {
                 .await?;
         }
         if let Some(patterns) = keys.non_session.clone() {
-            self.moves = service.count_conversions(&application, patterns).await?;
+            self.moves = service.count_conversions(application, patterns).await?;
         }
         let quota = (keys.plain_quota_bytes)
-            .unwrap_or_else(|| service.state().non_session_quota(&application));
+            .unwrap_or_else(|| service.state().non_session_quota(application));
         if self.moves.to_non_session > 0 && self.moves.non_session_bytes > quota {
-            return Err(Problem::new(Kind::Conflict, format!(
-                "the non-session keys would use {} bytes, which exceeds their quota of {quota}; raise the quota with --quota-mib, or narrow the patterns",
-                self.moves.non_session_bytes
-            )).into());
+            return Err(Problem::new(
+                Kind::Conflict,
+                format!(
+                    "the non-session keys would use {} bytes, which exceeds their quota of {quota}; raise the quota with --quota-mib, or narrow the patterns",
+                    self.moves.non_session_bytes
+                ),
+            ));
         }
+        Ok(())
+    }
+}
+
+impl WriteRequest for ChangeFields {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request = call.body().await?.deserialize()?;
+        let application = call.path_param("application")?;
+        call.set_audit_target(Some(format!("application {application}")), None);
+        Self::new(application, request)
+    }
+
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let service = call.service();
+        service.catch_up().await?;
+        application_from_path(call)?;
+        self.check(call).await?;
         if self.is_dry_run {
             return Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()));
         }

@@ -11,6 +11,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod connection;
+pub(crate) mod declarations;
 pub(crate) mod delivery_status;
 pub(crate) mod export;
 pub(crate) mod fields;

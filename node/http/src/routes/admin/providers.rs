@@ -174,12 +174,11 @@ pub struct ProviderRequest {
 /// `POST /admin/v1/providers`
 pub(crate) struct AddProvider {
     request: ProviderRequest,
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
-impl WriteRequest for AddProvider {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let request: ProviderRequest = call.body().await?.deserialize()?;
+impl AddProvider {
+    pub(super) fn new(call: &Call, request: ProviderRequest) -> Result<Self, Problem> {
         check_name(&request.name)?;
         call.set_audit_target(Some(format!("provider {}", request.name)), None);
         call.caller.require_scope(ApiScope::SessionsRevoke)?;
@@ -198,10 +197,16 @@ impl WriteRequest for AddProvider {
         Ok(Self { request, warnings })
     }
 
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+    /// Fetches the provider's metadata and builds its record. `is_planned` identifies the
+    /// applications that will exist by the time it is written.
+    pub(super) async fn resolve(
+        &mut self,
+        call: &Call,
+        is_planned: impl Fn(&str) -> bool,
+    ) -> Result<Provider, Problem> {
         let request = &self.request;
         let application = request.application.as_ref().unwrap_or(&request.client_id);
-        if application != ROOT_KEY_NAME {
+        if application != ROOT_KEY_NAME && !is_planned(application) {
             require_application(call, application).map_err(|problem| {
                 Problem::new(
                     problem.kind(),
@@ -245,13 +250,7 @@ impl WriteRequest for AddProvider {
                 "the provider does not advertise back-channel logout. Glewlwyd supports it anyway, but Entra, Google, and Okta do not. Test a logout".to_owned(),
             );
         }
-        if call.service().state().provider(&request.name).is_some() {
-            self.warnings.push(
-                "the provider already existed; these settings replace all of its previous settings"
-                    .to_owned(),
-            );
-        }
-        let provider = Provider {
+        Ok(Provider {
             name: request.name.clone(),
             issuer: metadata.issuer,
             client_id: request.client_id.clone(),
@@ -262,7 +261,24 @@ impl WriteRequest for AddProvider {
             created_by: call.caller.name().to_owned(),
             urls,
             max_session_lifetime_ms,
-        };
+        })
+    }
+}
+
+impl WriteRequest for AddProvider {
+    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        let request: ProviderRequest = call.body().await?.deserialize()?;
+        Self::new(call, request)
+    }
+
+    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
+        let provider = self.resolve(call, |_| false).await?;
+        if call.service().state().provider(&provider.name).is_some() {
+            self.warnings.push(
+                "the provider already existed; these settings replace all of its previous settings"
+                    .to_owned(),
+            );
+        }
         call.service().revalidate_caller()?;
         Ok(call
             .service()

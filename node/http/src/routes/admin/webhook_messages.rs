@@ -54,14 +54,7 @@ impl WriteRequest for SetWebhookHeaders {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let Self(name, headers) = self;
         find_webhook(call, name)?;
-        let values: Vec<_> = headers.values().map(String::as_str).collect();
-        let owner = Owner::WebhookSecret(name.clone());
-        let values = values.join("\n");
-        let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), random::bytes());
-        let headers = WebhookHeaders {
-            names: headers.keys().cloned().collect(),
-            values: (!headers.is_empty()).then(encrypt),
-        };
+        let headers = encrypt_headers(call, name, headers);
         Ok(propose_change(call, name, WebhookChange::SetHeaders(headers), None).await?)
     }
 
@@ -70,9 +63,24 @@ impl WriteRequest for SetWebhookHeaders {
     }
 }
 
+pub(super) fn encrypt_headers(
+    call: &Call,
+    name: &str,
+    headers: &BTreeMap<String, String>,
+) -> WebhookHeaders {
+    let values: Vec<_> = headers.values().map(String::as_str).collect();
+    let owner = Owner::WebhookSecret(name.to_owned());
+    let values = values.join("\n");
+    let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), random::bytes());
+    WebhookHeaders {
+        names: headers.keys().cloned().collect(),
+        values: (!headers.is_empty()).then(encrypt),
+    }
+}
+
 /// Validates the headers and lowercases their names. Errors don't echo the input, because it may
 /// contain a secret.
-fn validate_headers(
+pub(super) fn validate_headers(
     headers: BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Problem> {
     let invalid = |reason: &str| Problem::invalid_field(format!("headers: {reason}"));

@@ -123,6 +123,13 @@ impl ReadRequest for ListWebhooks {
     }
 }
 
+/// `GET /admin/v1/webhooks/{webhook}`
+pub(crate) async fn show(call: Call) -> HandlerResult {
+    call.service().catch_up().await?;
+    let webhook = find_webhook(&call, &call.path_param("webhook")?)?;
+    Ok(HttpResponse::Ok().json(WebhookView::new(&call.service().state(), &webhook)))
+}
+
 /// The webhook to add.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

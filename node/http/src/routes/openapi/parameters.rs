@@ -111,7 +111,10 @@ fn describe_path_param(name: &str) -> (&'static str, &'static str) {
         "file" => ("The file name.", "style.css"),
         "id" => ("The node ID.", "3"),
         "invitation_id" => ("The invitation's ID.", "INVITATION_ID"),
-        "key_id" => ("The API key's ID.", "KEY_ID"),
+        "key_id" => (
+            "The API key's ID. `GET` also accepts its name, and `PUT` requires the name.",
+            "KEY_ID",
+        ),
         "kid" => ("The signing key's ID.", "KID"),
         "position" => ("The position of the revocation.", "7f3ac210.4712"),
         "provider" => ("The identity provider's name.", "sso"),

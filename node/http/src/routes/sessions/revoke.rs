@@ -3,7 +3,7 @@
 use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
 use super::revoke_response::{
     RevocationSummary, confirm_and_respond, respond_without_confirmation, session_id_warning,
-    session_token_warning,
+    wrong_field_warning,
 };
 use super::store_report::StoreReport;
 use super::validation;
@@ -180,7 +180,7 @@ impl RevokeParams {
             revoked,
             stored_sessions: reports.filter(may_have_missed_sessions).collect(),
             applications: Some(applications),
-            warning: None,
+            warning: self.warning.filter(|_| revoked == 0),
         }
     }
 }
@@ -290,12 +290,22 @@ impl RevokeParams {
                 "confirm=everywhere is not allowed with dry_run, because a dry run revokes nothing",
             ));
         }
+        let fields = [
+            ("session_token", &body.session_token),
+            ("session_jwt", &body.session_jwt),
+            ("user_id", &body.user_id),
+            ("application", &body.application),
+        ];
         Ok(Self {
             warning: body
                 .session_id
                 .as_deref()
                 .and_then(session_id_warning)
-                .or_else(|| session_token_warning(body.session_token.as_deref()?)),
+                .or_else(|| {
+                    fields
+                        .into_iter()
+                        .find_map(|(field, value)| wrong_field_warning(field, value.as_deref()?))
+                }),
             target: parse_target(body)?,
             reason,
             confirm,

@@ -14,9 +14,11 @@ use actix_web::http::header::{ACCEPT, HeaderMap};
 use bytes::Bytes;
 use curfew_consensus::feed::encode_event;
 use curfew_consensus::raft::ConfirmProgress;
-use curfew_model::domain::{LogIndex, Position, SessionId};
+use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken};
+use curfew_model::domain::{ApiKeyId, LogIndex, Position, SessionId};
 use curfew_platform::clock::BootTime;
 use curfew_service::error::{Kind, Problem};
+use curfew_service::json::is_jwt;
 use curfew_service::write::AppliedWrite;
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, stream};
@@ -107,11 +109,32 @@ pub(super) fn session_id_warning(id: &str) -> Option<&'static str> {
     )
 }
 
-/// Returns a warning if `token` is really a session ID.
-pub(super) fn session_token_warning(token: &str) -> Option<&'static str> {
-    token.parse::<SessionId>().is_ok().then_some(
-        "session_token contains a session ID, so that session was not revoked; send it as session_id",
-    )
+/// Returns a warning if `value` looks like a credential or an ID that doesn't belong in `field`.
+pub(super) fn wrong_field_warning(field: &str, value: &str) -> Option<&'static str> {
+    let (right_field, warning) = if value.parse::<SessionId>().is_ok() {
+        (
+            "session_id",
+            "a session ID is in the wrong field, so that session was not revoked; send it as session_id",
+        )
+    } else if SessionToken::parse(value).is_ok() || RefreshToken::parse(value).is_some() {
+        (
+            "session_token",
+            "a token is in the wrong field, so its session was not revoked; send it as session_token",
+        )
+    } else if is_jwt(value) {
+        (
+            "session_jwt",
+            "a JWT is in the wrong field, so its session was not revoked; send it as session_jwt",
+        )
+    } else if value.starts_with(API_KEY_PREFIX) || value.parse::<ApiKeyId>().is_ok() {
+        (
+            "",
+            "this route does not revoke API keys; run `curfew api-keys revoke`",
+        )
+    } else {
+        return None;
+    };
+    (field != right_field).then_some(warning)
 }
 
 /// The result of a confirmation and the position of its receipt, if one will be stored.

@@ -64,7 +64,17 @@ pub(crate) fn validate_create_request(
             "rotation applies only to a login; send it with user_id and without session_token or actor",
         ));
     }
+    let is_limited = request.user_id.is_some() && request.actor.is_none();
+    if request
+        .sessions_per_user_max
+        .is_some_and(|max| max == 0 || !is_limited)
+    {
+        return Err(Problem::invalid_field(
+            "sessions_per_user_max must be at least 1, and applies only to a login; send it with user_id and without actor",
+        ));
+    }
     let session = NewSession {
+        sessions_per_user_max: request.sessions_per_user_max,
         rotation,
         id_token: request.id_token,
         user_id: request.user_id.map(validate_user_id).transpose()?,
@@ -160,6 +170,13 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// The idle timeout. The policy sets the default and the maximum.
     #[schemars(range(min = 1))]
     pub idle_timeout_seconds: Option<u64>,
+    /// Limits the user's concurrent sessions, including this one. It applies only to this login and
+    /// can only lower the policy's limit. The oldest sessions are evicted, unless the policy's
+    /// `sessions_per_user_mode` is `refuse`. While any member runs an earlier release, the node
+    /// returns 400.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub sessions_per_user_max: Option<u64>,
     /// Data that your application stores with the session, up to 4,096 bytes. Attributes are not
     /// included in JWTs.
     pub attributes: Option<Object>,

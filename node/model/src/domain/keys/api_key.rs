@@ -86,6 +86,20 @@ impl ApiKey {
         self.scopes & NEW_KEY_AT_LOGIN != 0
     }
 
+    /// Returns whether the key has the `revocations:read` scope.
+    #[must_use]
+    pub fn can_read_revocations(&self) -> bool {
+        self.scopes & (1 << 3) != 0
+    }
+
+    /// Returns whether `scopes` allows anything that this key's scopes don't.
+    #[must_use]
+    pub fn is_widened_by(&self, scopes: u32) -> bool {
+        let permissions =
+            |bits: u32| (bits ^ (OWN_SESSIONS | APPLICATION_SCOPED)) & !NEW_KEY_AT_LOGIN;
+        permissions(scopes) & !permissions(self.scopes) != 0
+    }
+
     /// Checks whether the secret with this hash is valid at `now`. It may be the key's current or
     /// previous secret.
     #[must_use]

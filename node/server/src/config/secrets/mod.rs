@@ -193,7 +193,7 @@ impl Config {
 pub struct ParsedApiKey {
     pub key: String,
     /// Describes any surrounding text that was treated as part of the key.
-    pub(crate) extra_text: Option<String>,
+    pub extra_text: Option<String>,
 }
 
 /// Extracts the API key from a string. Quotes and `NAME=` are stripped from a key that Curfew

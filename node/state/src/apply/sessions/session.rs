@@ -215,16 +215,19 @@ impl State {
         start: &Start,
         previous_login: Option<LogIndex>,
     ) -> Result<Vec<Arc<Session>>, Rejection> {
-        let Some(limit) = self
-            .policy()
-            .sessions_per_user
+        let limit = self.policy().sessions_per_user;
+        let limits = [limit.map(|limit| limit.max), start.sessions_per_user_max];
+        let Some(max) = limits
+            .into_iter()
+            .flatten()
+            .min()
             .filter(|_| start.user_id.is_some() && start.client_id != CONSOLE_CLIENT_ID)
             .filter(|_| start.actor.is_none())
         else {
             return Ok(Vec::new());
         };
         let user = UserHash::for_user(start.user_id.as_deref());
-        let max = limit.max.max(1);
+        let max = max.max(1);
         // Fast path: this count is never lower than the user's number of active sessions.
         if self.indexes.users.count_uncovered(user) < max {
             return Ok(Vec::new());
@@ -250,7 +253,7 @@ impl State {
             self.count_active_for_user(user, entry.at, is_limited)
         };
         let excess = (active + 1).saturating_sub(max);
-        match limit.mode {
+        match limit.map_or(LimitMode::EvictOldest, |limit| limit.mode) {
             _ if excess == 0 => Ok(Vec::new()),
             LimitMode::Reject => Err(Rejection::SessionLimit(max)),
             LimitMode::EvictOldest => {

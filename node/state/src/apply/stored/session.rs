@@ -358,6 +358,7 @@ impl State {
             data: None,
             actor: None,
             rotation: false,
+            sessions_per_user_max: None,
         };
         let key = StoredSessionKey {
             writer: put.writer,

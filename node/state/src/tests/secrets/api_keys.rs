@@ -5,7 +5,7 @@ use crate::{
     API_KEY_OVERLAP_MAX_MS, API_KEY_USAGE_INTERVAL_MS, API_KEYS_MAX, EXPIRED_API_KEY_RETENTION_MS,
     LoadError, Loader,
 };
-use curfew_model::command::{CreateApiKey, NoteApiKeys, RevokeApiKey, RotateApiKey};
+use curfew_model::command::{CreateApiKey, Declare, NoteApiKeys, RevokeApiKey, RotateApiKey};
 use curfew_model::domain::{ApiKey, ApiKeyId, ApiKeyStatus, ROOT_KEY_NAME};
 
 fn secret_hash(n: u8) -> SecretHash {
@@ -370,4 +370,105 @@ fn load_restores_keys_and_rejects_duplicates() {
         load(&with_duplicate).map(|_| ()),
         Err(LoadError::Inconsistent(_))
     ));
+}
+
+fn declare(key: CreateApiKey) -> Command {
+    Command::Declare(Declare::ApiKey(key))
+}
+
+fn update(key: CreateApiKey) -> Command {
+    Command::Declare(Declare::ApiKeyUpdate((key, 60_000)))
+}
+
+#[test]
+fn expired_secret_stays_invalid_after_an_update_and_after_pruning() {
+    let mut env = TestEnv::at_newest_level();
+    let expires_at = Some(env.now.plus_ms(10));
+    for n in [1, 2] {
+        assert_eq!(
+            env.run(declare(CreateApiKey {
+                expires_at,
+                ..new_key(n)
+            })),
+            Outcome::Done
+        );
+    }
+    env.advance(10);
+    assert_eq!(
+        expect_rejection(env.run(update(new_key(1)))),
+        Rejection::SecretReused
+    );
+    env.run(update(CreateApiKey {
+        hash: secret_hash(3),
+        ..new_key(2)
+    }));
+    assert!(env.is_secret_valid(3) && !env.is_secret_valid(2));
+
+    env.advance(EXPIRED_API_KEY_RETENTION_MS + 1);
+    env.delete_expired();
+    env.reload();
+    assert!(!env.state.has_api_key_named("key-1"));
+    assert_eq!(
+        expect_rejection(env.run(declare(new_key(1)))),
+        Rejection::SecretReused
+    );
+}
+
+#[test]
+fn restore_to_an_earlier_time_remembers_later_revocations() {
+    let mut env = TestEnv::at_newest_level();
+    let mut earlier = env.state.clone();
+    env.run(declare(new_key(1)));
+    env.run(declare(new_key(2)));
+    env.run(revoke_key(1));
+    earlier.retain_still_valid(&env.state);
+    earlier.assert_consistent();
+    assert!(earlier.is_secret_used(&secret_hash(1)));
+    assert!(!earlier.is_secret_used(&secret_hash(2)));
+}
+
+#[test]
+fn generated_secrets_are_remembered_only_after_an_upgrade() {
+    for (mut env, is_remembered) in [(TestEnv::new(), false), (TestEnv::at_newest_level(), true)] {
+        for command in [create_key(1), rotate_key(1, 2, 0), revoke_key(1)] {
+            env.run(command);
+        }
+        for n in [1, 2] {
+            assert_eq!(env.state.is_secret_used(&secret_hash(n)), is_remembered);
+        }
+    }
+}
+
+#[test]
+fn limit_on_used_secrets_rejects_declarations_but_not_revocations() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(declare(new_key(1)));
+    let state = &mut env.state;
+    for n in 1..crate::limits::USED_SECRETS_MAX as u64 {
+        state
+            .tables
+            .used_secrets
+            .put(crate::rows::UsedSecret(n), &mut state.ledger);
+    }
+    let mut run = |command| {
+        let request = Request {
+            id: CommandId((!u128::from(state.last_applied())).to_be_bytes()),
+            created_at: env.now,
+            command,
+            idempotency: None,
+            sequence_id: None,
+        };
+        state
+            .apply(state.last_applied() + 1, env.now, request)
+            .outcome
+    };
+    assert!(matches!(
+        expect_rejection(run(declare(new_key(2)))),
+        Rejection::Overloaded(_)
+    ));
+    assert_eq!(run(revoke_key(1)), Outcome::Done);
+    assert_eq!(
+        expect_rejection(run(declare(new_key(1)))),
+        Rejection::SecretReused
+    );
 }

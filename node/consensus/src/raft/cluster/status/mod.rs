@@ -16,7 +16,8 @@ use crate::raft::peers::wire::{
     ProductionReadiness,
 };
 use curfew_model::codec::{
-    DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, SEQUENCE_IDS_LEVEL, TIMELINE_LEVEL,
+    DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, REJECTED_PEERS_LEVEL,
+    SEQUENCE_IDS_LEVEL, TIMELINE_LEVEL,
 };
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
@@ -265,6 +266,9 @@ impl StatusReporter {
         health
             .used_directly_at
             .take_if(|_| protocol < DIRECT_USE_LEVEL);
+        if protocol >= REJECTED_PEERS_LEVEL {
+            health.rejected_peers = self.local.known_peers.rejected();
+        }
         let mut readiness = self
             .production_readiness
             .lock()

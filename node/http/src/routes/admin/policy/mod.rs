@@ -18,6 +18,7 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{ActivePolicy, JwtTyp, LogIndex, Policy, SigningKeyRecord, Timestamp};
 use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::json::JsonObject;
 use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
@@ -160,6 +161,31 @@ impl WriteRequest for ChangePolicy {
         let body = body.with_changes(self.changes.clone(), false);
         Ok(respond_with_etag(&body, current.active.version))
     }
+}
+
+/// Validates a declared policy. If it differs from the current one, returns the command that applies
+/// it and a description of each difference.
+pub(super) async fn plan_change(
+    shared: &ApiContext,
+    body: JsonObject,
+) -> Result<Option<(Command, Vec<String>)>, Problem> {
+    let change = PolicyChange::parse(body)?;
+    if change.dry_run || change.version.is_some() {
+        return Err(Problem::invalid_field(
+            "dry_run and version are not settings",
+        ));
+    }
+    let current = PolicySnapshot::load(shared)?;
+    let updated = current.with_change(
+        shared,
+        &change,
+        &ExpectedVersions::only(current.active.version),
+    )?;
+    let describe = |SettingChangeView { name, from, to }| format!("{name}: {from} -> {to}");
+    let changes: Vec<_> = current.diff(&updated).into_iter().map(describe).collect();
+    let next =
+        generate_key_if_alg_changed(shared, &current.active.policy, &updated.active.policy).await?;
+    Ok((!changes.is_empty()).then(|| (current.build_command(&updated, next), changes)))
 }
 
 /// The policy record together with the settings that are stored separately.

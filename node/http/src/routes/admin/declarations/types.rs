@@ -1,0 +1,97 @@
+//! The bodies of the routes that declare objects.
+
+use crate::routes::admin::fields::FieldsRequest;
+use curfew_service::json::DateTime;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+/// The desired configuration. Objects are keyed by name.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Declaration {
+    /// The settings of `PATCH /admin/v1/policy`. Omitted settings are left unchanged.
+    pub(super) policy: Option<Map<String, Value>>,
+    /// The applications.
+    pub(super) applications: Option<BTreeMap<String, DeclaredApplication>>,
+    /// The API keys, other than the key that each application declares.
+    pub(super) api_keys: Option<BTreeMap<String, DeclaredApiKey>>,
+    /// The providers, each with the fields of `POST /admin/v1/providers` except `name`.
+    pub(super) providers: Option<BTreeMap<String, Map<String, Value>>>,
+    /// The webhooks.
+    pub(super) webhooks: Option<BTreeMap<String, DeclaredWebhook>>,
+    /// If `true`, only reports what would change.
+    pub(super) dry_run: Option<bool>,
+}
+
+/// An application, and the API key that has the same name.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeclaredApplication {
+    /// The key's secret: 32 to 512 random, visible ASCII characters other than commas. If omitted,
+    /// the current secret is kept.
+    pub(super) key: Option<String>,
+    /// How long the previous secret stays valid when `key` changes. Defaults to one day.
+    pub(super) overlap_seconds: Option<u64>,
+    /// The `aud` claim of its JWTs. Defaults to the name, and cannot change later.
+    pub(super) audience: Option<String>,
+    /// Another application in which a user ID refers to the same person. It cannot change later.
+    pub(super) shares_users_with: Option<String>,
+    /// Whether the application generates a new session ID at each login.
+    pub(super) new_key_at_login: Option<bool>,
+    /// The settings for its stored sessions.
+    pub(super) fields: Option<FieldsRequest>,
+}
+
+/// An API key.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeclaredApiKey {
+    /// The secret: 32 to 512 random, visible ASCII characters other than commas. If omitted, the
+    /// current secret is kept.
+    pub(super) key: Option<String>,
+    /// How long the previous secret stays valid when `key` changes. Defaults to one day. 0 also ends
+    /// an overlap that is in progress.
+    pub(super) overlap_seconds: Option<u64>,
+    /// The `client_id` of the key's sessions. Defaults to the name, and cannot change later.
+    pub(super) application: Option<String>,
+    /// The key's scopes. Scopes cannot be added while a previous secret is valid.
+    pub(super) scopes: Vec<String>,
+    /// Whether the key can access only sessions created by its own application.
+    pub(super) own_sessions: Option<bool>,
+    /// Whether the application generates a new session ID at each login.
+    pub(super) new_key_at_login: Option<bool>,
+    /// When the key expires, which must be in the future. By default, it never expires.
+    pub(super) expires_at: Option<DateTime>,
+}
+
+/// A webhook.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeclaredWebhook {
+    /// The URL to send messages to.
+    pub(super) url: String,
+    /// The signing secret: 24 to 64 random bytes in Base64, with or without the prefix `whsec_`. If
+    /// omitted, the current secret is kept. A replaced secret also signs messages for one more day.
+    pub(super) secret: Option<String>,
+    /// Limits the webhook to a registered application's users. It cannot change later.
+    pub(super) application: Option<String>,
+    /// Replaces the custom headers. Required to change the URL of a webhook that has any.
+    pub(super) headers: Option<BTreeMap<String, String>>,
+}
+
+/// The differences between a declaration and the cluster.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeclarationResult {
+    /// Describes the changes to each object, such as `applications.shop`. Empty if the cluster
+    /// already matched, and in a replayed response.
+    pub changes: BTreeMap<String, Vec<String>>,
+    /// The objects that exist but are not declared. Only `POST /admin/v1/apply` lists them.
+    pub undeclared: Vec<String>,
+    /// Warnings about the objects that changed.
+    pub warnings: Vec<String>,
+    /// The generated secret, if a `PUT` request created an object without supplying one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+}

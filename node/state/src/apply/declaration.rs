@@ -1,0 +1,147 @@
+//! Changes whose secret the caller chose, and drafts for validating several changes together.
+
+use super::Entry;
+use super::deduplication::CommandResult;
+use crate::limits::USED_SECRETS_MAX;
+use crate::rows::{StoredOutcome, UsedSecret};
+use crate::{API_KEY_OVERLAP_MAX_MS, State};
+use curfew_model::codec::DECLARATIONS_LEVEL;
+use curfew_model::command::{CreateApiKey, Declare, Event, Rejection, RotateApiKey};
+use curfew_model::domain::{ApiKey, SecretHash, StateLimit};
+use std::collections::BTreeSet;
+
+impl State {
+    /// Returns a throwaway copy of the applications, API keys, providers, and webhooks. Applying
+    /// commands to it shows whether the cluster would accept them.
+    #[must_use]
+    pub fn configuration_draft(&self) -> Self {
+        let mut draft = Self {
+            last_applied: self.last_applied,
+            ..Self::default()
+        };
+        draft.tables.cluster = self.tables.cluster.clone();
+        draft.tables.root_key = self.tables.root_key.clone();
+        draft.tables.api_keys = self.tables.api_keys.clone();
+        draft.tables.used_secrets = self.tables.used_secrets.clone();
+        draft.tables.applications = self.tables.applications.clone();
+        draft.tables.stores = self.tables.stores.clone();
+        draft.tables.providers = self.tables.providers.clone();
+        draft.tables.webhooks = self.tables.webhooks.clone();
+        draft.indexes.api_keys = self.indexes.api_keys.clone();
+        draft.indexes.applications = self.indexes.applications.clone();
+        draft.indexes.stores = self.indexes.stores.clone();
+        draft.indexes.providers.set_providers(&draft.tables);
+        draft
+    }
+
+    /// Returns whether this secret has been declared, revoked, or replaced.
+    #[must_use]
+    pub fn is_secret_used(&self, hash: &SecretHash) -> bool {
+        self.tables
+            .used_secrets
+            .get(UsedSecret::from(hash).0)
+            .is_some()
+    }
+
+    pub(super) fn declare(
+        &mut self,
+        entry: Entry,
+        command: Declare,
+    ) -> Result<CommandResult, Rejection> {
+        let (hash, is_current) = match &command {
+            Declare::Application(add) => (add.api_key.hash, false),
+            Declare::ApiKey(key) => (key.hash, false),
+            Declare::ApiKeyUpdate((key, _)) => {
+                let old = self.require_api_key(key.id)?;
+                let is_valid = old.expires_at.is_none_or(|at| entry.at < at);
+                (key.hash, is_valid && old.hash == key.hash)
+            }
+            Declare::WebhookSecret(hash) => (*hash, true),
+        };
+        let is_used = self.is_secret_used(&hash);
+        if !is_current && (is_used || self.is_hash_in_use(&hash)) {
+            return Err(Rejection::SecretReused);
+        }
+        if !is_used && self.tables.used_secrets.len() >= USED_SECRETS_MAX {
+            return Err(Rejection::Overloaded(StateLimit::UsedSecrets));
+        }
+        let result = match command {
+            Declare::Application(add) => self.add_application(entry, add)?,
+            Declare::ApiKey(key) => self.create_api_key(entry, key)?,
+            Declare::ApiKeyUpdate((key, overlap_ms)) => {
+                self.update_api_key(entry, &key, overlap_ms)?
+            }
+            Declare::WebhookSecret(_) => CommandResult::applied(StoredOutcome::Done),
+        };
+        self.tables
+            .used_secrets
+            .put(UsedSecret::from(&hash), &mut self.ledger);
+        Ok(result)
+    }
+
+    /// The previous secret never gains lifetime or permissions, because whoever holds it may not be
+    /// entitled to them.
+    fn update_api_key(
+        &mut self,
+        entry: Entry,
+        key: &CreateApiKey,
+        overlap_ms: u64,
+    ) -> Result<CommandResult, Rejection> {
+        let old = self.require_api_key(key.id)?;
+        if overlap_ms > API_KEY_OVERLAP_MAX_MS {
+            return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
+        }
+        let CreateApiKey { id, hash, .. } = *key;
+        let mut new = match hash == old.hash {
+            true => ApiKey::clone(&old),
+            false => RotateApiKey {
+                id,
+                hash,
+                overlap_ms,
+            }
+            .apply_to(&old, entry.at),
+        };
+        new.previous.take_if(|_| overlap_ms == 0);
+        if let Some((previous, expiry)) = new.previous.as_mut().zip(old.expires_at) {
+            previous.until = previous.until.min(expiry);
+        }
+        if old.is_widened_by(key.scopes) && new.previous_secret_expiry(entry.at).is_some() {
+            return Err(Rejection::PreviousSecretValid);
+        }
+        new.scopes = key.scopes;
+        new.expires_at = key.expires_at;
+        self.put_api_key(new);
+        self.ledger.emit(Event::ApiKeyRevoked(id));
+        Ok(CommandResult::applied(StoredOutcome::Done))
+    }
+
+    /// Remembers a secret that is being revoked or replaced. Even if it was never declared, it may
+    /// have been saved to a file that a declaration refers to.
+    pub(super) fn retire_secret(&mut self, hash: &SecretHash) {
+        if self.has_level(DECLARATIONS_LEVEL)
+            && self.tables.used_secrets.len() < USED_SECRETS_MAX / 2
+        {
+            self.tables
+                .used_secrets
+                .put(UsedSecret::from(hash), &mut self.ledger);
+        }
+    }
+
+    /// Carries the used secrets of a later state into a restore. API keys that are still current in
+    /// that state can be declared again.
+    pub(super) fn merge_used_secrets(&mut self, later: &Self) {
+        let keys = later.tables.api_keys.values();
+        let current: BTreeSet<_> = keys.map(|key| UsedSecret::from(&key.hash).0).collect();
+        for secret in later.tables.used_secrets.values() {
+            if !current.contains(&secret.0) {
+                self.restore_used_secret(**secret);
+            }
+        }
+    }
+
+    pub(super) fn restore_used_secret(&mut self, secret: UsedSecret) {
+        self.raise_format_level(DECLARATIONS_LEVEL);
+        self.tables.used_secrets.put(secret, &mut self.ledger);
+        self.ledger.take();
+    }
+}

@@ -1,0 +1,180 @@
+//! Declaring applications, API keys, providers, and webhooks by name.
+
+use crate::feed::EventStream;
+use crate::node::{HttpNode, ROOT_KEY, node, start_node, start_node_with};
+use serde_json::{Value, json};
+use test_support::http::HttpResponse;
+
+const APPLY: &str = "/admin/v1/apply";
+
+fn secret(label: &str) -> String {
+    format!("{label:0<48}")
+}
+
+fn put(node: HttpNode, path: &str, body: &Value) -> HttpResponse {
+    node.request("PUT", &format!("/admin/v1/{path}"), Some(body))
+}
+
+fn read_status(node: HttpNode, key: &str) -> u16 {
+    node.request_as(key, "GET", "/v1/users/nobody/sessions", None)
+        .status
+}
+
+#[test]
+fn old_declaration_undoes_neither_a_rotation_nor_a_revocation() {
+    let (node, _stop) = start_node("declared-rotation");
+    let [first, second, third] = ["first", "second", "third"].map(secret);
+    let declare = |key: &str| put(node, "applications/shop", &json!({"key": key}));
+    declare(&first).expect(200, "");
+    assert_eq!(declare(&first).body["changes"], json!({}));
+    declare(&second).expect(200, "");
+    assert_eq!(
+        [read_status(node, &first), read_status(node, &second)],
+        [200, 200]
+    );
+    declare(&first).expect(409, "conflict");
+    put(node, "applications/shop", &json!({"overlap_seconds": 0})).expect(200, "");
+    assert_eq!(
+        [read_status(node, &first), read_status(node, &second)],
+        [401, 200]
+    );
+
+    let id = node
+        .get("/admin/v1/api-keys/shop")
+        .json_string("/api_key/id");
+    node.request("DELETE", &format!("/admin/v1/api-keys/{id}"), None)
+        .expect(200, "");
+    for key in [&first, &second, ROOT_KEY] {
+        declare(key).expect(409, "conflict");
+        put(node, "applications/renamed", &json!({"key": key})).expect(409, "conflict");
+    }
+    declare(&third).expect(200, "");
+    assert_eq!(
+        [read_status(node, &second), read_status(node, &third)],
+        [401, 200]
+    );
+    put(node, "applications/shop", &json!({"audience": "other"})).expect(409, "conflict");
+    put(node, "api-keys/shop", &json!({"scopes": ["admin:read"]})).expect(400, "invalid_field");
+}
+
+#[test]
+fn caller_cannot_gain_scopes() {
+    let node = node();
+    let caller = node.create_api_key("declaring", &["admin:write", "admin:read"]);
+    node.create_api_key("stronger", &["admin:keys"]);
+    for (path, body) in [
+        ("api-keys/declaring", json!({"scopes": ["admin:keys"]})),
+        (
+            "api-keys/stronger",
+            json!({"scopes": ["admin:read"], "key": secret("takeover")}),
+        ),
+        ("applications/unearned", json!({})),
+        ("webhooks/unearned", json!({"url": "http://127.0.0.1:1"})),
+    ] {
+        node.request_as(
+            &caller.key,
+            "PUT",
+            &format!("/admin/v1/{path}"),
+            Some(&body),
+        )
+        .expect(403, "insufficient_scope");
+    }
+    let mut wider = json!({"scopes": ["sessions:read"], "key": secret("wider")});
+    put(node, "api-keys/declaring", &wider).expect(409, "conflict");
+    wider["overlap_seconds"] = json!(0);
+    put(node, "api-keys/declaring", &wider).expect(200, "");
+    assert_eq!(
+        [
+            read_status(node, &caller.key),
+            read_status(node, &secret("wider"))
+        ],
+        [401, 200]
+    );
+}
+
+#[test]
+fn generated_secret_is_shown_once_and_losing_a_scope_closes_its_stream() {
+    let node = node();
+    let body = json!({"scopes": ["revocations:read"]});
+    let create = || {
+        node.request_with_headers(
+            "PUT",
+            "/admin/v1/api-keys/narrowed",
+            &[("Idempotency-Key", "narrowed")],
+            Some(&body),
+        )
+        .json_string("/secret")
+    };
+    let key = create();
+    assert_eq!(create(), key);
+    assert!(put(node, "api-keys/narrowed", &body).expect(200, "").body["secret"].is_null());
+    let mut stream = EventStream::open_as(&key, node, "", "Connection: close\r\n");
+    stream.next_named("hello");
+    put(
+        node,
+        "api-keys/narrowed",
+        &json!({"scopes": ["sessions:read"]}),
+    )
+    .expect(200, "");
+    stream.assert_clean_end();
+}
+
+#[test]
+fn configuration_is_validated_as_a_whole_and_written_once() {
+    let (node, _stop) = start_node_with("declared-whole", |config| {
+        config.outbound.allow_networks = vec!["127.0.0.0/8".parse().expect("a network")];
+    });
+    let url = format!("http://{}", node.api);
+    node.create_api_key("manual", &["admin:read"]);
+    let valid = json!({
+        "policy": {"jwt_ttl_seconds": 120},
+        "applications": {
+            "forum": {"key": secret("forum"), "shares_users_with": "shop"},
+            "shop": {"key": secret("shop"), "fields": {"user": ["uid"]}},
+        },
+        "api_keys": {"edge": {"key": secret("edge"), "application": "shop", "scopes": ["sessions:read"]}},
+        "providers": {"sso": {"issuer": url, "client_id": "shop", "keys_url": format!("{url}/.well-known/jwks.json")}},
+        "webhooks": {"crm": {"url": url, "secret": secret("crm"), "application": "shop", "headers": {"X-Token": "t"}}},
+        "dry_run": false,
+    });
+    let apply_with = |pointer: &str, value: Value| {
+        let mut body = valid.clone();
+        *body.pointer_mut(pointer).expect("the field exists") = value;
+        node.post(APPLY, &body)
+    };
+    let planned = apply_with("/dry_run", json!(true)).expect(200, "").body;
+    assert_eq!(planned["changes"].as_object().expect("an object").len(), 6);
+    assert_eq!(planned["undeclared"], json!(["api_keys.manual"]));
+    for (pointer, value, status) in [
+        ("/webhooks/crm/application", json!("missing"), 404),
+        ("/webhooks/crm/secret", json!("c2hvcnQ="), 400),
+        ("/api_keys/edge/key", json!(secret("shop")), 409),
+        ("/api_keys/edge/key", json!("short"), 400),
+        ("/api_keys/edge/key", Value::Null, 400),
+        ("/api_keys/edge/scopes", json!(["admin:read"]), 400),
+        ("/applications/forum/shares_users_with", json!("forum"), 404),
+    ] {
+        assert_eq!(apply_with(pointer, value).status, status, "{pointer}");
+    }
+    let applied =
+        node.request_with_headers("POST", APPLY, &[("Idempotency-Key", "whole")], Some(&valid));
+    assert_eq!(applied.body, planned);
+    assert_eq!(node.post(APPLY, &valid).body["changes"], json!({}));
+    assert_eq!(read_status(node, &secret("edge")), 200);
+
+    let moved = format!("{url}/moved");
+    put(
+        node,
+        "webhooks/crm",
+        &json!({"url": moved, "application": "shop"}),
+    )
+    .expect(400, "invalid_field");
+    apply_with("/webhooks/crm/url", json!(moved)).expect(200, "");
+    let webhook = node.get("/admin/v1/webhooks/crm").body;
+    assert_eq!(
+        (&webhook["url"], &webhook["headers"]),
+        (&json!(moved), &json!(["x-token"]))
+    );
+    apply_with("/webhooks/crm/secret", json!(secret("next"))).expect(200, "");
+    node.post(APPLY, &valid).expect(409, "conflict");
+}

@@ -1,0 +1,52 @@
+//! `curfew apply`.
+
+use crate::node::{ApiClient, LocalNode, TestDir, path_str};
+use std::fs;
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+const FILE: &str = "[policy]\njwt_ttl_seconds = 120.0\nsessions_per_user_max = 'none'\n\
+                    [applications.shop]\nkey = { file = 'shop.key' }\n";
+
+#[test]
+fn file_is_applied_once_and_mistakes_name_their_line() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]);
+    let path = dir.path("cluster.toml");
+    fs::write(dir.path("shop.key"), format!("\u{feff}{KEY}\r\n\r\n")).expect("write the key");
+    let apply = |text: &str, flags: &[&str], code| {
+        fs::write(&path, format!("\u{feff}{}", text.replace('\n', "\r\n")))
+            .expect("write the file");
+        let output = node.run(&[&["apply", path_str(&path)], flags].concat(), code);
+        assert!(!output.contains(KEY), "{output}");
+        output
+    };
+    let reference = "{ file = 'shop.key' }";
+    for (from, to, line) in [
+        ("120.0", "0", 2),
+        ("120.0", "'soon'", 2),
+        ("sessions_per", "session_per", 3),
+        ("applications", "aplications", 4),
+        ("key = ", "kee = ", 5),
+        ("shop.key", KEY, 5),
+        (reference, KEY, 5),
+        (reference, &format!("'{KEY}'"), 5),
+        (reference, &format!("{{ env = '{KEY}' }}"), 5),
+        ("}", "}\n[api_keys.'a.b']\nscopes = ['all']", 7),
+        ("}", "}\n[api_keys.shop]\nscopes = ['sessions:read']", 6),
+    ] {
+        let output = apply(&FILE.replace(from, to), &["--wait", "1h"], 2);
+        assert!(output.contains(&format!("line {line}: ")), "{output}");
+    }
+    for flags in [&["--dry-run"][..], &[]] {
+        let output = apply(FILE, flags, 0);
+        assert!(
+            output.contains("applications.shop: create") && output.contains("-> 120"),
+            "{output}"
+        );
+    }
+    ApiClient::new(node.node.api, KEY).create_session("ada");
+    assert_eq!(apply(FILE, &[], 0), "no changes are needed\n");
+    assert!(apply("", &[], 0).contains("applications.shop: not declared"));
+    node.run(&["api-keys", "revoke", "shop"], 0);
+    assert!(apply(FILE, &[], 1).contains("line 4: applications.shop: this secret was revoked"));
+}
