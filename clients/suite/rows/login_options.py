@@ -41,6 +41,21 @@ def refresh_cookie_ends_with_the_browser(shop: Shop) -> None:
 
 
 @row("sessions")
+def login_can_lower_the_session_limit(shop: Shop) -> None:
+    oldest = shop.start()
+    login = f"POST /login?user={shop.user}&limit=2"
+    cookie = shop.ask(login).expect(200).session_cookie
+    assert cookie
+    shop.ask(login, cookie.header).expect(200)  # The session that a login replaces doesn't count.
+    assert shop.is_active(oldest.session_id)
+    # The suite's cluster rejects a login over the limit. A fake has the default policy, which evicts the oldest.
+    rejects = shop.application.has_network
+    shop.ask(login).expect(409 if rejects else 200)
+    assert shop.is_active(oldest.session_id) == rejects
+    assert len(shop.call("GET", f"/v1/users/{shop.user}/sessions")["sessions"]) == 2
+
+
+@row("sessions")
 def role_changes_in_all_sessions_of_one_user(shop: Shop) -> None:
     shop.start()
     shop.revoke()

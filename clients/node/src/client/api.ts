@@ -393,6 +393,11 @@ export interface components {
             session_token?: string | null;
             /**
              * Format: uint64
+             * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. While any member runs an earlier release, the node returns 400.
+             */
+            sessions_per_user_max?: number | null;
+            /**
+             * Format: uint64
              * @description The session's lifetime. The policy sets the default and the maximum.
              */
             ttl_seconds?: number | null;

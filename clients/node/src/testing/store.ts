@@ -15,7 +15,7 @@ const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation", "data", "visitor_token"];
+const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation", "data", "visitor_token", "sessions_per_user_max"];
 
 type JsonObject = Record<string, unknown>;
 
@@ -98,6 +98,10 @@ export class Store {
     if (request.visitor_token != null && (request.user_id == null || request.replaces_token != null)) {
       throw apiError(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token");
     }
+    const limit = request.sessions_per_user_max;
+    if (limit != null && (!Number.isInteger(limit) || limit < 1 || request.user_id == null || request.actor)) {
+      throw apiError(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor");
+    }
     const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
     if (bytes !== null && bytes.length > DATA_MAX_BYTES) throw apiError(400, "invalid_field", "data exceeds session_data_max_bytes");
     const lifetimeMs = (request.user_id == null ? Math.min(ttlSeconds, ANONYMOUS_TTL_SECONDS) : ttlSeconds) * 1000;
@@ -123,6 +127,10 @@ export class Store {
     const data = bytes === null ? (anonymous?.data ?? null) : { bytes, version: 1 };
     const record = { session, data, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
     this.#sessions.set(session.session_id, record);
+    if (limit != null) {
+      const logins = this.active().filter((other) => other.session.user_id === session.user_id && other.session.actor == null);
+      for (const oldest of logins.slice(0, -limit)) this.revoke(oldest, "session limit");
+    }
     return record;
   }
 

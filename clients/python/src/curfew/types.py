@@ -87,6 +87,11 @@ class StartRequest(TypedDict):
     token works wherever a session token is accepted. It must not begin with `cft_`, `cfk_`, or `ses_`.
     If another active session uses the same token, the node returns 409 `session_token_taken`. You can
     reuse the token after that session ends."""
+    sessions_per_user_max: NotRequired[int | None]
+    """Limits the user's concurrent sessions, including this one. It applies only to this login and can
+    only lower the policy's limit. The oldest sessions are evicted, unless the policy's
+    `sessions_per_user_mode` is `refuse`. While any member runs an earlier release, the node returns
+    400."""
     ttl_seconds: NotRequired[int | None]
     """The session's lifetime. The policy sets the default and the maximum."""
     visitor_token: NotRequired[str | None]

@@ -89,6 +89,11 @@ class Routes:
             raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
         if "visitor_token" in members and ("user_id" not in members or "replaces_token" in members):
             raise _problem(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token")
+        limit = members.get("sessions_per_user_max")
+        if limit is not None and (
+            type(limit) is not int or limit < 1 or "user_id" not in members or "actor" in members
+        ):
+            raise _problem(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor")
         data = base64.b64decode(members.get("data", "") + "==")  # Nodes don't require padding.
         if len(data) > DATA_MAX_BYTES:
             raise _problem(400, "invalid_field", "data exceeds session_data_max_bytes")
@@ -126,6 +131,9 @@ class Routes:
         record.issue_token(members.get("session_token"))
         record.touch()
         self.store.records[session["session_id"]] = record
+        if limit is not None:
+            active = [other for other in self.store.of_user(members["user_id"]) if other.is_active]
+            self.store.end([other for other in active if "actor" not in other.session][:-limit], "session limit")
         return record
 
     def _start(self, request: Asked) -> Any:

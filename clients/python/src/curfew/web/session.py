@@ -65,6 +65,8 @@ class LoginOptions(TypedDict, total=False):
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int
+    sessions_per_user_max: int
+    """Lowers the policy's limit on the user's concurrent sessions for this login."""
 
 
 class AsyncSession(Visitor):
