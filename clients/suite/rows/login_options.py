@@ -46,13 +46,14 @@ def login_can_lower_the_session_limit(shop: Shop) -> None:
     login = f"POST /login?user={shop.user}&limit=2"
     cookie = shop.ask(login).expect(200).session_cookie
     assert cookie
-    shop.ask(login, cookie.header).expect(200)  # The session that a login replaces doesn't count.
-    assert shop.is_active(oldest.session_id)
+    cookie = shop.ask(login, cookie.header).expect(200).session_cookie  # The replaced session doesn't count.
+    assert cookie and shop.is_active(oldest.session_id)
+    newer_id = shop.me(cookie.header)["session_id"]
     # The suite's cluster rejects a login over the limit. A fake has the default policy, which evicts the oldest.
     rejects = shop.application.has_network
     shop.ask(login).expect(409 if rejects else 200)
     assert shop.is_active(oldest.session_id) == rejects
-    assert len(shop.call("GET", f"/v1/users/{shop.user}/sessions")["sessions"]) == 2
+    assert shop.is_active(newer_id)
 
 
 @row("sessions")
