@@ -7,6 +7,7 @@ import signal
 import subprocess
 from contextlib import suppress
 from pathlib import Path
+from tempfile import mkdtemp
 
 from commands import REPOSITORY, run
 from host import Host
@@ -18,14 +19,16 @@ IMAGE = dict(re.findall(r"^([A-Z]+) (.*)", (REPOSITORY / "configs/container/Cont
 class Container:
     def __init__(self, host: Host, name: str) -> None:
         self.name = name
-        self.directory = host.directory / name
+        self.directory = Path(mkdtemp(prefix=f"{name}.", dir=host.directory))
         self.root = self.directory / "root"
         (self.root / "proc").mkdir(parents=True)
+        (self.root / IMAGE["WORKDIR"].lstrip("/")).mkdir()
         self.address = host.create_network_namespace(self.directory / "net")
         self.user, self.group = map(int, IMAGE["USER"].split(":"))
         self.entrypoint: list[str] = json.loads(IMAGE["ENTRYPOINT"])
         self.arguments: list[str] = json.loads(IMAGE["CMD"])
-        self.environment = {"PATH": "/usr/bin"}
+        # Like DNS, /etc/hosts must return every address of a name.
+        self.environment = {"PATH": "/usr/bin", "RESOLV_MULTI": "on"}
         self.process: subprocess.Popen[bytes] | None = None
         host.cleanup.callback(self.kill)
 
@@ -54,6 +57,10 @@ class Container:
         run("mount", "-o", "remount,bind,ro", self.root)
         command = [*self.isolation("--pid", "--fork"), *self.entrypoint, *self.arguments]
         self.process = subprocess.Popen(command, env=self.environment, stdin=subprocess.DEVNULL, start_new_session=True)
+
+    def run_to_completion(self) -> str:
+        run("mount", "-o", "remount,bind,ro", self.root)
+        return run(*self.isolation("--pid", "--kill-child"), *self.entrypoint, *self.arguments, env=self.environment)
 
     def kill(self) -> None:
         if self.process:

@@ -38,6 +38,8 @@ HEADER = """\
 #     tls_config: {ca_file: /etc/prometheus/ca.pem, server_name: curfew.default.svc}
 #     dns_sd_configs: [{names: [_admin._tcp.curfew-nodes.default.svc.cluster.local]}]
 #
+# To scale the cluster, change both `replicas` and `voters`.
+#
 # See docs/run/containers.md for the next steps.
 
 """
@@ -49,6 +51,7 @@ def generate() -> str:
     resources = json.loads(text, object_hook=replace_helm_labels)
     for resource in resources:
         del resource["metadata"]["namespace"]
+    del find(resources, "StatefulSet")["metadata"]["annotations"]
     stateful_set = find(resources, "StatefulSet")["spec"]
     del stateful_set["volumeClaimTemplates"][0]["metadata"]["annotations"]
     pod = stateful_set["template"]["spec"]
@@ -59,6 +62,9 @@ def generate() -> str:
     root_key = {"secretKeyRef": {"name": "curfew-cluster", "key": "root.key", "optional": True}}
     variables = [variable for variable in container["env"] if variable["name"] not in omitted]
     shared = [variable for variable in variables if "value" in variable and "$(" not in variable["value"]]
+    # A pod that restarts during an upgrade reads the new ConfigMap, and version 0.4 would reject these settings.
+    recent = {"CURFEW__CLUSTER__JOIN", "CURFEW__CLUSTER__VOTERS_FILE"}
+    shared = [variable for variable in shared if variable["name"] not in recent]
     container["env"] = [variable for variable in variables if variable not in shared]
     container["env"] += [
         {"name": "CURFEW_CONFIG", "value": "/etc/curfew/curfew.toml"},

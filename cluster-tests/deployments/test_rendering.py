@@ -10,6 +10,9 @@ from chart import CHART, REQUIRED_VALUES, Document, find, render
 from commands import run
 from manifest import MANIFEST, generate
 
+DECLARED: Document = {"declaration": {"applications": {"shop": {}}}, "tls": {"existingSecret": "certificate"}}
+EARLIER_IMAGE: Document = {"image": {"repository": "curfew", "tag": "0.4.0"}}
+
 
 def test_manifest_matches_chart() -> None:
     assert MANIFEST.read_text() == generate(), "run scripts/check-deployments --update"
@@ -18,7 +21,10 @@ def test_manifest_matches_chart() -> None:
 def test_manifest_keeps_released_names_and_immutable_fields() -> None:
     resources = list(yaml.safe_load_all(MANIFEST.read_text()))
     names = " ".join(sorted(f"{resource['kind']}/{resource['metadata']['name']}" for resource in resources))
-    assert names == "ConfigMap/curfew PodDisruptionBudget/curfew Service/curfew Service/curfew-nodes StatefulSet/curfew"
+    assert names == (
+        "ConfigMap/curfew ConfigMap/curfew-voters PodDisruptionBudget/curfew Service/curfew Service/curfew-nodes "
+        "StatefulSet/curfew"
+    )
     spec = find(resources, "StatefulSet")["spec"]
     assert spec["selector"] == {"matchLabels": {"app": "curfew"}}
     (claim,) = spec["volumeClaimTemplates"]
@@ -87,8 +93,30 @@ def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Pa
     for name in ("service", "serviceAccount", "securityContext", "podSecurityContext", "podLabels", "extraEnv"):
         del values[name]
     del values["imagePullSecrets"], values["commonLabels"]
+    del values["declaration"], values["apply"], values["ipv6"], values["initialReplicas"], values["tls"]["ca"]
     (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
     assert render({}, chart=tmp_path) == render({})
+
+
+def test_scaling_and_declarations_leave_pods_and_volumes_unchanged() -> None:
+    changed = render(DECLARED | {"replicas": 5, "initialReplicas": 3})
+    original = render({"tls": DECLARED["tls"]})
+    assert find(changed, "StatefulSet")["spec"] == find(original, "StatefulSet")["spec"] | {"replicas": 5}
+    assert "Job" not in {resource["kind"] for resource in original}
+
+
+def test_job_name_changes_only_with_values() -> None:
+    variants: list[Document] = [DECLARED, DECLARED, DECLARED | {"declaration": {"applications": {"blog": {}}}}]
+    first, same, changed = (find(render(values), "Job")["metadata"]["name"] for values in variants)
+    assert first == same != changed
+
+
+def test_pinned_earlier_image_gets_only_settings_that_it_supports() -> None:
+    spec = find(render(EARLIER_IMAGE | {"replicas": 5}), "StatefulSet")["spec"]
+    variables = {item["name"]: item.get("value") for item in spec["template"]["spec"]["containers"][0]["env"]}
+    assert "id = 5" in variables["CURFEW__CLUSTER__PEERS"]
+    assert not {"CURFEW__CLUSTER__JOIN", "CURFEW__CLUSTER__VOTERS_FILE"} & variables.keys()
+    assert spec["volumeClaimTemplates"][0]["metadata"]["annotations"] == {"curfew/replicas": "5"}
 
 
 def render_resources(resources: Document | None) -> Document:
@@ -130,6 +158,13 @@ def test_null_removes_default_requests() -> None:
         ({"service": {"nodePort": 30443}}, "requires service.type"),
         ({"extraEnv": [{"name": "CURFEW__NODE__DATA_DIR", "value": "/tmp"}]}, "is already set"),
         ({"resources": {"requests": {"memory": "2Gi"}, "limits": {"memory": "2G"}}}, "lower the request"),
+        ({"replicas": 1, "initialReplicas": 3}, "would lose the quorum"),
+        (EARLIER_IMAGE | {"replicas": 5, "initialReplicas": 3}, "upgrade image.tag"),
+        (EARLIER_IMAGE | DECLARED, "upgrade image.tag"),
+        (DECLARED | {"tls": {}}, "cannot generate a certificate"),
+        (DECLARED | {"settings": {"policy": {"sessions_max": 9}}}, "move it to declaration.policy"),
+        (DECLARED | {"declaration": {"policy": {"voters": 5}}}, "set replicas instead"),
+        (DECLARED | {"declaration": {"applications": {"shop": {"key": "literal"}}}}, "specifications of the schema"),
         ({"service": {"typ": "NodePort"}}, "specifications of the schema"),
     ],
 )

@@ -3,40 +3,29 @@
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Sequence
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 import yaml
 
 from application import Application
-from chart import render
+from chart import Document, find, render
+from clients import ApplicationPod, scrape
 from commands import REPOSITORY, eventually, run
-from compose import start_services
+from compose import run_apply, start_services
 from container import BINARY, Container
 from host import Host
+from kubernetes import dns_names, start_cluster
 from manifest import MANIFEST
-from pods import Pod, dns_names, start_pods
+from pods import Pod
 
 CONNECTION_PROBLEMS = {"address_fails", "not_checked", "nodes_missing", "node_down"}
 
 
-@pytest.fixture
-def host(tmp_path: Path) -> Iterator[Host]:
-    assert os.getpid() == 1, "these tests change the network and /etc/hosts: run them with scripts/check-deployments"
-    os.umask(0o022)
-    with ExitStack() as cleanup:
-        yield Host(tmp_path, cleanup)
-
-
-@pytest.fixture
-def keys() -> dict[str, str]:
-    return {name: run(BINARY, "secret", "new") for name in ("cluster.secret", "root.key")}
-
-
 def test_chart(host: Host, keys: dict[str, str]) -> None:
-    pods = start_pods(host, render({"redis": {"enabled": True}}, "login", "shop"), {"curfew-cluster": keys})
+    pods = start_cluster(host, render({"redis": {"enabled": True}}, "login", "shop"), {"curfew-cluster": keys}).pods
     application = check_cluster(host, pods, eventually(pods[0].execute, "curfew ca show --pem"))
     for name, port in {
         "login-curfew": 443,
@@ -48,18 +37,44 @@ def test_chart(host: Host, keys: dict[str, str]) -> None:
     check_root_key_reset(pods, keys)
 
 
+@pytest.mark.parametrize("host", ["ipv6"], indirect=True)
+def test_declaration(host: Host, keys: dict[str, str]) -> None:
+    keys |= issue_certificate(host.directory, ["curfew.default.svc", "*.curfew-nodes.default.svc"])
+    values: Document = {"ipv6": True, "tls": {"existingSecret": "curfew-cluster"}, "serviceMonitor": {"enabled": True}}
+    resources = render(values | {"declaration": {"applications": {"shop": {}}}})
+    cluster = start_cluster(host, resources, {"curfew-cluster": keys})
+    cluster.run_job(resources)
+    for pod in cluster.pods:
+        eventually(pod.check_health)
+    scrape(cluster, find(resources, "ServiceMonitor"))
+
+    with ApplicationPod(cluster, "shop", "curfew-cluster").under_load():
+        keys["shop.key"] = "\ufeff" + run(BINARY, "secret", "new").strip() + "\r\n"
+        policy = {"session_ttl_seconds": 2_000_000}
+        resources = render(values | {"declaration": {"policy": policy, "applications": {"shop": {}, "blog": {}}}})
+        cluster.apply(resources)
+        cluster.run_job(resources)
+    for name in ("shop", "blog"):
+        session = ApplicationPod(cluster, name, "curfew-cluster").log_in()["session"]
+        start, end = (datetime.fromisoformat(session[field][:19]) for field in ("started_at", "expires_at"))
+        assert (session["audience"], (end - start).total_seconds()) == ([name], policy["session_ttl_seconds"])
+
+
 def test_manifest(host: Host, keys: dict[str, str]) -> None:
     text = MANIFEST.read_text()
     (names,) = re.findall(r"certificate must be valid for (\S+) and (\S+)\.", text)
     tls = issue_certificate(host.directory, names)
-    pods = start_pods(host, list(yaml.safe_load_all(text)), {"curfew-cluster": keys, "curfew-tls": tls})
+    pods = start_cluster(host, list(yaml.safe_load_all(text)), {"curfew-cluster": keys, "curfew-tls": tls}).pods
     check_cluster(host, pods, tls["ca.crt"], "--ca-file /run/secrets/tls/ca.crt")
     check_root_key_reset(pods, keys)
 
 
 def test_compose(host: Host, keys: dict[str, str]) -> None:
     nodes = start_services(host, f"CURFEW_CLUSTER_SECRET={keys['cluster.secret']}CURFEW_ROOT_KEY={keys['root.key']}")
+    run_apply(host, f"SHOP_KEY={keys['shop.key']}")
     application = check_cluster(host, nodes, None)
+    application.variables["CURFEW_API_KEY"] = keys["shop.key"].strip()
+    application.log_in(application.urls[0])
     for url in (f"http://127.0.0.1:{port}" for port in (7411, 7421, 7431)):
         headers = {"Authorization": f"Bearer {keys['root.key'].strip()}", "Origin": url}
         assert "<html" in eventually(application.request, f"{url}/console")

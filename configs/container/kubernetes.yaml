@@ -22,6 +22,8 @@
 #     tls_config: {ca_file: /etc/prometheus/ca.pem, server_name: curfew.default.svc}
 #     dns_sd_configs: [{names: [_admin._tcp.curfew-nodes.default.svc.cluster.local]}]
 #
+# To scale the cluster, change both `replicas` and `voters`.
+#
 # See docs/run/containers.md for the next steps.
 
 apiVersion: v1
@@ -75,6 +77,15 @@ spec:
   selector:
     matchLabels:
       app: curfew
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: curfew-voters
+  labels:
+    app: curfew
+data:
+  voters: '3'
 ---
 apiVersion: v1
 kind: Service
@@ -139,7 +150,6 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 630
       securityContext:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
@@ -148,6 +158,7 @@ spec:
         runAsUser: 1000
         seccompProfile:
           type: RuntimeDefault
+      terminationGracePeriodSeconds: 630
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -165,6 +176,12 @@ spec:
       containers:
       - name: curfew
         image: registry.example.org/curfew:0.5.0
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
         args:
         - serve
         env:
@@ -176,8 +193,16 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+        - name: CURFEW__API__ADVERTISE
+          value: $(POD).curfew-nodes.default.svc:7400
+        - name: CURFEW__CLUSTER__JOIN
+          value: '["curfew-nodes.default.svc:7402"]'
+        - name: CURFEW__CLUSTER__VOTERS_FILE
+          value: /run/curfew/voters
         - name: CURFEW__NODE__ID
           value: $(POD_INDEX)
+        - name: CURFEW__PEER__ADVERTISE
+          value: $(POD).curfew-nodes.default.svc:7402
         - name: CURFEW__REDIS__ADVERTISE
           value: $(POD).curfew-nodes.default.svc:7406
         - name: CURFEW__SENTINEL__ADVERTISE
@@ -224,22 +249,21 @@ spec:
           requests:
             cpu: 100m
             memory: 1Gi
-        securityContext:
-          allowPrivilegeEscalation: false
-          capabilities:
-            drop:
-            - ALL
-          readOnlyRootFilesystem: true
         volumeMounts:
         - name: data
           mountPath: /data
         - name: keys
           mountPath: /run/secrets/cluster
+        - name: voters
+          mountPath: /run/curfew
         - name: tls
           mountPath: /run/secrets/tls
         - name: settings
           mountPath: /etc/curfew
       volumes:
+      - name: voters
+        configMap:
+          name: curfew-voters
       - name: keys
         secret:
           secretName: curfew-cluster

@@ -20,9 +20,50 @@ commonLabels: {}
 nameOverride: ""
 fullnameOverride: ""
 
-# The number of nodes: 1, 3, 5, 7, or 9. Three nodes tolerate one failure, and five tolerate two. You can't change this
-# value in an upgrade.
+# The number of nodes: 1, 3, 5, 7, or 9. Three nodes tolerate one failure, and five tolerate two. To scale down, keep
+# more than half of the nodes, and change nothing else in the same upgrade. `helm upgrade` enforces this, but
+# `helm rollback` and Argo CD can't. Scaling up from one node restarts that node.
 replicas: 3
+# To scale with `helm template` or Argo CD, set this to the value that `replicas` had at installation. It is part of
+# the volume claim template, which can't change. `helm upgrade` looks it up.
+initialReplicas: 0
+
+# The policy, applications, api_keys, providers, and webhooks, in the format of `curfew apply`. A Job applies them after
+# each install, upgrade, and rollback. It never deletes anything. Write a secret as { file: ENTRY }, where ENTRY is in
+# your Secret. A `key` defaults to the object's name followed by .key, such as shop.key.
+#
+#   declaration:
+#     policy: { session_ttl_seconds: 86400 }
+#     applications:
+#       shop: {}
+#     webhooks:
+#       crm: { url: "https://crm.example.org/curfew", secret: { file: crm.secret } }
+#
+# Each application gets its environment variables in a ConfigMap. Add these fields to its pod, which the release notes
+# print with your names. Don't use subPath, because Kubernetes doesn't update such files after a rotation.
+#
+#   containers:
+#     - envFrom: [{ configMapRef: { name: NAME-app-shop } }]
+#       volumeMounts: [{ name: curfew, mountPath: /run/secrets/curfew }]
+#   volumes:
+#     - name: curfew
+#       projected:
+#         sources:
+#           - secret: { name: curfew-keys, items: [{ key: shop.key, path: api.key }] }
+#           - secret: { name: NAME-generated-tls, items: [{ key: ca.crt, path: ca.crt }] }   # see `tls`
+declaration: {}
+
+# The Job's name changes with your values, and Kubernetes deletes it 10 minutes after it finishes. To run it again
+# sooner with `kubectl apply`, delete it first. A NetworkPolicy must allow its pod to reach port 7401 of the nodes.
+apply:
+  # The Secret with the entries to which the declaration refers. Default: existingSecret.
+  existingSecret: ""
+  # Whether Helm waits for the Job and reports its failure. With `--wait`, hooks run only after every pod is ready, so
+  # if your application is in the same release, set this to false and add `--wait-for-jobs`.
+  helmHook: true
+
+# Whether the nodes listen on IPv6 as well as IPv4. Required in an IPv6-only Kubernetes cluster.
+ipv6: false
 
 # Each node's volume. You can't change these values in an upgrade. To enlarge a volume, edit its PersistentVolumeClaim.
 storage:
@@ -58,7 +99,8 @@ serviceAccount:
 # Default: https://NAME.NAMESPACE.svc
 issuer: ""
 
-# An existing Secret that contains the cluster secret and the root API key. Required for `helm template` and Argo CD:
+# An existing Secret that contains the cluster secret and the root API key. Required for `helm template` and Argo CD,
+# and to add this chart to an existing release as a subchart:
 #
 #   curfew secret new --out cluster.secret
 #   curfew secret new --out root.key
@@ -71,9 +113,16 @@ tls:
   # A Secret that contains tls.crt and tls.key, such as one from cert-manager. The certificate must be valid for
   # NAME.NAMESPACE.svc and *.NAME-nodes.NAMESPACE.svc, and for any other name that your clients use. The nodes reload it
   # when it is renewed.
-  # Default: the cluster's CA issues a certificate to each node. It also covers the short forms of those names, such as
-  # NAME and NAME.NAMESPACE, and the forms that end in .cluster.local.
+  # Default: the cluster's built-in CA issues a certificate to each node. If you install a new cluster with a
+  # declaration, the chart instead creates the Secret NAME-generated-tls, which is valid for ten years and which Helm
+  # never changes or deletes. Both kinds of certificate also cover the short forms of those names, such as NAME and
+  # NAME.NAMESPACE, and the forms that end in .cluster.local.
+  # `helm template` and Argo CD can't generate a certificate, so a declaration requires this value or `ca` there.
   existingSecret: ""
+  # The PEM certificate of the nodes' CA, which the chart stores as ca.crt in the Secret NAME-trusted-ca. To add a
+  # declaration to a cluster that uses the built-in CA, pass your clients' file: --set-file tls.ca=curfew-ca.pem.
+  # Default: the Job, the ServiceMonitor, and your applications read ca.crt from the certificate's Secret.
+  ca: ""
 
 # The Redis-compatible endpoint on port 7406 and a Sentinel on port 7407 of each node.
 redis:
@@ -92,6 +141,7 @@ backup:
 
 # Additional settings from configs/reference.toml, by section. Write a table as a string: "{ within_seconds = 60 }". The
 # node validates them. If one is invalid, the first updated pod fails to start and the others keep their settings.
+# Set the policy in `declaration` instead, because settings.policy takes effect only when the cluster forms.
 #
 #   settings:
 #     log: { format: json }
@@ -101,7 +151,8 @@ settings: {}
 # For the Prometheus Operator.
 serviceMonitor:
   enabled: false
-  # Required. A Secret that contains api.key (an API key with the admin:read scope) and ca.pem (the nodes' CA).
+  # A Secret that contains api.key (an API key with the admin:read scope) and ca.pem (the nodes' CA).
+  # Default: the chart adds the API key `prometheus` to the declaration, so your Secret needs prometheus.key.
   existingSecret: ""
   # The labels that your Prometheus uses to select the ServiceMonitor.
   labels: {}

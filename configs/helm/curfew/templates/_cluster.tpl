@@ -10,19 +10,48 @@
 {{- toJson $numbers -}}
 {{- end -}}
 
-{{/* Changing the number of pods doesn't change the cluster's membership, so too few pods can cost it its quorum. */}}
+{{/* Non-empty if the values pin an image whose nodes can't join by themselves, and which has no `curfew apply`. */}}
+{{- define "curfew.isEarlierImage" -}}
+{{ regexFind `^v?0\.[0-4]\b` (.Values.image.tag | default "") }}
+{{- end -}}
+
+{{- define "curfew.checkImage" -}}
+{{- $isScaled := ne (include "curfew.initialReplicas" . | int) (int .Values.replicas) -}}
+{{- if and (include "curfew.isEarlierImage" .) (or $isScaled (include "curfew.declaration" .)) -}}
+  {{- fail "scaling and declarations require Curfew 0.5 or later: upgrade image.tag first" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Released charts record this number in the volume claim template, which Kubernetes doesn't allow to change. */}}
+{{- define "curfew.initialReplicas" -}}
+{{- $replicas := .Values.initialReplicas | default .Values.replicas -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "curfew.name" .) -}}
+  {{- $replicas = dig "metadata" "annotations" "curfew/replicas" $replicas (first .spec.volumeClaimTemplates) -}}
+{{- end -}}
+{{- $replicas -}}
+{{- end -}}
+
+{{- define "curfew.podChecksum" -}}
+{{ include "curfew.nodePod" . | fromYaml | toJson | sha256sum }}
+{{- end -}}
+
+{{/* Deleted pods remain voters until the leader removes them, so the remaining pods must be a majority and stay up. */}}
 {{- define "curfew.checkReplicas" -}}
 {{- $name := include "curfew.name" . -}}
 {{- $replicas := int .Values.replicas -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-  {{- $formed := dig "metadata" "annotations" "curfew/replicas" "" (first .spec.volumeClaimTemplates) -}}
-  {{- if and $formed (ne (atoi $formed) $replicas) -}}
-    {{- fail (printf "replicas is %d, but the cluster has %s nodes: set replicas=%s, or add nodes as described in docs/run/containers.md" $replicas $formed $formed) -}}
-  {{- end -}}
-{{- end -}}
-{{- range include "curfew.volumes" . | fromJsonArray -}}
-  {{- if gt (int .) $replicas -}}
-    {{- fail (printf "replicas is %d, but the volume data-%s-%d belongs to an additional node: set replicas to the number of nodes in this cluster" $replicas $name (int .)) -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $current := dig "spec" "replicas" 0 $set | int -}}
+{{- if and (eq $replicas 1) (gt (include "curfew.initialReplicas" . | int) 1) -}}
+  {{- fail "scaling down to one node would lose the quorum: set replicas to at least 3" -}}
+{{- else if ge $current (mul 2 $replicas) -}}
+  {{- fail (printf "scaling from %d nodes to %d would lose the quorum: keep more than half of the nodes in each upgrade" $current $replicas) -}}
+{{- else if and (gt $current $replicas) (ne (dig "metadata" "annotations" "curfew/pod-checksum" "" $set) (include "curfew.podChecksum" .)) -}}
+  {{- fail (printf "restarting pods while scaling down could lose the quorum: upgrade with replicas=%d first, and then change only replicas" $current) -}}
+{{- else if not $current -}}
+  {{- range include "curfew.volumes" . | fromJsonArray -}}
+    {{- if ge (int .) (mul 2 $replicas) -}}
+      {{- fail (printf "replicas is %d, but the volume data-%s-%d belongs to an additional node: set replicas to the number of nodes in this cluster, or delete the claim if that node was removed" $replicas $name (int .)) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -22,6 +22,10 @@
 https://{{ print (include "curfew.host" .) ":" (include "curfew.port" .) | trimSuffix ":443" }}
 {{- end -}}
 
+{{- define "curfew.issuer" -}}
+{{ .Values.issuer | default (include "curfew.url" .) }}
+{{- end -}}
+
 {{/* Empty for the namespace's default account. */}}
 {{- define "curfew.serviceAccountName" -}}
 {{- with .Values.serviceAccount -}}
@@ -32,6 +36,22 @@ https://{{ print (include "curfew.host" .) ":" (include "curfew.port" .) | trimS
 {{/* The domain in which each pod has its name. */}}
 {{- define "curfew.nodesDomain" -}}
 {{ include "curfew.name" . }}-nodes.{{ .Release.Namespace }}.svc
+{{- end -}}
+
+{{/* The addresses of all nodes, separated by commas. Takes a list: the context, and a format for each host. */}}
+{{- define "curfew.nodeAddresses" -}}
+{{- $root := first . -}}
+{{- range until (int $root.Values.replicas) -}}
+{{- if . }},{{ end -}}
+{{- printf "%s-%d.%s" (include "curfew.name" $root) (add1 .) (include "curfew.nodesDomain" $root) | printf (last $) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The ConfigMap with an application's environment. Takes a list: the context, and the application's name. */}}
+{{- define "curfew.applicationConfigName" -}}
+{{- $name := last . -}}
+{{- $valid := regexReplaceAll "[^a-z0-9]+" (lower $name) "-" | trimAll "-" -}}
+{{ include "curfew.name" (first .) }}-app-{{ $valid }}{{ if ne $name $valid }}-{{ sha256sum $name | trunc 8 }}{{ end }}
 {{- end -}}
 
 {{/* The Secret with the cluster secret and the root API key. */}}

@@ -5,7 +5,11 @@ The settings that the chart manages, as YAML. Kubernetes replaces $(POD) and $(P
 {{- $name := include "curfew.name" . -}}
 {{- $domain := include "curfew.nodesDomain" . -}}
 {{- $peers := list -}}
-{{- range $id := untilStep 1 (int (add1 .Values.replicas)) 1 -}}
+{{- $any := ternary "0.0.0.0" "[::]" (not .Values.ipv6) -}}
+{{- /* The first three pods form the cluster, and the others join it. */ -}}
+{{- $canJoin := not (include "curfew.isEarlierImage" .) -}}
+{{- $founders := ternary (min 3 .Values.replicas) .Values.replicas $canJoin -}}
+{{- range $id := untilStep 1 (int (add1 $founders)) 1 -}}
 {{- $host := printf "%s-%d.%s" $name $id $domain -}}
 {{- $peers = append $peers (printf `{ id = %d, peer = "%s:7402", api = "%s:7400" }` $id $host $host) -}}
 {{- end -}}
@@ -14,28 +18,32 @@ node.data_dir: /data/curfew-data
 {{- /* A stopping pod continues to serve requests until all clients have learned that it is not ready. */}}
 node.shutdown_delay_seconds: 10
 cluster.peers: {{ printf "[%s]" (join ", " $peers) | quote }}
-cluster.issuer: {{ .Values.issuer | default (include "curfew.url" .) | quote }}
+{{- if and $canJoin (gt (int .Values.replicas) 1) }}
+cluster.join: [{{ print $domain ":7402" | quote }}]
+cluster.voters_file: /run/curfew/voters
+{{- end }}
+cluster.issuer: {{ include "curfew.issuer" . | quote }}
 cluster.secret_file: /run/secrets/keys/cluster.secret
 cluster.root_key_file: /run/secrets/keys/root.key
-api.listen: 0.0.0.0:7400
-admin.listen: 0.0.0.0:7401
-peer.listen: 0.0.0.0:7402
+api.listen: "{{ $any }}:7400"
+admin.listen: "{{ $any }}:7401"
+peer.listen: "{{ $any }}:7402"
 {{- $listeners := list "api" "admin" }}
 {{- if .Values.redis.enabled }}
 {{- $listeners = append $listeners "redis" }}
-redis.listen: 0.0.0.0:7406
+redis.listen: "{{ $any }}:7406"
 redis.advertise: $(POD).{{ $domain }}:7406
-sentinel.listen: 0.0.0.0:7407
+sentinel.listen: "{{ $any }}:7407"
 sentinel.advertise: $(POD).{{ $domain }}:7407
 {{- end }}
-{{- if .Values.tls.existingSecret }}
+{{- if include "curfew.tlsSecretName" . }}
 {{- range $listeners }}
 {{ . }}.certificate_file: /run/secrets/tls/tls.crt
 {{ . }}.private_key_file: /run/secrets/tls/tls.key
 {{- end }}
 {{- else }}
 node.tls: true
-{{- /* This puts the name of the Service into each certificate. The node takes its own addresses from cluster.peers. */}}
+{{- /* This puts the name of the Service into each certificate. */}}
 node.advertise: {{ include "curfew.host" . }}
 {{- end }}
 {{- with .Values.backup }}
@@ -65,11 +73,21 @@ every node from starting again. The environment changes one pod at a time.
 {{- $_ := set $settings $setting $value -}}
 {{- end -}}
 {{- end -}}
-{{- if not (hasKey $settings "node.supervised") -}}
-{{- $_ := set $settings "node.supervised" true -}}
+{{- $host := print "$(POD)." (include "curfew.nodesDomain" .) -}}
+{{- $defaults := dict "node.supervised" true "api.advertise" (print $host ":7400") "peer.advertise" (print $host ":7402") -}}
+{{- range .Values.extraEnv -}}
+{{- $_ := unset $defaults (trimPrefix "CURFEW__" .name | replace "__" "." | lower) -}}
+{{- end -}}
+{{- range $setting, $value := $defaults -}}
+{{- if not (hasKey $settings $setting) -}}
+{{- $_ := set $settings $setting $value -}}
+{{- end -}}
 {{- end -}}
 - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
 - { name: POD_INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
+{{- if eq (include "curfew.tlsSecretName" .) (include "curfew.generatedTlsName" .) }}
+- { name: CURFEW_CA_FILE, value: /run/secrets/tls/ca.crt }
+{{- end }}
 {{- range $setting, $value := $settings }}
 - name: CURFEW__{{ $setting | replace "." "__" | upper }}
   {{- /* JSON has a large number without an exponent. */}}

@@ -1,5 +1,11 @@
 {{- if .Values.serviceMonitor.enabled -}}
-{{- $secret := required "serviceMonitor.existingSecret is missing: name a Secret with api.key and ca.pem" .Values.serviceMonitor.existingSecret -}}
+{{- $key := dict "name" .Values.serviceMonitor.existingSecret "key" "api.key" -}}
+{{- $ca := dict "name" .Values.serviceMonitor.existingSecret "key" "ca.pem" -}}
+{{- if not .Values.serviceMonitor.existingSecret -}}
+  {{- $file := (include "curfew.declaration" . | fromJson).api_keys.prometheus.key.file -}}
+  {{- $key = dict "name" (include "curfew.declarationSecretName" .) "key" $file -}}
+  {{- $ca = dict "name" (include "curfew.caSecretName" .) "key" "ca.crt" -}}
+{{- end -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -15,11 +21,11 @@ spec:
       scheme: https
       interval: 5s
       authorization:
-        credentials: { name: {{ quote $secret }}, key: api.key }
+        credentials: {{ toJson $key }}
       tlsConfig:
         serverName: {{ include "curfew.host" . }}
         ca:
-          secret: { name: {{ quote $secret }}, key: ca.pem }
+          secret: {{ toJson $ca }}
       # The alert rules expect one job per cluster, with a name that begins with `curfew`.
       relabelings:
         - { action: replace, targetLabel: job, replacement: curfew/{{ .Release.Namespace }}/{{ .Release.Name }} }

@@ -10,6 +10,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ (.Values.service).type | default "ClusterIP" }}
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector: {{- include "curfew.selector" . | nindent 4 }}
   ports:
     - name: api
@@ -36,6 +39,9 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector: {{- include "curfew.selector" . | nindent 4 }}
   ports:
     - { name: api, port: 7400 }
