@@ -59,6 +59,11 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
         Some(variables) => check_application(&variables),
         None => check_node(args)?,
     });
+    // Both the node and this command check when an operator's own key expires.
+    let mut expiring = BTreeSet::new();
+    results.retain(|finding| {
+        finding.name != Check::KeyExpires.name() || expiring.insert(finding.title.clone())
+    });
     diagnose::remove_unconfirmed_readiness(&mut results);
     let report = DoctorReport {
         level: findings::worst_level(&results),

@@ -523,7 +523,7 @@ impl Generator<'_> {
             1 => Declare::ApiKey(add.api_key),
             2 => Declare::WebhookSecret(add.api_key.hash),
             _ => {
-                let old = self.pick(self.state.api_keys_after(None, usize::MAX).into_iter())?;
+                let old = self.pick(self.state.api_keys_after(None, usize::MAX))?;
                 let key = CreateApiKey {
                     id: old.id,
                     scopes: old.scopes,

@@ -1,6 +1,6 @@
 //! `curfew apply`.
 
-use crate::node::{ApiClient, LocalNode, TestDir, path_str};
+use crate::node::{ApiClient, CommandExt as _, LocalNode, TestDir, curfew, path_str};
 use std::fs;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -49,4 +49,26 @@ fn file_is_applied_once_and_mistakes_name_their_line() {
     assert!(apply("", &[], 0).contains("applications.shop: not declared"));
     node.run(&["api-keys", "revoke", "shop"], 0);
     assert!(apply(FILE, &[], 1).contains("line 4: applications.shop: this secret was revoked"));
+}
+
+#[test]
+fn example_in_the_manual_creates_a_key_for_metrics() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]).node;
+    let page = include_str!("../../../../docs/run/apply.md");
+    let example = page
+        .split("```")
+        .find_map(|block| block.strip_prefix("toml"));
+    let path = dir.path("cluster.toml");
+    fs::write(&path, example.expect("an example")).expect("write the file");
+    fs::write(dir.path("shop.key"), KEY.repeat(2)).expect("write the key");
+    curfew()
+        .args(["apply", path_str(&path)])
+        .target_node(&node)
+        .env("CURFEW_ROOT_KEY", node.root_key())
+        .env("METRICS_KEY", KEY)
+        .run_checked(true);
+    ApiClient::new(node.admin, KEY)
+        .get("/metrics")
+        .expect(200, "");
 }

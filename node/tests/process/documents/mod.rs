@@ -30,6 +30,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     ("README.md", "browser --", "it is a diagram"),
     (
+        "docs/run/apply.md",
+        "[applications.shop]",
+        "node/tests/process/application_setup/apply.rs applies it",
+    ),
+    (
         "docs/run/install.md",
         "cargo install",
         "the test runs the binary that cargo built",
