@@ -444,7 +444,7 @@ impl ClusterChecker<'_> {
                 "copies" => (
                     Check::CopyRefused,
                     "refused a copy of a running node",
-                    "Logins continue to work, and the copy has stopped serving. Shut it down and erase its data directory, which contains real sessions.",
+                    "Logins continue to work, and the copy has stopped serving. Shut it down, and protect its data directory like a backup.",
                 ),
                 "tasks" => (
                     Check::TasksDisabled,

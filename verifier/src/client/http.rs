@@ -55,7 +55,7 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    /// Nodes also respond with 401 to an ended session, which is no reason to read a file.
+    /// Checks the error code, because nodes also return 401 for a session that has ended.
     fn rejects_api_key(&self) -> bool {
         let has_code = |problem: serde_json::Value| problem["code"] == "api_key_invalid";
         self.status == 403

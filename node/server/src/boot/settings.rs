@@ -292,7 +292,7 @@ pub(super) async fn log_setting_mismatches(
         tracing::warn!(
             target: LOG_TARGET,
             node = peer.id,
-            "cluster.peers lists a node that is not a member; remove the entry, or add the node with `curfew cluster invite`"
+            "cluster.peers lists a node that is not a member; if it is not about to join, remove the entry, or add the node with `curfew cluster invite`"
         );
     }
 }
