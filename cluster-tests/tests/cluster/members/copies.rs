@@ -47,6 +47,7 @@ fn clones_stop_and_production_keeps_serving() {
     (1..=6).for_each(|machine| cluster.kill(machine));
     (1..=6).rev().for_each(|machine| cluster.start(machine));
     cluster.wait_fresh(&[1, 2, 3]);
+    let probe = cluster.client("probe").without_retries();
     for id in 1..=3 {
         client.start_with_retry(id, "bob");
         assert!(
@@ -55,7 +56,7 @@ fn clones_stop_and_production_keeps_serving() {
                 .is_rejected_with("session_revoked")
         );
         assert!(
-            !client
+            !probe
                 .authenticate(id + 3, &session, ReadLevel::Local)
                 .is_active()
         );

@@ -90,6 +90,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it needs machines with new addresses; cluster-tests/tests/cluster/members/address_change.rs has them",
     ),
     (
+        "docs/run/cluster.md",
+        "curfew-nodes.internal",
+        "it needs DNS; cluster-tests/tests/cluster/members/self_repair.rs joins through a list",
+    ),
+    (
         "docs/contribute/simulator.md",
         "scripts/simulate",
         "it needs a separate build; scripts/interop runs the simulator",
