@@ -7,7 +7,7 @@
  */
 import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
-import { CurfewError } from "./errors.js";
+import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
 import type { Cookie } from "./web/cookies/cookies.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
@@ -27,9 +27,16 @@ const HANDLER_MAX_MS = 3_600_000;
 
 type CookieStore = Awaited<ReturnType<typeof cookies>>;
 
+/** Each copy of this module has its own error classes, so only the copy that created `sessions` recognizes its errors. */
+interface Owner {
+  readonly sessions: Sessions;
+  readonly makeGuard: typeof makeGuard;
+  readonly redirectIfUncaught: typeof redirectIfUncaught;
+}
+
 interface SharedState {
   settings?: WebSettings;
-  sessions?: Sessions;
+  owner?: Owner;
   hasWarned?: boolean;
   /** Each request has its own cookie store, and so does the render that follows a server action. */
   requests?: WeakMap<CookieStore, { readonly cookie: string; readonly session: Promise<RequestSession> }>;
@@ -41,13 +48,17 @@ const SHARED = Symbol.for("curfew.next");
 
 /** Supplies settings that aren't in the environment. Call it from `register` in `instrumentation.ts`. */
 export function configure(settings: WebSettings): void {
-  shared[SHARED]?.sessions?.close();
+  shared[SHARED]?.owner?.sessions.close();
   shared[SHARED] = { settings };
 }
 
-function sessions(): Sessions {
+function owner(): Owner {
   const state = (shared[SHARED] ??= {});
-  return (state.sessions ??= new Sessions(state.settings));
+  return (state.owner ??= { sessions: new Sessions(state.settings), makeGuard, redirectIfUncaught });
+}
+
+function sessions(): Sessions {
+  return owner().sessions;
 }
 
 /**
@@ -63,7 +74,9 @@ async function currentSession(): Promise<RequestSession> {
   const [requestHeaders, store] = await Promise.all([headers(), cookies()]);
   // After a login in a server action, only the cookie store contains the new cookie.
   const currentCookies = store.getAll().map(({ name, value }) => `${name}=${value}`);
-  const cookie = [...currentCookies, requestHeaders.get("cookie") ?? ""].join("; ");
+  // After a logout, the header still contains the deleted cookies.
+  const sentCookies = (requestHeaders.get("cookie") ?? "").split(/; */).filter((pair) => !currentCookies.includes(pair.replace(/=.*/, "=")));
+  const cookie = [...currentCookies, ...sentCookies].join("; ");
   const requests = ((shared[SHARED] ??= {}).requests ??= new WeakMap());
   const opened = requests.get(store);
   if (opened?.cookie === cookie) return opened.session;
@@ -86,6 +99,8 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   // A body indicates a POST, such as a server action, whose response is never cached.
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
+  const isAction = requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
+  if (isAction && !sessions().isInFetch) session.adaptErrors(owner().redirectIfUncaught);
   after(() => {
     shared[SHARED]?.requests?.delete(store);
     session.endHandler();
@@ -120,18 +135,19 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
  * place where a page request can return 503 or delete the cookie of an ended session.
  */
 export function protect(options: ProtectOptions = {}): (request: NextRequest) => Promise<Response> {
-  const guard = makeGuard(options);
+  makeGuard(options); // Rejects invalid options at startup.
   return (request) =>
     sessions().fetch(
       request,
       (session) => {
         // Assume HTML, because the Next.js router fetches pages with other `Accept` values.
-        const rejection = guard(session, "text/html");
+        const rejection = owner().makeGuard(options)(session, "text/html");
         // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;
-        if (headers.location === undefined) return new Response(body, { status, headers });
         const isAction = request.method === "POST" && request.headers.has("next-action");
+        if (isAction && status === 401 && !session.hasUser) return redirectAction(request, "/");
+        if (headers.location === undefined) return new Response(body, { status, headers });
         return isAction ? redirectAction(request, headers.location) : NextResponse.redirect(new URL(headers.location, request.url), status);
       },
       readForwarded(request.headers),
@@ -154,6 +170,13 @@ function redirectAction(request: NextRequest, location: string): Response {
   const page = /^https?:/.test(origin) && URL.canParse(origin) ? new URL(origin).origin + new URL(request.url).pathname : request.url;
   const target = new URL(location, page).href.replaceAll(";", "%3B");
   return new Response(null, { status: 401, headers: { "x-action-redirect": `${target};replace`, "www-authenticate": "Bearer", "cache-control": "no-store" } });
+}
+
+/** Adds the digest by which Next.js recognizes `redirect("/")`. It copies the error, which other requests may share. */
+function redirectIfUncaught(error: CurfewError): CurfewError {
+  if (!(error instanceof LoginRequired) || error instanceof StepUpRequired) return error;
+  const copy = new LoginRequired(error.message, { code: error.code, status: error.status, cause: error });
+  return Object.assign(copy, { digest: "NEXT_REDIRECT;replace;/;303;" });
 }
 
 /** Sets a dummy cookie, which stops nginx from caching the response. Without `route`, no other header can be set. */

@@ -12,6 +12,8 @@ const MISCONFIGURATIONS: [&str; 4] = [
     "plain HTTP",
 ];
 
+const DATA_TOO_LARGE: &str = "session_data_too_large";
+
 /// The category of an [`Error`], which determines how to handle it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -96,6 +98,16 @@ impl Error {
         Self::new(ErrorKind::Invalid, "session_data_invalid", message)
     }
 
+    /// Nodes report oversized data differently for new and existing sessions.
+    pub(crate) fn into_save_error(self) -> Self {
+        if self.code != "body_too_large" && !self.message.contains("session_data_max_bytes") {
+            return self;
+        }
+        let message =
+            "the session's data is too large; store less, or raise session_data_max_bytes";
+        Self::new(ErrorKind::Invalid, DATA_TOO_LARGE, message)
+    }
+
     pub(crate) fn wrong_audience(actual: &[String]) -> Self {
         let audience = actual.join(" or ");
         Self::settings(format!(
@@ -152,6 +164,10 @@ impl Error {
         let (code, detail) = match self.status() {
             401 => {
                 headers.push(("www-authenticate", self.www_authenticate()));
+                (self.code(), self.message.as_str())
+            }
+            500 if self.code == DATA_TOO_LARGE => {
+                warn(self);
                 (self.code(), self.message.as_str())
             }
             500 => {

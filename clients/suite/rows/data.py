@@ -14,10 +14,13 @@ from proxy import Fault
 from rows import rotation
 from rows.trouble import fail
 from shop import FROM_STRANGER, Shop, bearer, row
-from wire import Headers, Response
+from wire import Headers, Response, until
 
 LOGIN = "__Host-session"
 ANONYMOUS = "__Host-session-anonymous"
+RETRY = "__Host-session-anonymous-retry"
+SCRIPT = {"sec-fetch-site": "same-origin", "sec-fetch-mode": "cors"}
+NAVIGATION = {**SCRIPT, "sec-fetch-mode": "navigate"}
 Step = tuple[object, ...]
 GET_CART = ("get", "cart")
 SET_CART = ("set", "cart", "tea")
@@ -49,6 +52,12 @@ class Browser:
     def run(self, *steps: Step) -> Any:
         """Returns the result of the last step."""
         return self.ask(data_request(*steps)).expect(200).json["results"][-1]
+
+    def retry(self, *steps: Step) -> None:
+        """Sends a write that must fail once, without changing any token, and then succeed."""
+        response = self.ask(data_request(*steps)).expect(401)
+        assert [cookie.name for cookie in response.cookies] == [RETRY], response
+        self.run(*steps)
 
 
 def with_cart(shop: Shop, user: str | None = None) -> Browser:
@@ -107,29 +116,33 @@ def unsuitable_token_is_never_adopted(shop: Shop) -> None:
         browser = Browser(shop, {ANONYMOUS: token})
         browser.ask("GET /me").expect(401)
         assert browser.run(GET_CART) is None
-        browser.run(SET_CART)
+        browser.retry(SET_CART)
         assert browser.cookies[ANONYMOUS] != token and browser.run(GET_CART) == "tea"
 
 
 @row("sessions")
 def damaged_anonymous_cookie_blocks_neither_login_nor_logout(shop: Shop) -> None:
     for token in ("cft_" + "B" * 20, "cft_" + "B" * 43, "cft_" + "A" * 43, "cft_" + "A" * 96):
-        for step in (("login", shop.user), ("logout",), SET_CART):
+        for step in (("login", shop.user), ("logout",)):
             Browser(shop, {ANONYMOUS: token}).run(step, ("logout",))
+        browser = Browser(shop, {ANONYMOUS: token})
+        assert browser.ask(data_request(SET_CART)).status in (200, 401)
+        browser.run(SET_CART, ("logout",))
 
 
 @row("sessions")
 def login_keeps_the_data_and_ends_the_anonymous_session(shop: Shop) -> None:
     ended = shop.start().token
     shop.revoke()
-    for leftovers in ({}, {LOGIN: ended}):
-        browser = with_cart(shop)
-        copy = Browser(shop, browser.cookies)
-        browser.cookies |= leftovers
+    returning = Browser(shop, {LOGIN: ended}, SCRIPT)
+    returning.retry(SET_CART)
+    del returning.cookies[RETRY]
+    for browser in (with_cart(shop), returning):
+        copy = Browser(shop, browser.cookies, SCRIPT)
         assert browser.run(("login", shop.user), GET_CART) == "tea"
         assert browser.cookies.keys() == {LOGIN} and browser.cookies[LOGIN] != copy.cookies[ANONYMOUS]
         assert copy.run(GET_CART) is None
-        copy.run(("set", "cart", "planted"))
+        copy.retry(("set", "cart", "planted"))
         assert browser.run(GET_CART) == "tea"
     browser = Browser(shop)
     browser.run(SET_CART, ("login", shop.user))
@@ -178,6 +191,47 @@ def late_save_fails_and_restores_nothing(shop: Shop) -> None:
         response = browser.ask(data_request(GET_CART, ("revoke", session_id), ("set", "cart", "late"))).expect(401)
         assert not any(cookie.value for cookie in response.cookies), response
         assert not shop.is_active(session_id) and browser.run(GET_CART) is None
+
+
+@row("sessions")
+def overtaken_write_fails_but_nobody_is_stuck(shop: Shop) -> None:
+    logout, login = data_request(("logout",), ("set", "flash", "Goodbye")), data_request(("login", shop.user))
+    changes = (None, logout), (None, login), (shop.user, logout), (shop.user, login), (shop.user, "POST /factor")
+    for user, change in changes:
+        browser = with_cart(shop, user)
+        late = Browser(shop, browser.cookies, SCRIPT)
+        browser.ask(change).expect(200)
+        late.retry(("set", "cart", "late"))
+        assert late.run(GET_CART) == "late"
+        assert browser.run(GET_CART) == (None if change == logout else "tea")
+        shop.revoke()
+
+
+@row("sessions")
+def only_a_prompt_navigation_needs_no_retry(shop: Shop) -> None:
+    revoked, unknown = shop.start().token, f"cft_{secrets.token_urlsafe(32)}"
+    shop.revoke()
+    Browser(shop, {LOGIN: revoked}, NAVIGATION).ask(data_request(SET_CART)).expect(401)
+    for name, token, method in ((LOGIN, revoked, "GET"), (LOGIN, unknown, "POST"), (ANONYMOUS, unknown, "POST")):
+        headers = Browser(shop, {name: token}, NAVIGATION).headers
+        shop.ask(data_request(("wait", 600), SET_CART, method=method), headers).expect(401)
+
+        def is_saved(method: str = method, headers: Headers = headers) -> bool:
+            return shop.ask(data_request(SET_CART, method=method), headers).status == 200
+
+        until("a navigation is fast enough", is_saved)
+
+
+@row("sessions")
+def next_user_inherits_no_leftover_session(shop: Shop) -> None:
+    leftover = with_cart(shop)
+    browser = Browser(shop, {**leftover.cookies, LOGIN: shop.start().token})
+    shop.revoke()
+    browser.ask("GET /me").expect(401)
+    assert browser.run(GET_CART) is None
+    browser.ask(data_request(("set", "cart", "late"))).expect(401)
+    assert browser.run(("login", f"{shop.user}-next"), GET_CART) is None
+    assert leftover.run(GET_CART) is None
 
 
 @row("sessions")

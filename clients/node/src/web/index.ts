@@ -5,6 +5,7 @@ export type { LoginOptions, SessionChanges } from "./session.js";
 export type { SessionData, SessionValues } from "./data/session-data.js";
 export { CrossSiteRequest, problem } from "../problem.js";
 export type { Answer } from "../problem.js";
+export { returnPath } from "./return-path.js";
 export { devicesPage } from "./devices-page.js";
 export type { DevicesOptions } from "./devices-page.js";
 export type { Device } from "./devices.js";

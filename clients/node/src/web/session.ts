@@ -87,6 +87,7 @@ export class RequestSession {
   #inFlight: InFlightRequest | null = null;
   #ended: AbortController | null = null;
   #store: DataStore | null = null;
+  #adaptError: ((error: CurfewError) => CurfewError) | null = null;
 
   /** Obtain instances from `Sessions` instead of calling this constructor. */
   constructor(services: Services, request: WebRequest, cookies: CookieState, { login, rejection, presented }: Identity) {
@@ -365,6 +366,11 @@ export class RequestSession {
     this.#isLongLived = true;
   }
 
+  /** @internal Lets an adapter replace the errors that the handler receives. */
+  adaptErrors(adapt: (error: CurfewError) => CurfewError): void {
+    this.#adaptError = adapt;
+  }
+
   /** @internal Keeps `jwt` current until `endHandler` is called. */
   beginHandler(): void {
     this.#inFlight ??= this.#services.checker.track(this.#login);
@@ -446,7 +452,7 @@ export class RequestSession {
   }
 
   get #dataStore(): DataStore {
-    return (this.#store ??= new DataStore(this.#services, this.#request, this.#cookies, () => this.#login?.credential ?? null));
+    return (this.#store ??= new DataStore(this.#services, this.#request, this.#cookies, this.#rejection, () => this.#login?.credential ?? null));
   }
 
   /** Whether someone else is logged in, including a staff member who is impersonating this user. */
@@ -568,7 +574,7 @@ export class RequestSession {
 
   #recordError(error: unknown): unknown {
     if (!(error instanceof CurfewError)) return error;
-    this.#error = toUserError(error);
+    this.#error = toUserError(this.#adaptError?.(error) ?? error);
     return this.#error;
   }
 }

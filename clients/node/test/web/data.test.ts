@@ -2,7 +2,7 @@
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { type RequestSession, Sessions } from "../../src/web/index.js";
+import { type RequestSession, returnPath, Sessions } from "../../src/web/index.js";
 
 declare module "../../src/web/index.js" {
   interface SessionValues {
@@ -69,4 +69,17 @@ test("a long-lived connection sees later changes", async () => {
   assert.equal(await connection.data.get("cart"), undefined);
   await (await open(headers)).data.set("cart", ["tea"]);
   assert.deepEqual(await connection.data.get("cart"), ["tea"]);
+});
+
+test("oversized data has its own error in new and existing sessions", async () => {
+  for (const { data } of [await open(), await open(cluster.login("ada").headers)]) {
+    await assert.rejects(data.set("note", "x".repeat(70_000)), { code: "session_data_too_large" });
+  }
+});
+
+test("a return path stays on the site", () => {
+  for (const value of [undefined, ["/a"], "https://a.example", "//a.example", "/\\a.example", "/\t/a.example", "/.//a.example", "/\ud800"]) {
+    assert.equal(returnPath(value), "/");
+  }
+  assert.equal(returnPath("/thé?from=//a%20b"), "/th%C3%A9?from=//a%20b");
 });

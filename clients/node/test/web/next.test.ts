@@ -58,6 +58,16 @@ export default async function Page() {
   return <form action={login}>{"user:" + (await curfew()).userId}</form>;
 }`;
 
+const LEAVE_PAGE = `import { curfew } from "curfew/next";
+async function leave() {
+  "use server";
+  await (await curfew()).logoutEverywhere();
+  await (await curfew()).data.set("flash", "Goodbye");
+}
+export default async function Page() {
+  return <form action={leave}>{"flash:" + await (await curfew()).data.get("flash")}</form>;
+}`;
+
 const INSTRUMENTATION = `import { configure } from "curfew/next";
 export const register = () => configure({ cookie: "sid", feed: process.env.FEED !== "off" });`;
 
@@ -74,9 +84,11 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     await writeFile(join(FOLDER, "app/devices/route.js"), DEVICES);
     await mkdir(join(FOLDER, "app/plain"));
     await writeFile(join(FOLDER, "app/plain/route.js"), UNWRAPPED_ROUTE);
+    await mkdir(join(FOLDER, "app/guard"));
+    await writeFile(join(FOLDER, "app/guard/route.js"), 'import { protect } from "curfew/next";\nexport const POST = protect();');
     await mkdir(join(FOLDER, "app/odd"));
     await writeFile(join(FOLDER, "app/odd/route.js"), UNAWAITED_ROUTE);
-    for (const [name, page] of Object.entries({ repeated: REPEATED_PAGE, cart: CART_PAGE, brief: BRIEF_LOGIN_PAGE })) {
+    for (const [name, page] of Object.entries({ repeated: REPEATED_PAGE, cart: CART_PAGE, brief: BRIEF_LOGIN_PAGE, leave: LEAVE_PAGE })) {
       await mkdir(join(FOLDER, "app", name));
       await writeFile(join(FOLDER, "app", name, "page.js"), page);
     }
@@ -135,6 +147,21 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     await cluster.revoke({ user_id: "ada" });
     const { status, headers, text } = await browser.post("/account", { origin: browser.origin, "next-action": action }, "[]");
     assert.deepEqual([status, headers["x-action-redirect"], headers.location, text], [401, `${browser.origin}/;replace`, undefined, ""]);
+  });
+
+  test("an unguarded action can set a flash message at logout, and redirects after a revocation", async () => {
+    await submitForm("/");
+    assert.match((await submitForm("/leave")).text, /flash:Goodbye</);
+    await submitForm("/");
+    const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/leave")).text)?.[1] ?? "";
+    await cluster.revoke({ user_id: "ada" });
+    const { headers } = await browser.post("/leave", { origin: browser.origin, "next-action": action }, "[]");
+    assert.equal(headers["x-action-redirect"], "/;replace");
+  });
+
+  test("without a login page, the guard sends a server action to the home page", async () => {
+    const { headers } = await browser.post("/guard", { origin: browser.origin, "next-action": "0".repeat(42) }, "[]");
+    assert.equal(headers["x-action-redirect"], `${browser.origin}/;replace`);
   });
 
   test("without the feed, each page makes one node request", async (t) => {

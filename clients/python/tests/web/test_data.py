@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import pytest
 from django.core.exceptions import SynchronousOnlyOperation
 
-from curfew import LoginRequired
+from curfew import LoginRequired, RequestRefused
 from curfew.django import DjangoSession
-from curfew.web import LoginState, Web, WebRequest
+from curfew.web import LoginState, Web, WebRequest, return_path
 
 if TYPE_CHECKING:
     from cluster import Cluster
@@ -42,6 +42,7 @@ def test_parallel_writes_in_one_request_share_a_session(cluster: Cluster) -> Non
 
     asyncio.run(write())
     assert [session.data.get(key, "missing") for key in "abcd"] == ["a", "b", "c", "missing"]
+    web.nodes.close()
 
 
 def test_mistakes_that_would_lose_a_value_raise(session: DjangoSession) -> None:
@@ -83,3 +84,20 @@ def test_data_passes_neither_into_nor_out_of_an_impersonation(session: DjangoSes
     session.data.set("cart", ["milk"])
     session.login("ada")
     assert session.data.get("cart") is None
+
+
+def test_return_path_stays_on_the_site() -> None:
+    for value in (None, "https://a.example", "//a.example", "/\\a.example", "/\t/a.example", "/.//a.example"):
+        assert return_path(value) == "/"
+    assert return_path("/thé?from=//a%20b") == "/th%C3%A9?from=//a%20b"
+
+
+def test_oversized_data_has_its_own_error_in_new_and_existing_sessions(cluster: Cluster) -> None:
+    web = Web(nodes=cluster.urls, api_key=cluster.key, feed=False)
+    session = open_session(web)
+    for _ in range(2):
+        with pytest.raises(RequestRefused) as raised:
+            session.data.set("note", "x" * 70_000)
+        assert raised.value.code == "session_data_too_large"
+        session.data.set("note", "x")
+    web.nodes.close()

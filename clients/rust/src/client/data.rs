@@ -67,7 +67,7 @@ impl Client {
             {
                 Ok(false)
             }
-            Err(error) => Err(error),
+            Err(error) => Err(error.into_save_error()),
         }
     }
 }

@@ -6,7 +6,15 @@ use super::session::{Context, DataState};
 use crate::client::Secret;
 use crate::client::data::{Entries, Snapshot, encode};
 use crate::{Error, Login, Revoke, lock};
-use serde_json::json;
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use curfew_verifier::Refused;
+use serde_json::{Value, json};
+
+/// The attribute that records which login cookie the browser had when the session started.
+const LOGIN_ATTRIBUTE: &str = "login_cookie_hash";
+const PROMPT_NAVIGATION_MS: u64 = 500;
 
 impl Context {
     /// Returns `None` unless the request has an active anonymous session of this application.
@@ -33,8 +41,51 @@ impl Context {
         if snapshot.session.user_id.is_some() || !self.checker.audience().is_none_or(has_audience) {
             return Ok(None);
         }
+        let recorded = snapshot
+            .session
+            .attributes
+            .get(LOGIN_ATTRIBUTE)
+            .and_then(Value::as_str);
+        if self
+            .login_token(state)
+            .is_some_and(|login| recorded != Some(&hash(login)))
+        {
+            state.leftover_token = Some(token.to_owned());
+            return Ok(None);
+        }
         state.anonymous_token = Some(token.to_owned());
         Ok(Some(snapshot))
+    }
+
+    fn login_token(&self, state: &DataState) -> Option<&str> {
+        let &(_, token) = self.cookies.find(&self.request).first()?;
+        (!state.ignores_request).then_some(token)
+    }
+
+    /// Fails if a login, logout, or step-up may have overtaken this request. Nodes can't tell a
+    /// replaced token from an old one, so a retry must show that the browser still has it.
+    fn ensure_cookies_are_current(&self, data: &DataState) -> Result<(), Error> {
+        let request = &self.request;
+        let login = self.login_token(data);
+        let anonymous = self.cookies.find_anonymous(request).map(|(_, token)| token);
+        let mut state = lock(&self.state);
+        let has_code = |code| matches!(&state.user, Some(Err(error)) if error.code() == code);
+        let is_new_visitor =
+            anonymous.is_none() && (login.is_none() || has_code("session_expired"));
+        let is_prompt_navigation = request.header("sec-fetch-mode") == Some("navigate")
+            && (request.is_safe || !has_code("session_revoked"))
+            && self.checker.boot_ms() <= self.started_ms + PROMPT_NAVIGATION_MS;
+        let marker = hash(&format!(
+            "{};{}",
+            login.unwrap_or_default(),
+            anonymous.unwrap_or_default()
+        ));
+        let is_retry = request.cookies().any(|(_, value)| value == marker);
+        if data.ignores_request || is_new_visitor || is_prompt_navigation || is_retry {
+            return Ok(());
+        }
+        state.anonymous_cookie = Some(self.cookies.issue_retry(request, &marker));
+        Err(Refused::Revoked.into())
     }
 
     pub(super) async fn start_anonymous(
@@ -43,9 +94,18 @@ impl Context {
         entries: &Entries,
     ) -> Result<(), Error> {
         self.ensure_cookie_is_writable()?;
+        self.ensure_cookies_are_current(state)?;
         let mut body = json!({"data": encode(entries)});
+        if let Some(login) = self.login_token(state) {
+            body["attributes"] = json!({LOGIN_ATTRIBUTE: hash(login)});
+        }
         self.add_audience(&mut body);
-        let response = self.checker.client.start(Login(body)).await?;
+        let response = self
+            .checker
+            .client
+            .start(Login(body))
+            .await
+            .map_err(Error::into_save_error)?;
         // The next request would ignore a session with a different audience, and lose the data.
         let audience = &response.session.audience;
         if self
@@ -74,7 +134,7 @@ impl Context {
         state: &mut DataState,
         reason: &str,
     ) -> Result<(), Error> {
-        if let Some(token) = &state.anonymous_token {
+        for token in state.anonymous_token.iter().chain(&state.leftover_token) {
             self.checker
                 .client
                 .revoke(Revoke::token(token).reason(reason))
@@ -87,4 +147,8 @@ impl Context {
         lock(&self.state).anonymous_cookie = self.cookies.delete_anonymous(&self.request);
         Ok(())
     }
+}
+
+fn hash(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
 }

@@ -216,6 +216,14 @@ impl CookiePolicy {
         ))
     }
 
+    /// Returns a `Set-Cookie` value that lets the browser retry a rejected data write.
+    pub(super) fn issue_retry(&self, request: &Request, marker: &str) -> String {
+        const MAX_AGE_SECONDS: i64 = 3600;
+        let name = self.name(self.environment(request) == Environment::Development);
+        let name = format!("{name}{ANONYMOUS_SUFFIX}-retry");
+        self.format(request, &name, marker, Some(MAX_AGE_SECONDS))
+    }
+
     pub(super) fn issued_count(&self) -> u64 {
         self.issued.load(Ordering::Relaxed)
     }

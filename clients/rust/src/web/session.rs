@@ -39,7 +39,7 @@ pub(super) struct Context {
     pub(super) cookies: Arc<CookiePolicy>,
     pub(super) request: Request,
     pub(super) initial_issued_count: u64,
-    started_ms: u64,
+    pub(super) started_ms: u64,
     pub(super) state: Mutex<State>,
     site: Option<Arc<Site>>,
     data: OnceLock<Box<AsyncMutex<DataState>>>,
@@ -68,6 +68,8 @@ pub(super) struct DataState {
     pub(super) entries: Option<Entries>,
     /// The token of an anonymous session that was active during this request.
     pub(super) anonymous_token: Option<String>,
+    /// The token of an anonymous session that is unusable because a login came after it.
+    pub(super) leftover_token: Option<String>,
     /// Whether a login or logout has superseded the credentials in the request.
     pub(super) ignores_request: bool,
 }
@@ -274,6 +276,10 @@ impl Context {
 
     /// Whether the browser cannot have a newer cookie than the one whose session has ended.
     async fn may_delete_cookie(&self, error: &Error) -> bool {
+        // The login cookie keeps the next user from inheriting a leftover anonymous session.
+        if self.cookies.find_anonymous(&self.request).is_some() {
+            return false;
+        }
         // Unlike a navigation, a script's request may run concurrently with a login.
         let is_navigation = self.request.header("sec-fetch-site").is_none()
             || self.request.header("sec-fetch-mode") == Some("navigate");

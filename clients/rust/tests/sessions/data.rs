@@ -67,6 +67,8 @@ async fn failed_writes_change_and_reveal_nothing() {
         let error = data.update("state", |_: &mut u8| {}).await.unwrap_err();
         assert_eq!(error.code(), "session_data_invalid");
         assert!(!error.to_string().contains("secret"));
+        let error = data.set("state", "x".repeat(70_000)).await.unwrap_err();
+        assert_eq!(error.code(), "session_data_too_large");
         fake.set_available(false);
         assert_eq!(data.set("state", "new").await.unwrap_err().status(), 503);
         fake.set_available(true);

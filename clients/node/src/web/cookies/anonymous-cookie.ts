@@ -33,6 +33,12 @@ export class AnonymousCookie {
     this.#send(name === undefined ? this.#cookie.create(this.#request, token, session) : this.#cookie.replace(this.#request, name, token, session));
   }
 
+  /** Uses a separate cookie, so that a late response replaces no token. */
+  allowRetry(marker: string): void {
+    this.change = this.#cookie.createRetry(this.#request, marker);
+    this.#response.setCookie?.(this.change);
+  }
+
   remove(): void {
     if (this.#current !== undefined) this.#send(this.#cookie.remove(this.#request, this.#current.name));
   }

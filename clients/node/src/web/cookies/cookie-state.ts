@@ -61,6 +61,11 @@ export class CookieState {
     return this.#anonymous?.change ?? null;
   }
 
+  /** How long ago the request arrived. */
+  get ageMs(): number {
+    return performance.now() - this.#openedMs;
+  }
+
   get hasBegun(): boolean {
     return this.#hasBegun || this.#response.hasBegun();
   }
@@ -72,7 +77,8 @@ export class CookieState {
   }
 
   markSessionEnded(): void {
-    this.#endedMs = performance.now();
+    // The login cookie keeps the next user from inheriting a leftover anonymous session.
+    if (this.anonymous.token === undefined) this.#endedMs = performance.now();
   }
 
   /** Throws if the headers have been sent. Call it before changing the session. */

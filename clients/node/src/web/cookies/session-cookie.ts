@@ -23,6 +23,7 @@ export interface FoundCookie {
 }
 
 const COOKIES_MAX = 4;
+const RETRY_MAX_AGE_SECONDS = 3600;
 
 /** Appended to the session cookie's name to form the refresh cookie's name. */
 export const REFRESH_SUFFIX = "-refresh";
@@ -90,6 +91,12 @@ export class SessionCookie {
     // Browsers that block third-party cookies accept only a partitioned cookie in response to another site's script.
     const isThirdParty = cookie.sameSite === "none" && request.header("sec-fetch-site") === "cross-site" && request.header("sec-fetch-mode") === "cors";
     return isThirdParty ? this.replace(request, this.#partitioned(name), token, session) : cookie;
+  }
+
+  /** Returns the cookie that lets the browser retry a rejected data write. */
+  createRetry(request: WebRequest, marker: string): Cookie {
+    const name = this.#environment(request) === "development" ? this.#plainName : this.name;
+    return this.#build(request, `${name}-retry`, marker, RETRY_MAX_AGE_SECONDS);
   }
 
   /** Like `create`, but with a given name. */

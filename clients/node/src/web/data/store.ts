@@ -4,12 +4,16 @@ import { CurfewError, LoginRequired, Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { Credential } from "../identity/checker.js";
+import { cacheKey } from "../identity/jwt-cache.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
 
 const CONFLICT_TIMEOUT_MS = 10_000;
 const BACKOFF_MS = { min: 5, max: 250 };
+const PROMPT_NAVIGATION_MS = 500;
+/** The attribute that records which login cookie the browser had when an anonymous session started. */
+const LOGIN_ATTRIBUTE = "login_cookie_hash";
 
 /** The JSON text of an entry before and after a write. */
 interface Change {
@@ -23,15 +27,22 @@ export class DataStore {
   readonly #cookies: CookieState;
   readonly #currentLogin: () => Credential | null;
   readonly #isCrossSite: boolean;
+  readonly #request: WebRequest;
+  readonly #rejection: CurfewError | null;
+  /** The token in the request's login cookie, until this request logs in or out. */
+  #loginToken: string | undefined;
   #cache: { readonly credential: string | undefined; readonly entries: Entries } | null = null;
   /** The anonymous token that a node has accepted during this request. */
   #activeToken: string | null = null;
   #queue: Promise<unknown> = Promise.resolve();
 
-  constructor(services: Services, request: WebRequest, cookies: CookieState, currentLogin: () => Credential | null) {
+  constructor(services: Services, request: WebRequest, cookies: CookieState, rejection: CurfewError | null, currentLogin: () => Credential | null) {
     const { crossSite } = services;
     this.#services = services;
     this.#cookies = cookies;
+    this.#request = request;
+    this.#rejection = rejection;
+    this.#loginToken = cookies.found[0]?.token;
     this.#currentLogin = currentLogin;
     this.#isCrossSite = crossSite.isForged(request) ? !crossSite.isExempt(request) : crossSite.violatesLax(request);
   }
@@ -62,7 +73,7 @@ export class DataStore {
         const after = change(before);
         if (after === undefined) entries.delete(key);
         else entries.set(key, after);
-        if (after === before || (await this.#save(login, stored, Object.fromEntries(entries)))) {
+        if (after === before || (await this.#save(login, stored, Object.fromEntries(entries)).catch(throwSaveError))) {
           this.#cache = { credential: login?.value ?? this.#anonymousToken, entries };
           return { before, after };
         }
@@ -77,12 +88,14 @@ export class DataStore {
     return this.#enqueue(async (login) => {
       const token = this.#anonymousToken;
       // Nodes don't accept `visitor_token` together with `replaces_token`.
-      if (login === null && token !== undefined && !replacesSession) return { visitor_token: token };
+      const canMove = login === null && token !== undefined && !replacesSession;
+      if (canMove && this.#loginToken === undefined) return { visitor_token: token };
       const stored = await this.#fetch(login).catch((error: unknown) => {
         // A login requires neither a valid earlier session nor the `sessions:read` scope.
         if (error instanceof LoginRequired || hasCode(error, "insufficient_scope")) return null;
         throw error;
       });
+      if (canMove && stored !== null) return { visitor_token: token };
       return stored?.data == null ? {} : { data: stored.data };
     });
   }
@@ -91,6 +104,7 @@ export class DataStore {
   endAnonymousSession(reason: string, consumedToken?: string | null): Promise<void> {
     return this.#enqueue(async () => {
       const token = this.#anonymousToken;
+      this.#loginToken = undefined;
       if (token === undefined) return;
       if (token !== consumedToken) await this.#services.client.revoke({ session_token: token, reason });
       this.#cookies.anonymous.remove();
@@ -118,8 +132,10 @@ export class DataStore {
       const credential = login?.kind === "jwt" ? { session_jwt: value } : { session_token: value };
       const stored = await checker.breaker.run((options) => client.authenticate({ ...credential, with_data: true }, options));
       if (login !== null) return stored;
-      const { user_id, audience } = stored.session;
+      const { user_id, audience, attributes } = stored.session;
       if (user_id !== null || !audience.includes(loginDefaults.audience?.[0] ?? "curfew")) return null;
+      // A session from before the browser's latest login may contain that user's data.
+      if (this.#loginToken !== undefined && attributes[LOGIN_ATTRIBUTE] !== cacheKey(this.#loginToken)) return null;
       this.#activeToken = value;
       return stored;
     } catch (error) {
@@ -145,13 +161,31 @@ export class DataStore {
     }
   }
 
+  /**
+   * Throws if a login, logout, or step-up may have overtaken this request. Nodes can't tell a replaced token from an old
+   * one, so a retry must show that the browser still has it.
+   */
+  #requireCurrentCookies(): void {
+    const { header, method } = this.#request;
+    const code = this.#rejection?.code;
+    if (this.#anonymousToken === undefined && (this.#loginToken === undefined || code === "session_expired")) return;
+    const isPromptNavigation = header("sec-fetch-mode") === "navigate" && this.#cookies.ageMs <= PROMPT_NAVIGATION_MS;
+    if (isPromptNavigation && (method === "GET" || code !== "session_revoked")) return;
+    const marker = cacheKey(`${this.#loginToken ?? ""};${this.#anonymousToken ?? ""}`);
+    if (header("cookie")?.includes(marker) === true) return;
+    this.#cookies.anonymous.allowRetry(marker);
+    throw sessionEndedError();
+  }
+
   async #startAnonymousSession(data: object): Promise<void> {
     const { checker, client, loginDefaults } = this.#services;
     if (this.#isCrossSite) throw new CrossSiteRequest();
     if (this.#cookies.hasBegun) {
       throw new CurfewError("the response has already started, so the cookie cannot be set; store session data before you send anything", { code: "response_begun", status: 500 });
     }
-    const request = { ...loginDefaults, data: Buffer.from(JSON.stringify(data)).toString("base64") };
+    this.#requireCurrentCookies();
+    const attributes = this.#loginToken === undefined ? {} : { [LOGIN_ATTRIBUTE]: cacheKey(this.#loginToken) };
+    const request = { ...loginDefaults, attributes, data: Buffer.from(JSON.stringify(data)).toString("base64") };
     const { session, session_token } = await checker.breaker.runWrite((options) => client.start(request, options));
     checker.checkAudience(session.audience);
     this.#activeToken = session_token;
@@ -166,4 +200,10 @@ function hasCode(error: unknown, ...codes: string[]): boolean {
 
 function sessionEndedError(): LoginRequired {
   return new LoginRequired("the session has ended, so its data was not saved", { code: "session_revoked", status: 401 });
+}
+
+/** Nodes report oversized data differently for new and existing sessions. */
+function throwSaveError(error: unknown): never {
+  if (!(error instanceof CurfewError && (error.code === "body_too_large" || error.message.includes("session_data_max_bytes")))) throw error;
+  throw new CurfewError("the session's data is too large; store less, or raise session_data_max_bytes", { code: "session_data_too_large", status: 500, cause: error });
 }

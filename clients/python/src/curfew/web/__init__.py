@@ -2,10 +2,11 @@
 
 :mod:`curfew.asgi`, :mod:`curfew.fastapi`, :mod:`curfew.django` and :mod:`curfew.flask` are thin layers over it.
 
-Internal, except for :class:`AsyncSession`, :class:`Session`, their data classes, :class:`LoginOptions`, and
-:class:`WebOptions`.
+Internal, except for :class:`AsyncSession`, :class:`Session`, their data classes, :class:`LoginOptions`,
+:class:`WebOptions`, and :func:`return_path`.
 """
 
+from ._return_path import return_path
 from .answer import Answer, answer_to
 from .app import Web, WebOptions
 from .blocking import Session
@@ -26,4 +27,5 @@ __all__ = [
     "WebOptions",
     "WebRequest",
     "answer_to",
+    "return_path",
 ]

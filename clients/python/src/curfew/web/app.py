@@ -5,6 +5,7 @@ Internal, except for :class:`WebOptions`.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import logging
 import re
@@ -221,7 +222,8 @@ class Web(WebSettings):
                 state.tokens = {token: name, **state.tokens}
                 state.extended_cookie = functools.partial(self._extended_cookie, state.request, token, name)
                 return
-        if all_ended:
+        # The login cookie keeps the next user from inheriting a leftover anonymous session.
+        if all_ended and not dataclasses.replace(self.cookie, is_anonymous=True).found(state.request):
             self.delete_cookie(state)
             state.is_tidying = True
 

@@ -41,6 +41,8 @@ class DataState:
     cookie_name: str | None
     was_active: bool = False
     """Whether a node has accepted the anonymous token during this request."""
+    login_token: str | None = None
+    """The token in the request's login cookie, until this request logs in or out."""
     set_cookie: str | None = None
     cache: tuple[str | None, dict[str, str]] | None = None
     """The session whose data was last read or written, and its entries."""

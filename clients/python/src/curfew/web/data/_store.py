@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import dataclasses
+import hashlib
 import random
 import time
 from typing import TYPE_CHECKING, Any
@@ -17,7 +18,7 @@ from ..state import DataState
 from ._entries import decode_entries, encode_value
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Callable, Iterator
 
     from ...types import SessionAnswer
     from ..app import Web
@@ -28,6 +29,10 @@ if TYPE_CHECKING:
 CONFLICT_TIMEOUT_SECONDS = 10.0
 BACKOFF_MIN_SECONDS = 0.005
 BACKOFF_MAX_SECONDS = 0.25
+PROMPT_NAVIGATION_SECONDS = 0.5
+RETRY_MAX_AGE_SECONDS = 3600
+LOGIN_ATTRIBUTE = "login_cookie_hash"
+"""The attribute that records which login cookie the browser had when an anonymous session started."""
 
 
 class DataStore:
@@ -41,6 +46,7 @@ class DataStore:
         self._is_cross_site = web.is_forged(state.request) or web.cookie.is_beyond_lax(state.request)
         if state.data is None:
             state.data = DataState(*next(iter(self._cookie.found(state.request).items()), (None, None)))
+            state.data.login_token = next(iter(state.tokens), None)
         self._data = state.data
 
     @property
@@ -70,7 +76,9 @@ class DataStore:
                 after = change(before)
                 if after is not None:
                     entries[key] = after
-                if after == before or await self._save(identity, stored, entries):
+                with _report_oversized_data():
+                    is_saved = after == before or await self._save(identity, stored, entries)
+                if is_saved:
                     self._data.cache = (self._owner(identity), entries)
                     return before, after
                 await self._nodes.sleep(random.uniform(0, backoff))
@@ -96,6 +104,7 @@ class DataStore:
     async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
         """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""
         async with self._exclusive():
+            self._data.login_token = None
             if (token := self._anonymous_token) is None:
                 return
             if token != consumed_token:
@@ -156,6 +165,10 @@ class DataStore:
         if identity is None:
             if stored["session"]["user_id"] is not None or self._web.audience not in stored["session"]["audience"]:
                 return None
+            # A session from before the browser's latest login may contain that user's data.
+            login_token = self._data.login_token
+            if login_token and stored["session"]["attributes"].get(LOGIN_ATTRIBUTE) != _hash(login_token):
+                return None
             self._data.was_active = True
         return stored
 
@@ -177,6 +190,25 @@ class DataStore:
             raise
         return True
 
+    def _require_current_cookies(self) -> None:
+        """Raises if a login, logout, or step-up may have overtaken this request.
+
+        Nodes can't tell a replaced token from an old one, so a retry must show that the browser still has it.
+        """
+        request, data = self.state.request, self._data
+        code = self.state.refused.code if self.state.refused else None
+        if data.anonymous_token is None and (data.login_token is None or code == "session_expired"):
+            return
+        is_navigation = request.header("sec-fetch-mode") == "navigate"
+        is_prompt = time.monotonic() - self.state.arrived_at <= PROMPT_NAVIGATION_SECONDS
+        if is_navigation and is_prompt and (request.is_safe or code != "session_revoked"):
+            return
+        marker = _hash(f"{data.login_token or ''};{data.anonymous_token or ''}")
+        if marker not in (request.header("cookie") or ""):
+            # Use a separate cookie, so that a late response replaces no token.
+            data.set_cookie = self._cookie.set(request, marker, RETRY_MAX_AGE_SECONDS).replace("=", "-retry=", 1)
+            raise _session_ended_error()
+
     async def _start_anonymous_session(self, entries: dict[str, str]) -> None:
         request = self.state.request
         if self._is_cross_site:
@@ -184,7 +216,12 @@ class DataStore:
         # The response to a WebSocket handshake sets no cookies.
         if self.state.has_begun or (request.header("upgrade") or "").lower() == "websocket":
             raise RuntimeError("this response can no longer set a cookie; store session data earlier")
-        fields = {"audience": [self._web.audience], "data": base64.b64encode(encode_value(entries).encode()).decode()}
+        self._require_current_cookies()
+        fields = {
+            "audience": [self._web.audience],
+            "attributes": {LOGIN_ATTRIBUTE: _hash(self._data.login_token)} if self._data.login_token else {},
+            "data": base64.b64encode(encode_value(entries).encode()).decode(),
+        }
         async with self._web.identifier.breaker.guard_write(self._nodes.sleep):
             started = await self._nodes.send(calls.start(None, fields))
         data = self._data
@@ -192,6 +229,22 @@ class DataStore:
         data.was_active = True
         # Keep the name of an ended session's cookie, which would otherwise hide the new one.
         data.set_cookie = self._cookie.set(request, token, max_age_of(started["session"]), data.cookie_name)
+
+
+def _hash(text: str) -> str:
+    return base64.urlsafe_b64encode(hashlib.sha256(text.encode()).digest()).decode().rstrip("=")
+
+
+@contextlib.contextmanager
+def _report_oversized_data() -> Iterator[None]:
+    """Nodes report oversized data differently for new and existing sessions."""
+    try:
+        yield
+    except RequestRefused as error:
+        if error.code != "body_too_large" and "session_data_max_bytes" not in str(error):
+            raise
+        message = "the session's data is too large; store less, or raise session_data_max_bytes"
+        raise RequestRefused(message, code="session_data_too_large", status=500) from error
 
 
 def _conflict_error() -> Unavailable:
