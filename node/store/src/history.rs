@@ -32,6 +32,9 @@ pub struct DiskHistory {
     /// `restore --replace`. This node fences their members even if they have a majority.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<ClusterId>,
+    /// Other ancestors that this node has found serving. It never fences their members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub yields_to: Vec<ClusterId>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -218,6 +218,7 @@ pub struct DiskHistory {
     pub contradiction: Option<String>,
     pub disputed_by: BTreeMap<NodeId, u64>,
     pub replaces: Vec<ClusterId>,
+    pub yields_to: Vec<ClusterId>,
 }
 
 #[derive(Clone)]

@@ -63,15 +63,14 @@ fn clones_stop_and_production_keeps_serving() {
     }
 }
 
-#[test]
-fn restore_on_one_machine_does_not_fence_the_majority() {
-    let cluster = launch("restore_beside_majority");
+/// Replaces the data of machine 3 with a restored backup, and leaves that machine stopped.
+fn restore_on_one_machine(cluster: &TestCluster) {
     let backup = cluster.scratch_path("backup");
     cluster.run_command(&["backup", "--out", &backup]);
     cluster.kill(3);
     cluster.wipe(3);
-    let [config, data_dir] =
-        [cluster.config_file(3), cluster.data_dir(3)].map(|path| path.to_str().unwrap());
+    let [config, data_dir] = [cluster.config_file(3), cluster.data_dir(3)]
+        .map(|path| path.to_str().expect("a UTF-8 path"));
     cluster.run_command(&[
         "restore",
         &backup,
@@ -81,12 +80,43 @@ fn restore_on_one_machine_does_not_fence_the_majority() {
         data_dir,
     ]);
     cluster.wait_fresh(&[1, 2]);
-    cluster.start(3);
-    wait_until_stopped_as_copy(&cluster, 3);
-    wait_for_finding(&cluster, 1, "other_cluster_runs");
+}
 
-    (1..=2).for_each(|id| cluster.kill(id));
+fn assert_majority_survives_a_restart(cluster: &TestCluster) {
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.start(3);
+    wait_for("machine 3 has started", || cluster.status(3));
     (1..=2).for_each(|id| cluster.start(id));
     cluster.wait_fresh(&[1, 2]);
     cluster.client("test").start_with_retry(2, "ada");
+}
+
+#[test]
+fn restored_node_stops_beside_a_live_majority() {
+    let cluster = launch("restore_beside_majority");
+    restore_on_one_machine(&cluster);
+    cluster.start(3);
+    wait_until_stopped_as_copy(&cluster, 3);
+    wait_for_finding(&cluster, 1, "copy_refused");
+    assert_majority_survives_a_restart(&cluster);
+}
+
+#[test]
+fn restored_node_that_has_served_never_fences_a_live_majority() {
+    let cluster = TestCluster::launch("late_restore_beside_majority", 3);
+    restore_on_one_machine(&cluster);
+    cluster.isolate(3);
+    cluster.start(3);
+    cluster.wait_fresh(&[3]);
+    cluster.kill(3);
+    cluster.heal();
+    cluster.start(3);
+    wait_for_finding(&cluster, 1, "other_cluster_runs");
+    wait_for("machine 3 yields", || {
+        cluster
+            .log(3)
+            .contains("which is still running")
+            .then_some(())
+    });
+    assert_majority_survives_a_restart(&cluster);
 }

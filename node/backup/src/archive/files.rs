@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 const HEAD_FILE: &str = "head";
 const FENCE_MARKER_FILE: &str = "replaced";
+const COPY_MARKER_FILE: &str = "copied";
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 /// A callback that writes a file's contents.
@@ -96,6 +97,7 @@ enum Manifest {
     Replaced {
         by: ClusterId,
     },
+    Copied,
 }
 
 /// The point in the cluster's history where the archive ends, according to one file.
@@ -318,11 +320,25 @@ impl Archive {
         )
     }
 
+    /// Tells the archive's cluster that a copy of it was started. `head` is its latest header.
+    pub(crate) fn mark_copied(&self, head: &BackupHeader) -> Result<(), ArchiveError> {
+        let header = self.new_header(None, head.history_point(), head.at);
+        self.write(COPY_MARKER_FILE, &header, &Manifest::Copied, io::empty())
+    }
+
+    /// Returns when [`Self::mark_copied`] was last called, if the marker is readable.
+    pub(crate) fn copied_at(&self) -> Option<Timestamp> {
+        let (header, manifest, _) = self.open(COPY_MARKER_FILE).ok()?;
+        matches!(manifest, Manifest::Copied).then_some(header.at)
+    }
+
     /// Deletes the archive, except for the `replaced` marker. `head` is deleted last, so that a
     /// restore can detect an interrupted deletion.
     pub fn delete(&self) -> Result<(), ArchiveError> {
         let mut names: Vec<_> = self.list()?.into_iter().map(|(name, _)| name).collect();
-        names.retain(|name| ArchiveFile::parse_including_temp(name).is_some());
+        names.retain(|name| {
+            name == COPY_MARKER_FILE || ArchiveFile::parse_including_temp(name).is_some()
+        });
         names.push(HEAD_FILE.to_owned());
         names.iter().try_for_each(|name| self.remove(name))
     }

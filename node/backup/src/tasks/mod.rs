@@ -2,6 +2,7 @@
 
 mod archive_task;
 mod blocking;
+mod copy_marker;
 mod history;
 mod ownership;
 mod schedule;
@@ -134,6 +135,7 @@ impl BackupTasks {
             check_interval_ms,
         };
         let archive = open_archive(files, path, (id, node), secrets.clone());
+        let copies = copy_marker::run(cluster, archive.clone());
         let archiver = Archiver::new(archive, settings, cluster.view().clone(), changes);
         let archive_task = self
             .0
@@ -149,7 +151,7 @@ impl BackupTasks {
                 )
                 .await;
         };
-        tokio::join!(watcher.run(id), archive_task.run(), backups);
+        tokio::join!(watcher.run(id), archive_task.run(), backups, copies);
     }
 }
 

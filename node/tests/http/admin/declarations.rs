@@ -68,6 +68,7 @@ fn caller_cannot_gain_scopes() {
             "api-keys/stronger",
             json!({"scopes": ["admin:read"], "key": secret("takeover")}),
         ),
+        ("policy", json!({"voters": 1})),
         ("applications/unearned", json!({})),
         ("webhooks/unearned", json!({"url": "http://127.0.0.1:1"})),
     ] {
@@ -177,4 +178,21 @@ fn configuration_is_validated_as_a_whole_and_written_once() {
     );
     apply_with("/webhooks/crm/secret", json!(secret("next"))).expect(200, "");
     node.post(APPLY, &valid).expect(409, "conflict");
+}
+
+#[test]
+fn expiring_key_cannot_extend_itself() {
+    let key = secret("temporary");
+    let declare = |caller: &str, expires_at: Option<&str>| {
+        let body = json!({"key": key, "scopes": ["admin:write"], "expires_at": expires_at});
+        node().request_as(caller, "PUT", "/admin/v1/api-keys/temporary", Some(&body))
+    };
+    let now = curfew_platform::clock::Clock::system().wall_ms();
+    let [soon, later] =
+        [1, 2].map(|hours| curfew_model::domain::Timestamp(now + hours * 3_600_000).to_string());
+    declare(ROOT_KEY, Some(&soon)).expect(200, "");
+    declare(&key, None).expect(400, "invalid_field");
+    declare(&key, Some(&later)).expect(400, "invalid_field");
+    declare(&key, Some(&soon)).expect(200, "");
+    declare(ROOT_KEY, None).expect(200, "");
 }

@@ -39,6 +39,9 @@ fn copy_of_an_idle_node_never_writes_to_its_archive() {
     let copy = LocalNode::spawn(&destination.dir, "copy", &settings);
     copy.node.wait_for_stderr("this node has stopped serving");
     assert_fenced(&copy, &ada, "copy");
+    test_support::wait_until("the original reports the copy", || {
+        old.finding("copy_refused").is_some()
+    });
     copy.node.terminate();
     let [bob, _] = old.root().create_session("bob");
     destination.wait_until_archived(&old, 2);

@@ -55,6 +55,23 @@ impl Cluster {
         self.0.local.consistency.fence(Fence::Copied);
     }
 
+    /// Whether this node has stopped because it is a copy, or because it lacks archived changes.
+    #[must_use]
+    pub fn may_be_copy(&self) -> bool {
+        matches!(
+            self.0.local.consistency.current_fence(),
+            Some(Fence::Copied | Fence::RolledBack(_))
+        )
+    }
+
+    /// Records that a copy of this cluster was started.
+    pub fn record_copy(&self, description: String) {
+        self.0
+            .local
+            .holders
+            .record_refused_copy(description, self.0.local.clock.boot());
+    }
+
     /// Describes the copy of a running member that this node recently refused, if any.
     #[must_use]
     pub fn refused_copy(&self) -> Option<String> {

@@ -483,7 +483,9 @@ mod tests {
         })
         .await;
         let (_, id) = change_membership(|| member.cluster.admit(3, "tests".to_owned())).await;
-        let admission = empty.cluster.wait_for_admission().await;
+        let Restart::Admitted(admission) = empty.cluster.wait_for_restart().await else {
+            panic!("the node was not admitted");
+        };
         assert_eq!(
             (admission.node_id, id, admission.members),
             (2, 2, vec![member.peer.clone()]),

@@ -19,10 +19,12 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::admission";
 
-/// The most that one check adds to a voter's absence, so that a pause of the leader doesn't count.
+/// The most that one check adds to a member's absence, so that a pause of the leader doesn't count.
 const ABSENCE_STEP_MAX_MS: u64 = 1_000;
 /// An invited learner is removed if its replication makes no progress for this long.
 const NO_PROGRESS_MAX_MS: u64 = 300_000;
+/// With an intended number of voters, an unreachable spare is removed sooner, but not before this.
+const SPARE_ABSENCE_MIN_MS: u64 = 60_000;
 
 /// Each learner's matched index, and when it last changed.
 #[derive(Default)]
@@ -140,18 +142,16 @@ impl MemberRepair {
             .filter(|_| self.local.is_leader())?;
         let states = self.monitor.member_states();
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
-        let unreachable: Vec<_> = voters
-            .iter()
-            .filter(|id| !is_reachable(&states, **id))
-            .collect();
-        if unreachable.len() * 2 >= voters.len() {
+        let unreachable = voters.iter().filter(|id| !is_reachable(&states, **id));
+        if unreachable.count() * 2 >= voters.len() {
             return None;
         }
         let is_receiving_snapshot = |id| self.local.snapshot_receivers.contains(id, now);
-        for id in unreachable
-            .into_iter()
-            .filter(|id| !is_receiving_snapshot(**id))
-        {
+        let members = states
+            .iter()
+            .filter(|state| !state.reachable)
+            .map(|state| &state.node_id);
+        for id in members.filter(|id| !is_receiving_snapshot(**id)) {
             let ms = absent_ms
                 .get(id)
                 .map_or(0, |ms| ms + elapsed_ms.min(ABSENCE_STEP_MAX_MS));
@@ -159,6 +159,10 @@ impl MemberRepair {
         }
 
         self.progress = progress;
+        let policy = self.local.view.read().policy().clone();
+        let spare_wait_ms = policy.replace_after_ms.max(SPARE_ABSENCE_MIN_MS);
+        let is_gone =
+            |id| policy.voters.is_some() && self.absent_ms.get(&id) >= Some(&spare_wait_ms);
         let last_index = matched_index(&states, self.local.node_id());
         let mut spares = Vec::new();
         for (&id, member) in membership.nodes() {
@@ -172,20 +176,22 @@ impl MemberRepair {
                 self.progress.0.remove(&id);
                 spares.push((id, member.promotion));
             } else if member.promotion == Promotion::WhenCaughtUp
-                && self
-                    .progress
-                    .is_stuck(id, matched, is_receiving_snapshot(id), now)
+                && (is_gone(id)
+                    || self
+                        .progress
+                        .is_stuck(id, matched, is_receiving_snapshot(id), now))
             {
                 self.progress.0.remove(&id);
                 return Some(Step::Evict(id, None));
             }
         }
-        let state = self.local.view.read();
+        let mut absent_ms = self.absent_ms.clone();
+        absent_ms.retain(|id, _| voters.contains(id));
         let roster = Roster {
             voters: voters.len(),
-            intended_voters: state.policy().voters.map(|count| count as usize),
-            absent_ms: self.absent_ms.clone(),
-            replace_after_ms: state.policy().replace_after_ms,
+            intended_voters: policy.voters.map(|count| count as usize),
+            absent_ms,
+            replace_after_ms: policy.replace_after_ms,
             spares,
         };
         // The voters of a joint membership are not the final ones.

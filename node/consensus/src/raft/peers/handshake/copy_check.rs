@@ -1,6 +1,7 @@
 //! The handshake step that keeps a copy from displacing its original while that is alive (G1). A
 //! copy is a cloned data directory, or a cluster that was restored without `--replace`.
 
+use crate::machine;
 use crate::raft::peers::holders::Claim;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::{FramedStream, HandshakeResult, Hello};
@@ -9,6 +10,9 @@ use curfew_model::domain::{ClusterId, Fence};
 /// How long after its first start a restored node stops if it meets its original. Later, it may
 /// have revocations of its own, so both clusters keep running and report each other.
 const NEW_RESTORE_MS: u64 = 60_000;
+
+/// A stopped copy's rejection. It names no node, because the copy has the ID of a healthy one.
+pub(super) const STOPPED_COPY: &str = "the node at this address is a copy and has stopped serving: on that machine, move the data directory aside and join as a new node";
 
 /// Returns the rejection for a peer whose identity another process holds.
 pub(super) fn check_identity_is_free(
@@ -45,12 +49,35 @@ pub(super) fn check_identity_is_free(
     }
 }
 
-/// Returns the rejection for a live member of the `original` cluster, which must not be fenced
-/// unless an operator chose to replace it. Stops this node if it was only just restored.
-pub(super) fn yield_to_original(local: &LocalNode, original: ClusterId) -> Option<HandshakeResult> {
+/// Returns the rejection for a member of the `original` cluster if that must not be fenced, because
+/// it was found serving and no operator chose to replace it. Stops this node if it was only just
+/// restored.
+pub(super) async fn yield_to_original(
+    local: &LocalNode,
+    original: ClusterId,
+    is_serving: bool,
+) -> Option<HandshakeResult> {
     let history = local.store.history.read();
-    if !local.replaces(original) || history.replaces.contains(&original) {
+    if !local.replaces(original)
+        || history.replaces.contains(&original)
+        || local.consistency.stop_reason().is_some()
+    {
         return None;
+    }
+    if !history.yields_to.contains(&original) {
+        if !is_serving {
+            return None;
+        }
+        // Its members don't serve while they restart, and must not be fenced then either.
+        let file = local.store.history.clone();
+        let save = move || file.update(|history| history.yields_to.push(original));
+        if let Ok(Err(error)) = machine::spawn_blocking(save).await {
+            local.warn_throttled(
+                "",
+                &error.to_string(),
+                "the node cannot record that the old cluster is still serving",
+            );
+        }
     }
     let uptime_ms = local.clock.boot().ms_since(local.started_at);
     if history.starts.count <= 1 && uptime_ms < NEW_RESTORE_MS && local.members().len() == 1 {

@@ -50,8 +50,7 @@ impl<'a> DiskCheck<'a> {
             return Ok(None);
         };
         if local_hello.cluster != Some(cluster) {
-            let is_live = received.is_serving && local.consistency.stop_reason().is_none();
-            return Ok(is_live.then(|| yield_to_original(local, cluster)).flatten());
+            return Ok(yield_to_original(local, cluster, received.is_serving).await);
         }
         let rejection = check_identity_is_free(local, peer_hello, frames);
         if rejection.is_none() {

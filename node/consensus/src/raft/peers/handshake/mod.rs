@@ -17,6 +17,7 @@ use super::wire::{
     WireError, into_framed, receive, send, with_timeout,
 };
 use crate::machine::{self, TcpStream, lookup_host, prepare};
+use copy_check::STOPPED_COPY;
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_model::codec;
 use curfew_model::codec::TIMELINE_LEVEL;
@@ -219,7 +220,13 @@ async fn initiate(
         .round_trips
         .record_initial(peer_hello.node_id, round_trip_us);
     local.former_cluster.record_authenticated(&peer_hello);
-    local.record_peer_cluster(peer_hello.cluster, false);
+    // A node that has stopped serving lists no members.
+    local.record_peer_cluster(
+        peer_hello
+            .cluster
+            .filter(|_| !peer_hello.members.is_empty()),
+        false,
+    );
     let required_secrets = local_required_secrets(local);
     let tag = key.prove(&transcript.append_proof_input(INITIATOR_LABEL, &required_secrets));
     send(
@@ -294,6 +301,15 @@ fn handle_result(
         && let Some(successor) = peer.cluster
     {
         local.consistency.fence(Fence::Replaced(successor));
+    }
+    if let Some(member) = expected_id
+        .and_then(|id| local.member(id))
+        .filter(|_| reason == STOPPED_COPY)
+    {
+        local.holders.record_refused_copy(
+            format!("a copy was started at {}", member.peer),
+            local.clock.boot(),
+        );
     }
     if reason.contains(REMOVED_MARKER) {
         local.was_removed.store(true, Ordering::Relaxed);
@@ -391,6 +407,9 @@ async fn check_peer(
     peer_hello: &Hello,
     required_secrets: &RequiredSecrets,
 ) -> Result<(), String> {
+    if local.consistency.current_fence() == Some(Fence::Copied) {
+        return Err(STOPPED_COPY.to_owned());
+    }
     if let Some(reason) = local.consistency.stop_reason() {
         // The peer logs this message, so make clear which node "this node" refers to.
         return Err(format!(

@@ -121,6 +121,15 @@ pub(super) fn add_api_key(
     };
     check_can_grant(&plan.call.caller, ApiScopes::from_bits(old.scopes))?;
     require_unchanged("application", old.application == new.application)?;
+    let outlasts =
+        |limit: Option<_>| limit.is_some() && new.expires_at.is_none_or(|at| Some(at) > limit);
+    if outlasts(old.expires_at)
+        && outlasts(plan.call.caller.api_key().and_then(|key| key.expires_at))
+    {
+        return Err(Problem::invalid_field(
+            "expires_at: you cannot extend a key beyond the expiry of your own",
+        ));
+    }
     new.id = old.id;
     let is_rotated = new.hash != old.hash;
     let has_overlap = old

@@ -45,7 +45,7 @@ impl<'a> Plan<'a> {
     /// Must come first. The draft has no policy, so only the first write can find out that the
     /// cluster rejects it.
     pub(super) async fn add_policy(&mut self, body: JsonObject) -> Result<(), Problem> {
-        if let Some((command, changes)) = policy::plan_change(&self.call.shared, body).await? {
+        if let Some((command, changes)) = policy::plan_change(self.call, body).await? {
             self.commands.push(command);
             self.result.changes.insert(self.object.clone(), changes);
         }

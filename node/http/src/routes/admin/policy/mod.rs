@@ -19,6 +19,7 @@ use curfew_model::command::{
 use curfew_model::domain::{ActivePolicy, JwtTyp, LogIndex, Policy, SigningKeyRecord, Timestamp};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
+use curfew_service::scope::ApiScope;
 use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
@@ -100,7 +101,7 @@ impl WriteRequest for ChangePolicy {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         for _ in 0..ATTEMPTS_MAX {
             let current = PolicySnapshot::load(&call.shared)?;
-            let updated = current.with_change(&call.shared, &self.change, &self.expected)?;
+            let updated = current.with_change(call, &self.change, &self.expected)?;
             let changes = current.diff(&updated);
             let names = changes
                 .iter()
@@ -166,9 +167,10 @@ impl WriteRequest for ChangePolicy {
 /// Validates a declared policy. If it differs from the current one, returns the command that applies
 /// it and a description of each difference.
 pub(super) async fn plan_change(
-    shared: &ApiContext,
+    call: &Call,
     body: JsonObject,
 ) -> Result<Option<(Command, Vec<String>)>, Problem> {
+    let shared = &call.shared;
     let change = PolicyChange::parse(body)?;
     if change.dry_run || change.version.is_some() {
         return Err(Problem::invalid_field(
@@ -177,7 +179,7 @@ pub(super) async fn plan_change(
     }
     let current = PolicySnapshot::load(shared)?;
     let updated = current.with_change(
-        shared,
+        call,
         &change,
         &ExpectedVersions::only(current.active.version),
     )?;
@@ -230,7 +232,7 @@ impl PolicySnapshot {
     /// Checks the expected version and returns a validated copy with `change` applied.
     fn with_change(
         &self,
-        shared: &ApiContext,
+        call: &Call,
         change: &PolicyChange,
         expected: &ExpectedVersions,
     ) -> Result<Self, Problem> {
@@ -240,7 +242,11 @@ impl PolicySnapshot {
         if !expected.allows(*version) {
             return Err(problems::from_rejection(Rejection::PolicyChanged(*version)));
         }
-        let policy = Arc::new(change.apply_to(policy, &shared.settings.timing)?);
+        let repair_settings = (policy.voters, policy.replace_after_ms);
+        let policy = Arc::new(change.apply_to(policy, &call.shared.settings.timing)?);
+        if repair_settings != (policy.voters, policy.replace_after_ms) {
+            call.caller.require_scope(ApiScope::AdminMembers)?;
+        }
         Ok(Self {
             active: Arc::new(ActivePolicy {
                 policy,
