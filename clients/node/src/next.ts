@@ -139,13 +139,17 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
   return (request) =>
     sessions().fetch(
       request,
-      (session) => {
-        // Assume HTML, because the Next.js router fetches pages with other `Accept` values.
-        const rejection = owner().makeGuard(options)(session, "text/html");
+      async (session) => {
+        const isAction = request.method === "POST" && request.headers.has("next-action");
+        // The login page would look like a successful logout. Revoke the session first, or give a script a 401.
+        const mayBeLogout = !["GET", "HEAD", "OPTIONS"].includes(request.method) && session.hasRejectedCookie;
+        const leavesPage = isAction || (request.headers.get("sec-fetch-mode") ?? "navigate") === "navigate";
+        if (mayBeLogout && leavesPage) await session.revokeRejectedTokens();
+        // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
+        const rejection = owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
         // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;
-        const isAction = request.method === "POST" && request.headers.has("next-action");
         if (isAction && status === 401 && !session.hasUser) return redirectAction(request, "/");
         if (headers.location === undefined) return new Response(body, { status, headers });
         return isAction ? redirectAction(request, headers.location) : NextResponse.redirect(new URL(headers.location, request.url), status);

@@ -347,6 +347,17 @@ export class RequestSession {
     return this.#login !== null;
   }
 
+  /** @internal Whether the request has no user, but has a cookie that a step-up may have replaced. Forged requests don't count. */
+  get hasRejectedCookie(): boolean {
+    if (this.hasUser || this.#services.crossSite.isForged(this.#request)) return false;
+    return this.#presented.some(({ isCookie, state }) => isCookie && state === "rejected");
+  }
+
+  /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */
+  revokeRejectedTokens(): Promise<void> {
+    return this.#withErrorHandling(() => revokeRejected(this.#services, this.#presented));
+  }
+
   /**
    * @internal Keeps a long-lived connection's claims up to date. Calls `onEnd` when the session ends, or immediately if
    * it already has.

@@ -149,6 +149,28 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     assert.deepEqual([status, headers["x-action-redirect"], headers.location, text], [401, `${browser.origin}/;replace`, undefined, ""]);
   });
 
+  for (const hasJavaScript of [true, false]) {
+    test(`a guarded logout revokes a session whose cookie a step-up replaced, ${hasJavaScript ? "with" : "without"} JavaScript`, async () => {
+      await submitForm("/");
+      const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
+      const { session, session_token } = await cluster.client.start({ user_id: "ada" });
+      const changed = await cluster.client.change(session.session_id, { add_factor: { method: "otp" } });
+      const authenticate = (): Promise<unknown> => cluster.client.authenticate({ session_token: changed.session_token ?? "" });
+      browser.cookies.set("sid", session_token);
+      const script = { origin: browser.origin, "sec-fetch-mode": "cors" };
+      const logout = hasJavaScript ? { ...script, "next-action": action } : { ...script, "sec-fetch-mode": "navigate" };
+
+      assert.equal((await browser.get("/account")).headers.location, "/");
+      assert.equal((await browser.post("/account", script)).status, 401);
+      await browser.post("/account", { ...logout, origin: "https://evil.example" }, "[]");
+      await assert.doesNotReject(authenticate);
+
+      const { status, headers } = await browser.post("/account", logout, "[]");
+      assert.deepEqual([status, headers["x-action-redirect"] ?? headers.location], hasJavaScript ? [401, `${browser.origin}/;replace`] : [303, "/"]);
+      await assert.rejects(authenticate, { code: "session_revoked" });
+    });
+  }
+
   test("an unguarded action can set a flash message at logout, and redirects after a revocation", async () => {
     await submitForm("/");
     assert.match((await submitForm("/leave")).text, /flash:Goodbye</);
