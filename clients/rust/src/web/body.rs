@@ -39,6 +39,10 @@ impl BodyKind {
 }
 
 /// A response body that fails when the session ends, so that it doesn't appear complete.
+#[cfg_attr(
+    not(feature = "actix-web"),
+    allow(unreachable_pub, reason = "only the actix module exports it")
+)]
 pub struct WatchedBody<B> {
     pub(crate) inner: B,
     user: Option<User>,
