@@ -150,9 +150,9 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
         // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;
-        if (isAction && status === 401 && !session.hasUser) return redirectAction(request, "/");
-        if (headers.location === undefined) return new Response(body, { status, headers });
-        return isAction ? redirectAction(request, headers.location) : NextResponse.redirect(new URL(headers.location, request.url), status);
+        const location = (isAction || isFormAction(request)) && status === 401 && !session.hasUser ? "/" : headers.location;
+        if (location === undefined) return new Response(body, { status, headers });
+        return isAction ? redirectAction(request, location) : NextResponse.redirect(new URL(location, request.url), 303);
       },
       readForwarded(request.headers),
     );
@@ -165,6 +165,11 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
     return new Response(body, { status, headers });
   });
   return { GET: handler, POST: handler };
+}
+
+/** Without JavaScript, a browser submits a server action as a multipart form. */
+function isFormAction({ headers }: NextRequest): boolean {
+  return headers.get("sec-fetch-mode") === "navigate" && headers.get("content-type")?.startsWith("multipart/form-data") === true;
 }
 
 /** Makes the router navigate. The browser would follow an HTTP redirect itself and pass HTML to the router, which fails. */

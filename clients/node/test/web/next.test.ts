@@ -184,6 +184,8 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
   test("without a login page, the guard sends a server action to the home page", async () => {
     const { headers } = await browser.post("/guard", { origin: browser.origin, "next-action": "0".repeat(42) }, "[]");
     assert.equal(headers["x-action-redirect"], `${browser.origin}/;replace`);
+    const form = await browser.post("/guard", { origin: browser.origin, "sec-fetch-mode": "navigate", "content-type": "multipart/form-data" });
+    assert.deepEqual([form.status, new URL(form.headers.location ?? "", browser.origin).pathname], [303, "/"]);
   });
 
   test("without the feed, each page makes one node request", async (t) => {
