@@ -109,7 +109,12 @@ pub(super) async fn propose_random(node: Arc<Node>) {
     propose_opaque(&node, change).await;
 }
 
-pub(super) fn build_command(node: &Node, state: &State, policy: Policy) -> Command {
+pub(super) fn build_command(node: &Node, state: &State, mut policy: Policy) -> Command {
+    // Random policies must not undo the settings of the `Replacement` scenario.
+    if policy.voters.is_none() {
+        policy.voters = state.policy().voters;
+        policy.replace_after_ms = state.policy().replace_after_ms;
+    }
     Command::SetPolicy(SetPolicy {
         expected_version: state.active_policy().version,
         next: (policy.jwt_alg != state.policy().jwt_alg)
