@@ -205,3 +205,15 @@ fn empty_founders_form_no_cluster_beside_a_survivor() {
     cluster.kill(4);
     wait_for_reason("has survived");
 }
+
+#[test]
+fn node_that_joins_right_after_a_failure_is_a_replacement_by_default() {
+    let cluster = prepare("default_replacement", 1);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    cluster.run_command(&["policy", "set", "voters=null"]);
+    let dead = cluster.any_follower();
+    cluster.kill(dead);
+    cluster.start(4);
+    wait_for_members(&cluster, &cluster.running(), &[]);
+}

@@ -7,7 +7,9 @@
 
 use super::membership::MembershipManager;
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
-use crate::raft::cluster::monitor::{MemberMonitor, PROMOTE_LAG_MAX, is_reachable};
+use crate::raft::cluster::monitor::{
+    MemberMonitor, PROMOTE_LAG_MAX, UNREACHABLE_AFTER_MS, is_reachable,
+};
 use crate::raft::engine::types::{Member, Promotion};
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::MemberInfo;
@@ -100,6 +102,8 @@ pub(crate) struct MemberRepair {
     progress: LearnerProgress,
     absent_ms: BTreeMap<NodeId, u64>,
     checked_at: BootTime,
+    /// The log index of the membership, and when this leader first saw it.
+    last_change: (Option<LogIndex>, BootTime),
     /// The last change in the audit log, which a retry doesn't record again.
     audited: String,
 }
@@ -112,6 +116,7 @@ impl MemberRepair {
     ) -> Self {
         Self {
             checked_at: local.started_at,
+            last_change: (None, local.started_at),
             local,
             monitor,
             membership,
@@ -186,6 +191,17 @@ impl MemberRepair {
             }
         }
         let mut absent_ms = self.absent_ms.clone();
+        // A voter that stopped just before a node joined doesn't count as unreachable yet.
+        let change_index = membership.log_id().as_ref().map(|id| id.index());
+        if self.last_change.0 != change_index {
+            self.last_change = (change_index, now);
+        }
+        let detection_ms = 2 * UNREACHABLE_AFTER_MS + self.local.extra_timeout_ms();
+        if now.ms_since(self.last_change.1) < detection_ms {
+            for state in states.iter().filter(|state| state.matched < change_index) {
+                absent_ms.entry(state.node_id).or_default();
+            }
+        }
         absent_ms.retain(|id, _| voters.contains(id));
         let roster = Roster {
             voters: voters.len(),
