@@ -59,6 +59,7 @@ const NON_ENTRY_POINTS: &[&str] = &[
     "routes/checkup.rs",
     "routes/health.rs",
     "routes/openapi/",
+    "routes/scrape.rs",
     // Code shared by all routes.
     "listeners.rs",
     "request/",
@@ -69,6 +70,7 @@ const NON_ENTRY_POINTS: &[&str] = &[
     "routes/admin/backup.rs",
     "routes/admin/keys/ca.rs",
     "routes/admin/cluster.rs",
+    "routes/admin/declarations/",
     "routes/admin/export.rs",
     "routes/admin/fields.rs",
     "routes/admin/invitations.rs",
