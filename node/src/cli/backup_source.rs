@@ -8,7 +8,7 @@ use super::terminal::render::{self, escape_text};
 use curfew_backup::archive::GapPolicy;
 use curfew_backup::bucket::{ProgressReporter, S3Settings};
 use curfew_backup::destination::{
-    ActivityMonitor, BackupFiles, Destination, Inventory, StoredCluster,
+    ActivityMonitor, BackupFiles, Destination, Impact, Inventory, StoredCluster,
 };
 use curfew_backup::format::{Backup, BackupError, BackupKeySource};
 use curfew_backup::restore::RestorePoint;
@@ -93,12 +93,13 @@ impl<'a> BackupSource<'a> {
         &self,
         console: &mut Console<'_>,
         id: ClusterId,
+        impact: Impact,
         confirm: impl FnOnce(&mut Console<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         console.eprint(&format!(
             "checking that cluster {id} has stopped, which takes up to 15 seconds"
         ));
-        self.ensure_stopped(id)?;
+        self.ensure_stopped(id, impact)?;
         if self.select_cluster(Some(id))?.archived_at.is_none() {
             print_warnings(
                 console,
@@ -108,7 +109,7 @@ impl<'a> BackupSource<'a> {
             );
         }
         let confirmation = confirm(console)?;
-        self.ensure_stopped(id).map(|()| confirmation)
+        self.ensure_stopped(id, impact).map(|()| confirmation)
     }
 
     /// Returns whether this cluster's backups may be the only copy of the data. They are not if
@@ -135,8 +136,8 @@ impl<'a> BackupSource<'a> {
             .filter(move |other| other.id != id && !other.backups.is_empty())
     }
 
-    fn ensure_stopped(&self, id: ClusterId) -> Result<(), CliError> {
-        if self.activity.is_running(id)? {
+    fn ensure_stopped(&self, id: ClusterId, impact: Impact) -> Result<(), CliError> {
+        if self.activity.is_running(id, impact)? {
             return Err(CliError::Rejected(format!(
                 "cluster {id} is still writing to {}, so no changes were made. If you no longer need that cluster, stop its nodes first. To replace one of its machines, use `curfew cluster invite`. To test a backup, use `curfew restore --drill`",
                 self.destination.path.display()

@@ -9,8 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A running cluster writes to its destination within this time, even during a writer takeover.
-const QUIET_PERIOD: Duration = Duration::from_secs(15);
+const QUIET_PERIOD: Duration = Duration::from_secs(11);
+/// Allows for a slow upload after the takeover.
+const UPLOAD_MARGIN: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a command does to a cluster that it considers stopped.
+#[derive(Clone, Copy)]
+pub enum Impact {
+    /// The cluster is unaffected, and takes precedence if it turns out to be running.
+    Harmless,
+    /// The cluster is fenced or loses its backups.
+    Destructive,
+}
 
 /// A summary of a cluster's files, compared to detect writes. Even rewriting the same content
 /// changes the summary, because each header has a random salt.
@@ -25,6 +36,7 @@ pub struct ActivityMonitor {
     destination: Destination,
     initial: BTreeMap<ClusterId, ClusterFiles>,
     quiet_until: Deadline,
+    margin_until: Deadline,
 }
 
 impl ActivityMonitor {
@@ -37,13 +49,18 @@ impl ActivityMonitor {
             destination: destination.clone(),
             initial,
             quiet_until: Deadline::after(QUIET_PERIOD),
+            margin_until: Deadline::after(QUIET_PERIOD + UPLOAD_MARGIN),
         })
     }
 
     /// Waits long enough to tell whether a cluster has written anything since [`Self::start`].
-    pub fn is_running(&self, cluster: ClusterId) -> Result<bool, RestoreError> {
+    pub fn is_running(&self, cluster: ClusterId, impact: Impact) -> Result<bool, RestoreError> {
+        let deadline = match impact {
+            Impact::Harmless => self.quiet_until,
+            Impact::Destructive => self.margin_until,
+        };
         loop {
-            let is_last_check = self.quiet_until.has_passed();
+            let is_last_check = deadline.has_passed();
             let current = read_files(&self.destination, &self.destination.inventory()?, cluster)?;
             let has_written = self.initial.get(&cluster) != Some(&current);
             if has_written || is_last_check {

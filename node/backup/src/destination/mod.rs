@@ -8,7 +8,7 @@ pub(crate) mod revocation_log;
 mod stall;
 pub(crate) mod storage;
 
-pub use activity::ActivityMonitor;
+pub use activity::{ActivityMonitor, Impact};
 pub use directory::check_backup_directory;
 pub use files::{BackupFiles, PendingBackup};
 pub use inventory::{Destination, Inventory, StoredCluster};
