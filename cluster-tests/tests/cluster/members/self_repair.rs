@@ -120,10 +120,13 @@ fn cluster_follows_the_voters_file_after_losing_a_disk() {
     // Scripts written for earlier releases still run this.
     cluster.run_command(&["cluster", "admit", "2"]);
 
-    for _ in 0..2 {
+    for round in 0..2 {
         fs::write(&file, "\u{feff}5\r\n").unwrap();
         (4..=5).for_each(|machine| cluster.start(machine));
         wait_for_members(&cluster, &[1, 2, 3, 4, 5], &[]);
+        if round == 0 {
+            cluster.run_command(&["cluster", "admit", "5"]);
+        }
         fs::write(&file, "3").unwrap();
         (4..=5).for_each(|machine| cluster.kill(machine));
         wait_for_members(&cluster, &[1, 2, 3], &[]);
