@@ -93,10 +93,14 @@ impl Drop for ChildProcess {
     }
 }
 
+pub(crate) fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+}
+
 /// Skips the benchmark if `program` is not on `PATH`. `package` is its Debian package.
 pub(crate) fn require(program: &str, package: &str) -> Result<(), BenchError> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
+    if is_installed(program) {
         return Ok(());
     }
     Err(BenchError::Skipped(format!(

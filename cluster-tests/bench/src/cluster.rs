@@ -57,8 +57,12 @@ impl BenchCluster {
         api_address(self, self.wait_leader())
     }
 
-    pub(crate) fn follower_api(&self) -> SocketAddr {
-        api_address(self, self.any_follower())
+    /// Returns the IDs of the running nodes, starting with the leader.
+    pub(crate) fn leader_first(&self) -> Vec<u64> {
+        let leader = self.wait_leader();
+        let mut ids = self.running();
+        ids.sort_by_key(|id| *id != leader);
+        ids
     }
 
     pub(crate) fn url(&self, id: u64) -> String {

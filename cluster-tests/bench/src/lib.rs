@@ -4,7 +4,7 @@
 //! - `benchmarks` contains the measurements, `rounds` alternates between Curfew and the peer, and
 //!   `report` builds the table.
 //! - `cluster` starts Curfew, and `peers` starts the other software.
-//! - `wrk`, `session_store`, and `parallel` send requests.
+//! - `load`, `session_store`, and `parallel` send requests. `throughput` adds the servers' CPU time.
 //! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers for the failover
 //!   benchmark.
 //! - `child_process` manages processes. [`machine`] reads system statistics.
@@ -17,6 +17,7 @@ mod benchmarks;
 mod child_process;
 pub(crate) mod cluster;
 pub mod fleet;
+mod load;
 pub mod machine;
 mod options;
 mod parallel;
@@ -32,8 +33,8 @@ mod rounds;
 mod session_store;
 pub mod soak;
 pub(crate) mod stats;
+mod throughput;
 pub mod watchdog;
-mod wrk;
 
 pub use benchmarks::measure;
 pub use options::BenchOptions;

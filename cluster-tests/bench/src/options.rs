@@ -17,6 +17,7 @@ pub(crate) enum Benchmark {
     Strict,
     Login,
     Revocation,
+    Watch,
     Verifiers,
     Provider,
     Store,

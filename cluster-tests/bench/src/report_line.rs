@@ -20,6 +20,8 @@ pub(crate) struct ReportLine {
     what: String,
     unit: Unit,
     curfew: Summary,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cpu_us_per_operation: Option<Summary>,
     peer: Option<PeerResult>,
 }
 
@@ -27,6 +29,8 @@ pub(crate) struct ReportLine {
 struct PeerResult {
     name: &'static str,
     figure: Summary,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cpu_us_per_operation: Option<Summary>,
     /// Curfew's result divided by the peer's. Computed per round, so that changes in machine speed
     /// cancel out.
     ratio: Summary,
@@ -38,6 +42,7 @@ impl ReportLine {
             what: label.into(),
             unit,
             curfew: summarize(rounds),
+            cpu_us_per_operation: None,
             peer: None,
         }
     }
@@ -49,8 +54,18 @@ impl ReportLine {
         self.peer = Some(PeerResult {
             name,
             figure: summarize(rounds),
+            cpu_us_per_operation: None,
             ratio,
         });
+        self
+    }
+
+    /// Adds the servers' CPU time per operation for the same rounds.
+    pub(crate) fn with_cpu(mut self, curfew_us: Vec<f64>, peer_us: Vec<f64>) -> Self {
+        self.cpu_us_per_operation = Summary::from_values(curfew_us);
+        if let Some(peer) = &mut self.peer {
+            peer.cpu_us_per_operation = Summary::from_values(peer_us);
+        }
         self
     }
 
@@ -72,8 +87,15 @@ impl ReportLine {
                 let round = rounds[(rounds.len() - 1) / 2];
                 let median = ratios[round];
                 let name = peer.name;
-                let curfew = unit.format(self.curfew.rounds[round]);
-                let value = unit.format(peer.figure.rounds[round]);
+                let cell = |figure: &Summary, cpu: Option<&Summary>| {
+                    let figure = unit.format(figure.rounds[round]);
+                    match cpu {
+                        Some(cpu) => format!("{figure} ({:.1} µs CPU)", cpu.rounds[round]),
+                        None => figure,
+                    }
+                };
+                let curfew = cell(&self.curfew, self.cpu_us_per_operation.as_ref());
+                let value = cell(&peer.figure, peer.cpu_us_per_operation.as_ref());
                 format!(
                     "| {label} | {curfew} | {name}: {value} | {median:.2} ({min:.2} to {max:.2}) |"
                 )
@@ -120,6 +142,20 @@ mod tests {
             line.to_markdown(),
             "| Logins | 9,000/s | etcd: 3,000/s | 3.00 (1.00 to 8.00) |"
         );
+    }
+
+    #[test]
+    fn cpu_time_comes_from_the_round_that_is_shown() {
+        let line = ReportLine::new("Logins", Unit::PerSecond, vec![1.0, 8.0, 3.0])
+            .with_peer("etcd", vec![1.0; 3])
+            .with_cpu(vec![10.0, 20.0, 30.0], vec![40.0, 50.0, 60.0]);
+        assert_eq!(
+            line.to_markdown(),
+            "| Logins | 3/s (30.0 µs CPU) | etcd: 1/s (60.0 µs CPU) | 3.00 (1.00 to 8.00) |"
+        );
+        let json = serde_json::to_value(line).unwrap();
+        assert_eq!(json["cpu_us_per_operation"]["median"], 20.0);
+        assert_eq!(json["peer"]["cpu_us_per_operation"]["median"], 50.0);
     }
 
     #[test]

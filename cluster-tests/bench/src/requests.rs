@@ -56,6 +56,12 @@ impl NodeApi<'_> {
         encode_post(self.address, route, Some(self.key), &body.to_string())
     }
 
+    pub(crate) fn build_idempotent_request(self, route: &str, body: &Value, key: &str) -> Vec<u8> {
+        String::from_utf8_lossy(&self.build_request(route, body))
+            .replacen("\r\n", &format!("\r\nIdempotency-Key: {key}\r\n"), 1)
+            .into_bytes()
+    }
+
     /// Starts one session for each of `count` users, and returns an evenly spaced sample.
     pub(crate) fn start_sessions(
         self,

@@ -61,10 +61,7 @@ pub(crate) fn run(
         .args(["--seconds", &seconds.to_string()])
         .args(["--rate", &PER_SECOND.to_string()]);
     // The command sends its revocations to the first node.
-    let leader = nodes.wait_leader();
-    let mut ids = nodes.running();
-    ids.sort_by_key(|id| *id != leader);
-    for id in ids {
+    for id in nodes.leader_first() {
         command.args(["--node", &nodes.url(id)]);
     }
     ChildProcess::start("curfew-bench", &options.dir, &mut command)?

@@ -6,6 +6,7 @@ use super::progress::ProgressPrinter;
 use super::report_line::{ReportLine, Unit};
 use super::stats::Summary;
 use crate::machine::procfs::wait_until_idle;
+use crate::throughput::{CpuMeter, Load, Throughput};
 use cluster_tests::clock::now_us;
 
 const WARM_UP_SECONDS: u64 = 1;
@@ -53,6 +54,20 @@ impl Bench<'_> {
         }
     }
 
+    /// Like [`Self::alternate`], but also measures CPU time. `servers` lists Curfew's processes and
+    /// then the peer's.
+    pub(crate) fn alternate_load<L: Load>(
+        &self,
+        peer_name: &'static str,
+        servers: &[Vec<u32>; 2],
+        mut run: impl FnMut(Trial) -> Result<L, BenchError>,
+    ) -> Result<Rounds<Throughput<L>>, BenchError> {
+        self.alternate(peer_name, &servers.concat(), |trial| {
+            let meter = CpuMeter::start(&servers[trial.side as usize])?;
+            meter.finish(run(trial)?)
+        })
+    }
+
     /// Measures the two sides alternately, waiting for `pids` to become idle before each trial.
     pub(crate) fn alternate<T>(
         &self,
@@ -67,7 +82,7 @@ impl Bench<'_> {
         for round in 0..=self.options.rounds() {
             let seconds = match round {
                 0 => WARM_UP_SECONDS,
-                _ => self.options.size(4, 1),
+                _ => self.options.size(3, 1),
             };
             for (side, name, results) in [
                 (Side::Curfew, "Curfew", &mut curfew),
@@ -96,7 +111,33 @@ impl Bench<'_> {
     }
 }
 
+impl<L: Load> Rounds<Throughput<L>> {
+    pub(crate) fn throughput_line(&self, label: &str) -> ReportLine {
+        let cpu = |trials: &[Throughput<L>]| {
+            trials
+                .iter()
+                .map(|trial| trial.cpu_us_per_operation)
+                .collect()
+        };
+        self.line(label, Unit::PerSecond, |trial| trial.load.per_second())
+            .with_cpu(cpu(&self.curfew), cpu(&self.peer))
+    }
+}
+
 impl<T> Rounds<T> {
+    pub(crate) fn new(peer_name: &'static str) -> Self {
+        Self {
+            peer_name,
+            curfew: Vec::new(),
+            peer: Vec::new(),
+        }
+    }
+
+    pub(crate) fn push(&mut self, curfew: T, peer: T) {
+        self.curfew.push(curfew);
+        self.peer.push(peer);
+    }
+
     pub(crate) fn line(&self, label: &str, unit: Unit, metric: impl Fn(&T) -> f64) -> ReportLine {
         let values = |results: &[T]| results.iter().map(&metric).collect();
         ReportLine::new(label, unit, values(&self.curfew))

@@ -3,6 +3,7 @@
 use super::child_process::ChildProcess;
 use super::rounds::{Side, Trial, median_ms};
 use super::{BenchError, parallel};
+use crate::throughput::Completed;
 use cluster_tests::clock::now_us;
 use cluster_tests::redis_client::{RedisClient, RedisReply};
 use std::net::SocketAddr;
@@ -10,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use test_support::redis::encode;
 
 pub(crate) const DATA_BYTES: usize = 500;
 /// redis-benchmark replaces this with a random 12-digit number.
@@ -67,19 +69,18 @@ impl SessionStore<'_> {
     pub(crate) fn write(self, trial: Trial, clients: u64) -> Result<u64, BenchError> {
         let writes = AtomicU64::new(0);
         let start_us = now_us();
+        let wait = encode(&["WAIT", "1", "0"]);
         let write_loop = |mut client: RedisClient| {
             while now_us() - start_us < trial.seconds * 1_000_000 {
                 let index = writes.fetch_add(1, Ordering::Relaxed);
                 let key = session_key(&format!("{:012}", index * STRIDE % self.sessions));
-                client.send(&[
-                    "SET",
-                    &key,
-                    &self.session_data(&format!("{}.{index}", trial.round)),
-                ])?;
+                let data = self.session_data(&format!("{}.{index}", trial.round));
+                let mut pipeline = encode(&["SET", &key, &data]);
                 let waits_for_replica = trial.side == Side::Peer;
                 if waits_for_replica {
-                    client.send(&["WAIT", "1", "0"])?;
+                    pipeline.extend_from_slice(&wait);
                 }
+                client.send_raw(&pipeline);
                 let reply = client.receive()?;
                 if !matches!(reply, RedisReply::Simple(_)) {
                     return Err(BenchError::failed(format!("SET returned {reply:?}")));
@@ -94,15 +95,14 @@ impl SessionStore<'_> {
         Ok(writes.into_inner())
     }
 
-    /// Runs a command with redis-benchmark, and returns requests per second. Fails on any error
-    /// reply.
+    /// Runs a command with redis-benchmark. Fails on any error reply.
     pub(crate) fn benchmark(
         self,
         dir: &Path,
         clients: u64,
         requests: u64,
         args: &[&str],
-    ) -> Result<f64, BenchError> {
+    ) -> Result<Completed, BenchError> {
         let mut command = Command::new("redis-benchmark");
         command
             .args(["-h", &self.address.ip().to_string()])
@@ -111,8 +111,12 @@ impl SessionStore<'_> {
             .args(["-r", &self.sessions.to_string(), "--csv"])
             .args(args);
         let benchmark = ChildProcess::start("redis-benchmark", dir, &mut command)?;
-        parse_throughput(&benchmark.wait_for_output(BENCHMARK_TIMEOUT)?)
-            .ok_or(BenchError::failed("redis-benchmark printed no rate"))
+        let per_second = parse_throughput(&benchmark.wait_for_output(BENCHMARK_TIMEOUT)?)
+            .ok_or(BenchError::failed("redis-benchmark printed no rate"))?;
+        Ok(Completed {
+            operations: requests,
+            ms: requests as f64 * 1_000.0 / per_second,
+        })
     }
 
     pub(crate) fn session_data(self, number: &str) -> String {

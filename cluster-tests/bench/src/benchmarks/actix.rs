@@ -4,10 +4,10 @@
 use super::CLIENTS;
 use super::web_application::Application;
 use crate::cluster::BenchCluster;
+use crate::load::wrk::Wrk;
 use crate::peers::redis::Redis;
-use crate::report_line::{ReportLine, Unit};
+use crate::report_line::ReportLine;
 use crate::rounds::{Bench, Side};
-use crate::wrk::{Wrk, WrkResult};
 use crate::{BenchError, child_process};
 use cluster_tests::binary::{clear_curfew_env, target_dir};
 use std::path::PathBuf;
@@ -37,11 +37,15 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     let requests = with_curfew.requests("/me");
 
     let compare = |label: &str, peer_name, peer: &Application, peer_requests: &[Vec<u8>]| {
-        let rounds = bench.alternate(peer_name, &nodes.pids(), |trial| match trial.side {
+        let servers = [
+            [nodes.pids(), vec![with_curfew.process.pid()]].concat(),
+            vec![peer.process.pid(), redis.process.pid()],
+        ];
+        let rounds = bench.alternate_load(peer_name, &servers, |trial| match trial.side {
             Side::Curfew => wrk.run(trial, with_curfew.address, &requests),
             Side::Peer => wrk.run(trial, peer.address, peer_requests),
         })?;
-        Ok::<_, BenchError>(rounds.line(label, Unit::PerSecond, WrkResult::per_second))
+        Ok::<_, BenchError>(rounds.throughput_line(label))
     };
     let label = format!("actix-web: pages for logged-in users, {CLIENTS} clients");
     Ok(vec![

@@ -5,12 +5,13 @@ use super::etcd_comparison::LOGIN_CLIENTS;
 use crate::BenchError;
 use crate::child_process::{self, ChildProcess};
 use crate::cluster::BenchCluster;
+use crate::load::wrk::{UNIQUE, Wrk};
 use crate::progress::format_thousands;
 use crate::report_line::{ReportLine, Unit};
 use crate::requests::{NodeApi, START};
 use crate::rounds::{Bench, Side, Trial, ms_since};
 use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, session_key};
-use crate::wrk::{UNIQUE, Wrk, WrkResult};
+use crate::throughput::Load as _;
 use cluster_tests::binary::clear_curfew_env;
 use cluster_tests::clock::now_us;
 use cluster_tests::conditions::wait_for;
@@ -31,7 +32,7 @@ pub(super) fn measure_archive(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
         BenchCluster::launch_with_backups(bench.options, 3, &new_destination(bench, "archive")?),
         BenchCluster::launch_with_redis(bench.options, 3),
     ];
-    let pids: Vec<_> = clusters.iter().flat_map(BenchCluster::pids).collect();
+    let servers = clusters.each_ref().map(BenchCluster::pids);
     let store = |side: Side| {
         let nodes = &clusters[side as usize];
         let address = nodes.redis(nodes.any_follower());
@@ -49,36 +50,35 @@ pub(super) fn measure_archive(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
     // Random digits keep the values from compressing unrealistically well.
     let data = store(Side::Curfew).session_data(&RANDOM.repeat(DATA_BYTES / RANDOM.len() - 1));
     let mut rate = 5_000.0;
-    let saves = bench.alternate(PEER, &pids, |trial| {
+    let saves = bench.alternate_load(PEER, &servers, |trial| {
         let requests = rate as u64 * trial.seconds * DURATION_FACTOR;
-        rate = store(trial.side).benchmark(
+        let completed = store(trial.side).benchmark(
             &bench.options.dir,
             CLIENTS,
             requests,
             &["SET", &session_key(RANDOM), &data],
         )?;
-        Ok(rate)
+        rate = completed.per_second();
+        Ok(completed)
     })?;
-    let logins = bench.alternate(PEER, &pids, |trial| {
+    let logins = bench.alternate_load(PEER, &servers, |trial| {
         let api = leader_api(&clusters[trial.side as usize]);
         let body = json!({"user_id": format!("user-{}-{UNIQUE}", trial.round)});
+        // The key is as long as the UUIDs that the SDKs send.
+        let idempotency_key = format!("{:024}{UNIQUE}", trial.round);
         let seconds = trial.seconds * DURATION_FACTOR;
         wrk.run(
             Trial { seconds, ..trial },
             api.address,
-            &[api.build_request(START, &body)],
+            &[api.build_idempotent_request(START, &body, &idempotency_key)],
         )
     })?;
     let label = format!(
         "Three nodes with a backup directory: saves of {DATA_BYTES} bytes, {CLIENTS} clients"
     );
     Ok(vec![
-        saves.line(&label, Unit::PerSecond, |rate| *rate),
-        logins.line(
-            &format!("The same nodes: logins, {LOGIN_CLIENTS} clients"),
-            Unit::PerSecond,
-            WrkResult::per_second,
-        ),
+        saves.throughput_line(&label),
+        logins.throughput_line(&format!("The same nodes: logins, {LOGIN_CLIENTS} clients")),
     ])
 }
 

@@ -1,15 +1,15 @@
 //! Measures an Express application with Passport that stores its sessions through a follower in a
-//! three-node cluster. The peer is the same application on one Redis server that syncs every write.
+//! three-node cluster. The peer is the same application on one Redis server that syncs every save.
 
 use super::CLIENTS;
 use super::web_application::Application;
 use crate::BenchError;
-use crate::child_process::{self, ChildProcess};
+use crate::child_process;
 use crate::cluster::BenchCluster;
+use crate::load::wrk::Wrk;
 use crate::peers::redis::Redis;
-use crate::report_line::{ReportLine, Unit};
+use crate::report_line::ReportLine;
 use crate::rounds::Bench;
-use crate::wrk::{Wrk, WrkResult};
 use std::path::Path;
 use std::process::Command;
 
@@ -37,22 +37,23 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         start(nodes.redis(nodes.any_follower()))?,
         start(redis.address)?,
     ];
-    let processes = [
-        &redis.process,
-        &applications[0].process,
-        &applications[1].process,
+    let servers = [
+        [nodes.pids(), vec![applications[0].process.pid()]].concat(),
+        vec![redis.process.pid(), applications[1].process.pid()],
     ];
-    let pids = [nodes.pids(), processes.map(ChildProcess::pid).to_vec()].concat();
 
     let measure_page = |path, label| {
-        let rounds = bench.alternate("one Redis", &pids, |trial| {
+        let rounds = bench.alternate_load("one Redis", &servers, |trial| {
             let application = &applications[trial.side as usize];
             wrk.run(trial, application.address, &application.requests(path))
         })?;
-        Ok::<_, BenchError>(rounds.line(label, Unit::PerSecond, WrkResult::per_second))
+        Ok::<_, BenchError>(rounds.throughput_line(label))
     };
     let label = format!("Express: pages that read their session, {CLIENTS} clients");
+    // These pages extend their session's expiration, for which Curfew rarely waits on a disk.
+    redis.set_appendfsync(nodes.root_key(), "everysec")?;
     let reads = measure_page("/account", &label)?;
+    redis.set_appendfsync(nodes.root_key(), "always")?;
     wrk.run(
         bench.sustained_trial(),
         applications[0].address,

@@ -22,7 +22,6 @@ use super::progress::ProgressPrinter;
 use super::report::{BenchReport, BenchmarkResult};
 use super::report_line::ReportLine;
 use super::rounds::Bench;
-use super::wrk::Wrk;
 use super::{BenchError, machine};
 use crate::machine::procfs::CpuTicks;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -85,8 +84,7 @@ fn run_benchmark(
     rustix::fs::sync();
     match benchmark {
         Benchmark::Authenticate => {
-            let wrk = Wrk::new(&bench.options.dir, CLIENTS)?;
-            authenticate::measure(bench, &wrk, get_or_start_node(bench, populated_node)?)
+            authenticate::measure(bench, get_or_start_node(bench, populated_node)?)
         }
         Benchmark::Restart => {
             capacity::measure_restart(bench, get_or_start_node(bench, populated_node)?)
@@ -98,6 +96,7 @@ fn run_benchmark(
         Benchmark::Strict => etcd_comparison::measure_strict_reads(bench),
         Benchmark::Login => etcd_comparison::measure_login(bench),
         Benchmark::Revocation => etcd_comparison::measure_revocation(bench),
+        Benchmark::Watch => etcd_comparison::measure_watch(bench),
         Benchmark::Verifiers => verifiers::measure(bench),
         Benchmark::Provider => provider::measure(bench),
         Benchmark::Store => store::measure(bench),

@@ -1,7 +1,7 @@
 //! Compares a refresh that does not rotate with an `authenticate` by session token, on one node.
 //!
 //! Both routes reuse a JWT for half of its lifetime. To make every request sign a new JWT, each
-//! trial waits that long and then uses each session once.
+//! trial waits until its sessions have been unused for that long, and then uses each one once.
 
 use crate::cluster::BenchCluster;
 use crate::progress::format_thousands;
@@ -10,6 +10,7 @@ use crate::requests::{
     AUTHENTICATE, NodeApi, REFRESH, START, backdate_token, send_checked, send_with_retry,
 };
 use crate::rounds::{Bench, Side, ms_since};
+use crate::throughput::{Completed, CpuMeter, Throughput};
 use crate::{BenchError, parallel};
 use cluster_tests::clock::{now_us, sleep};
 use cluster_tests::load::raw_http::RawConnection;
@@ -18,9 +19,11 @@ use std::time::Duration;
 
 /// The shortest lifetime that the policy allows.
 const JWT_TTL_SECONDS: u64 = 10;
+/// Half of that lifetime, plus a margin.
+const JWT_REUSE_TIME: Duration = Duration::from_millis(JWT_TTL_SECONDS * 500 + 250);
 
 struct TrialResult {
-    per_second: f64,
+    throughput: Throughput,
     log_entries: f64,
 }
 
@@ -41,8 +44,11 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         .collect();
 
     let mut log_entries = Vec::new();
+    let mut last_used_us = [now_us(); 2];
     let rounds = bench.alternate("authenticate", &nodes.pids(), |trial| {
-        sleep(Duration::from_secs(JWT_TTL_SECONDS / 2));
+        let last_used_us = &mut last_used_us[trial.side as usize];
+        let unused_for = Duration::from_micros(now_us() - *last_used_us);
+        sleep(JWT_REUSE_TIME.saturating_sub(unused_for));
         let result = match trial.side {
             Side::Curfew => send_once(&nodes, api, &refreshes)?,
             Side::Peer => send_once(&nodes, api, &authentications)?,
@@ -50,7 +56,8 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         if trial.side == Side::Curfew && trial.round > 0 {
             log_entries.push(result.log_entries);
         }
-        Ok(result.per_second)
+        *last_used_us = now_us();
+        Ok(result.throughput)
     })?;
     let throughput = "Refresh without rotation: one node, a new JWT for every request";
     let entries = format!(
@@ -58,7 +65,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         format_thousands(count)
     );
     Ok(vec![
-        rounds.line(throughput, Unit::PerSecond, |rate| *rate),
+        rounds.throughput_line(throughput),
         ReportLine::new(entries, Unit::Count, log_entries),
     ])
 }
@@ -99,9 +106,13 @@ fn send_once(
     let count = requests.len() as u64;
     let signed_before = signatures();
     let index_before = log_index()?;
+    let meter = CpuMeter::start(&nodes.pids())?;
     let start_us = now_us();
     parallel::send(count, || RawConnection::open(api.address), send)?;
-    let elapsed_ms = ms_since(start_us);
+    let throughput = meter.finish(Completed {
+        operations: count,
+        ms: ms_since(start_us),
+    })?;
     let signed = (signatures() - signed_before) as u64;
     if signed != count {
         return Err(BenchError::failed(format!(
@@ -109,7 +120,7 @@ fn send_once(
         )));
     }
     Ok(TrialResult {
-        per_second: count as f64 * 1_000.0 / elapsed_ms,
+        throughput,
         log_entries: (log_index()? - index_before) as f64,
     })
 }

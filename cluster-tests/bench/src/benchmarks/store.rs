@@ -11,6 +11,7 @@ use crate::progress::format_thousands;
 use crate::report_line::{ReportLine, Unit};
 use crate::rounds::{Bench, Rounds, Side, ms_since};
 use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, session_key};
+use crate::throughput::{Completed, Load as _, Throughput};
 use crate::{BenchError, child_process};
 use cluster_tests::clock::{now_us, sleep};
 use std::time::Duration;
@@ -34,7 +35,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     };
     stores.fill()?;
 
-    let read_latency = bench.alternate(PEER, &stores.pids(), |trial| {
+    let read_latency = bench.alternate(PEER, &stores.servers().concat(), |trial| {
         stores.store(trial.side).measure_read_ms(trial)
     })?;
     let reads = stores.measure_throughput(bench, &["GET", &session_key(RANDOM)])?;
@@ -48,9 +49,9 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     let label = format!(
         "Session store at a follower of three nodes: read {DATA_BYTES} bytes, 1 client, p50"
     );
-    let rate = |rounds: Rounds<f64>, label| {
+    let rate = |rounds: Rounds<Throughput>, label| {
         let label = format!("The same store: {label}, {CLIENTS} clients");
-        rounds.line(&label, Unit::PerSecond, |rate| *rate)
+        rounds.throughput_line(&label)
     };
     let mut lines = vec![
         read_latency.line(&label, Unit::Milliseconds, |ms| *ms),
@@ -83,8 +84,8 @@ impl StorePair {
         }
     }
 
-    fn pids(&self) -> Vec<u32> {
-        [self.nodes.pids(), vec![self.redis.process.pid()]].concat()
+    fn servers(&self) -> [Vec<u32>; 2] {
+        [self.nodes.pids(), vec![self.redis.process.pid()]]
     }
 
     fn fill(&self) -> Result<(), BenchError> {
@@ -92,7 +93,7 @@ impl StorePair {
         self.store(Side::Peer).fill()
     }
 
-    fn measure_writes(&self, bench: &Bench<'_>) -> Result<Rounds<f64>, BenchError> {
+    fn measure_writes(&self, bench: &Bench<'_>) -> Result<Rounds<Throughput>, BenchError> {
         let data = self.store(Side::Peer).session_data(RANDOM);
         self.measure_throughput(bench, &["SET", &session_key(RANDOM), &data])
     }
@@ -188,15 +189,22 @@ impl StorePair {
 
     /// Uses our own clients on both sides, because redis-benchmark can't send `WAIT` after each
     /// write.
-    fn measure_replicated_writes(&self, bench: &Bench<'_>) -> Result<Rounds<f64>, BenchError> {
+    fn measure_replicated_writes(
+        &self,
+        bench: &Bench<'_>,
+    ) -> Result<Rounds<Throughput>, BenchError> {
         let replica = || (self.redis).start_replica(&bench.options.dir, self.nodes.root_key());
         let replicas = [replica()?, replica()?];
-        let mut pids = self.pids();
-        pids.extend(replicas.iter().map(|replica| replica.process.pid()));
-        bench.alternate("Redis with two replicas and `WAIT 1`", &pids, |trial| {
+        let mut servers = self.servers();
+        servers[Side::Peer as usize].extend(replicas.iter().map(|replica| replica.process.pid()));
+        bench.alternate_load("Redis with two replicas and `WAIT 1`", &servers, |trial| {
             let store = self.store(trial.side);
             let start_us = now_us();
-            Ok(store.write(trial, CLIENTS)? as f64 * 1e3 / ms_since(start_us))
+            let operations = store.write(trial, CLIENTS)?;
+            Ok(Completed {
+                operations,
+                ms: ms_since(start_us),
+            })
         })
     }
 
@@ -206,14 +214,15 @@ impl StorePair {
         &self,
         bench: &Bench<'_>,
         command: &[&str],
-    ) -> Result<Rounds<f64>, BenchError> {
+    ) -> Result<Rounds<Throughput>, BenchError> {
         let mut last_rates = [INITIAL_RATE; 2];
-        bench.alternate(PEER, &self.pids(), |trial| {
+        bench.alternate_load(PEER, &self.servers(), |trial| {
             let rate = &mut last_rates[trial.side as usize];
             let requests = rate.ceil() as u64 * trial.seconds;
             let store = self.store(trial.side);
-            *rate = store.benchmark(&bench.options.dir, CLIENTS, requests, command)?;
-            Ok(*rate)
+            let completed = store.benchmark(&bench.options.dir, CLIENTS, requests, command)?;
+            *rate = completed.per_second();
+            Ok(completed)
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Collects hardware details and software versions for the report header.
 
+pub(crate) mod affinity;
 pub mod disk;
 pub(crate) mod disk_usage;
 pub(crate) mod procfs;
@@ -11,6 +12,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+const WORKSPACE_LOCK: &str = include_str!("../../../../Cargo.lock");
+const APPLICATION_LOCK: &str = include_str!("../../../interop/applications/rust/Cargo.lock");
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Describes the CPU, the memory, and the file system that contains `dir`.
@@ -25,10 +28,9 @@ pub(crate) fn describe(dir: &Path) -> String {
     format!("{cores} cores of {processor}, with {memory_gib} GiB of memory and {disk}")
 }
 
-/// Returns the versions of Curfew and the installed peers.
+/// Returns the versions of Curfew and the installed peers, and the protocol of each peer.
 pub(crate) fn versions(options: &BenchOptions) -> Vec<String> {
-    let programs = [&options.node, Path::new("etcd"), Path::new("redis-server")];
-    let version = |program| {
+    let version = |program: &Path| {
         let mut command = Command::new(program);
         let process =
             ChildProcess::start("version", &options.dir, command.arg("--version")).ok()?;
@@ -36,5 +38,19 @@ pub(crate) fn versions(options: &BenchOptions) -> Vec<String> {
         let line = output.lines().next()?.split(" sha=").next()?;
         Some(line.replace("Version: ", "").replace("server v=", ""))
     };
-    programs.into_iter().filter_map(version).collect()
+    let peers = [
+        (version(Path::new("etcd")), "gRPC"),
+        (version(Path::new("redis-server")), "RESP"),
+        (locked_version(WORKSPACE_LOCK, "actix-web"), "HTTP/1.1"),
+        (locked_version(APPLICATION_LOCK, "actix-session"), "RESP"),
+    ];
+    let peers = peers
+        .into_iter()
+        .filter_map(|(version, protocol)| Some(format!("{} over {protocol}", version?)));
+    version(&options.node).into_iter().chain(peers).collect()
+}
+
+fn locked_version(lock_file: &str, package: &str) -> Option<String> {
+    let (_, rest) = lock_file.split_once(&format!("name = \"{package}\"\nversion = \""))?;
+    Some(format!("{package} {}", rest.split_once('"')?.0))
 }

@@ -23,7 +23,8 @@ pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
         .ok()
 }
 
-/// Returns a process's user plus system CPU time.
+/// Returns a process's user plus system CPU time. This includes its finished children, such as
+/// those that rewrite Redis's append-only file.
 pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
     Some(process_ticks(&read_to_string(format!("/proc/{pid}/stat")).ok()?)? * TICK_US)
 }
@@ -79,9 +80,9 @@ impl CpuTicks {
 
 fn process_ticks(stat: &str) -> Option<u64> {
     // The command name is in parentheses, and may itself contain parentheses and spaces. After it,
-    // `utime` is the 12th field and `stime` is the 13th.
+    // `utime` is the 12th field and `stime` is the 13th. The children's times follow.
     let (_, rest) = stat.rsplit_once(')')?;
-    let fields = rest.split_whitespace().skip(11).take(2);
+    let fields = rest.split_whitespace().skip(11).take(4);
     fields.map(|field| field.parse::<u64>().ok()).sum()
 }
 
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn parses_command_name_containing_parentheses() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 40 2 0 0 20 0";
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 30 2 7 3 20 0";
         assert_eq!(process_ticks(stat), Some(42));
         assert_eq!(process_ticks("nothing"), None);
     }

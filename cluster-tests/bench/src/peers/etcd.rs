@@ -1,25 +1,19 @@
-//! Runs a three-node etcd cluster with default settings. Requests use its JSON gateway, so both
-//! durability and protocol overhead are comparable to Curfew's.
+//! Runs a three-node etcd cluster with its default durability, which matches Curfew's.
 
 use crate::BenchError;
 use crate::child_process::{self, ChildProcess};
 use crate::requests::send_checked;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use cluster_tests::load::raw_http::{RawConnection, encode_post};
-use serde_json::{Value, json};
+use cluster_tests::load::raw_http::{RawConnection, encode_request};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
 const NODES: usize = 3;
-/// About the length of an encoded session.
-const VALUE_BYTES: usize = 200;
 
 #[derive(Debug)]
 pub(crate) struct Etcd {
-    client_addresses: Vec<SocketAddr>,
+    pub(crate) grpc_addresses: Vec<SocketAddr>,
     processes: Vec<ChildProcess>,
     // Declared last so that it is dropped after the nodes exit.
     _data: TempDir,
@@ -28,66 +22,36 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Starts the nodes, and waits until they have a leader.
     pub(crate) fn start(dir: &Path) -> Result<Self, BenchError> {
-        child_process::require("etcd", "etcd-server")?;
         let data = tempfile::tempdir_in(dir)?;
-        let mut client_addresses = child_process::free_addresses(NODES * 2)?;
-        let peers = client_addresses.split_off(NODES);
+        let mut grpc_addresses = child_process::free_addresses(NODES * 3)?;
+        let http_addresses = grpc_addresses.split_off(NODES * 2);
+        let peers = grpc_addresses.split_off(NODES);
         let mut processes = Vec::new();
-        for (index, client) in client_addresses.iter().enumerate() {
-            let mut command = command(index, *client, &peers);
+        for (index, client) in grpc_addresses.iter().enumerate() {
+            let mut command = command(index, *client, http_addresses[index], &peers);
             command.current_dir(&data);
             processes.push(ChildProcess::start(&node_name(index), dir, &mut command)?);
         }
-        for (process, client) in processes.iter_mut().zip(&client_addresses) {
-            process.wait_until(|| is_leader(*client).is_some())?;
+        for (process, address) in processes.iter_mut().zip(http_addresses) {
+            process.wait_until(|| is_healthy(address))?;
         }
         Ok(Self {
-            client_addresses,
+            grpc_addresses,
             processes,
             _data: data,
         })
     }
 
-    pub(crate) fn leader(&self) -> Result<SocketAddr, BenchError> {
-        self.find_node(true)
-    }
-
-    pub(crate) fn follower(&self) -> Result<SocketAddr, BenchError> {
-        self.find_node(false)
-    }
-
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.processes.iter().map(ChildProcess::pid).collect()
     }
-
-    fn find_node(&self, want_leader: bool) -> Result<SocketAddr, BenchError> {
-        let mut clients = self.client_addresses.iter().copied();
-        let node = clients.find(|address| is_leader(*address) == Some(want_leader));
-        node.ok_or(BenchError::failed("the nodes of etcd have no leader"))
-    }
-}
-
-/// The key must be valid Base64: alphanumeric, with a length that is a multiple of four.
-pub(crate) fn put_request(address: SocketAddr, key: &str) -> Vec<u8> {
-    let body = json!({"key": key, "value": STANDARD.encode([b'v'; VALUE_BYTES])});
-    encode_post(address, "/v3/kv/put", None, &body.to_string())
-}
-
-/// Builds a read request, which is linearizable by default.
-pub(crate) fn range_request(address: SocketAddr, key: &str) -> Vec<u8> {
-    encode_post(
-        address,
-        "/v3/kv/range",
-        None,
-        &json!({"key": key}).to_string(),
-    )
 }
 
 fn node_name(index: usize) -> String {
     format!("etcd-{index}")
 }
 
-fn command(index: usize, client: SocketAddr, peers: &[SocketAddr]) -> Command {
+fn command(index: usize, client: SocketAddr, http: SocketAddr, peers: &[SocketAddr]) -> Command {
     let member = |(index, peer)| format!("{}=http://{peer}", node_name(index));
     let members: Vec<String> = peers.iter().enumerate().map(member).collect();
     let client = format!("http://{client}");
@@ -96,6 +60,10 @@ fn command(index: usize, client: SocketAddr, peers: &[SocketAddr]) -> Command {
     command
         .args(["--name", &node_name(index), "--data-dir", &node_name(index)])
         .args(["--listen-client-urls", &client])
+        // etcd recommends a separate HTTP port in production, so that gRPC has its own server.
+        .args(["--listen-client-http-urls", &format!("http://{http}")])
+        // On a saturated machine, etcd would spend time on warnings about slow requests.
+        .args(["--log-level", "error"])
         .args(["--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer])
         .args(["--initial-advertise-peer-urls", &peer])
@@ -108,11 +76,8 @@ fn command(index: usize, client: SocketAddr, peers: &[SocketAddr]) -> Command {
     command
 }
 
-/// Returns `None` if the node is unreachable or has no leader.
-fn is_leader(address: SocketAddr) -> Option<bool> {
-    let request = encode_post(address, "/v3/maintenance/status", None, "{}");
-    let response = send_checked(&mut RawConnection::open(address).ok()?, &request).ok()?;
-    let status: Value = serde_json::from_str(&response.body).ok()?;
-    let leader = status["leader"].as_str().filter(|id| *id != "0")?;
-    Some(status["header"]["member_id"] == leader)
+fn is_healthy(address: SocketAddr) -> bool {
+    let request = encode_request("GET", address, "/health", None, "");
+    RawConnection::open(address)
+        .is_ok_and(|mut connection| send_checked(&mut connection, &request).is_ok())
 }

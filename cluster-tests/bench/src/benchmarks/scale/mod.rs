@@ -10,6 +10,7 @@ use crate::populated_node::idle_memory_bytes;
 use crate::progress::{ProgressPrinter, format_thousands};
 use crate::report_line::{ReportLine, Unit};
 use crate::rounds::{Bench, ms_since};
+use crate::throughput::{Completed, CpuMeter, Load as _};
 use cluster_tests::clock::now_us;
 use freshness::{FreshnessMonitor, StaleCounts};
 use operator::{Application, NODES, Operator};
@@ -58,8 +59,7 @@ fn measure_cluster(bench: &Bench<'_>, results: &mut Results) -> Result<(), Bench
     results.record_stale("the snapshot and backup", stale);
     let stale = monitor.watch(|| {
         revoke(&operator, &large, results)?;
-        watch_marking(&operator, bench.options.rounds(), results);
-        Ok(())
+        watch_marking(&operator, bench.options.rounds(), results)
     })?;
     results.record_stale("the revocation and marking", stale);
 
@@ -155,7 +155,12 @@ fn revoke(
     Ok(())
 }
 
-fn watch_marking(operator: &Operator<'_>, rounds: u64, results: &mut Results) {
+fn watch_marking(
+    operator: &Operator<'_>,
+    rounds: u64,
+    results: &mut Results,
+) -> Result<(), BenchError> {
+    let meter = CpuMeter::start(&NODES.map(|id| operator.nodes.pid(id)))?;
     let start_us = now_us();
     let timeout = Duration::from_secs(rounds * MARKING_SECONDS_PER_ROUND);
     let (Ok(marked) | Err(marked)) = retry_with_timeout(timeout, || {
@@ -164,13 +169,22 @@ fn watch_marking(operator: &Operator<'_>, rounds: u64, results: &mut Results) {
             marked => Ok(marked),
         }
     });
-    let rate = marked * 1_000.0 / ms_since(start_us);
+    let marking = meter.finish(Completed {
+        operations: marked as u64,
+        ms: ms_since(start_us),
+    })?;
     results.record(
         "background marking of revoked sessions",
         Unit::PerSecond,
-        rate,
+        marking.load.per_second(),
+    );
+    results.record(
+        "CPU time per marked session",
+        Unit::Microseconds,
+        marking.cpu_us_per_operation,
     );
     results.record("sessions marked while watching", Unit::Count, marked);
+    Ok(())
 }
 
 /// Collects the results, and prints each one immediately in case a later step fails.

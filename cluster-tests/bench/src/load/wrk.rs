@@ -1,8 +1,9 @@
 //! Runs wrk to generate load on HTTP servers.
 
-use super::BenchError;
-use super::child_process::{self, ChildProcess};
-use super::rounds::Trial;
+use crate::BenchError;
+use crate::child_process::{self, ChildProcess};
+use crate::rounds::Trial;
+use crate::throughput::Load;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -28,7 +29,6 @@ pub(crate) struct Wrk<'a> {
 pub(crate) struct WrkResult {
     requests: u64,
     us: u64,
-    p99_us: u64,
     /// Responses with a status of 400 or more.
     refused: u64,
     /// Timeouts and connection errors.
@@ -63,15 +63,17 @@ impl<'a> Wrk<'a> {
     }
 }
 
-impl WrkResult {
-    pub(crate) fn per_second(&self) -> f64 {
+impl Load for WrkResult {
+    fn operations(&self) -> u64 {
+        self.requests
+    }
+
+    fn per_second(&self) -> f64 {
         self.requests as f64 * 1e6 / self.us as f64
     }
+}
 
-    pub(crate) fn p99_ms(&self) -> f64 {
-        self.p99_us as f64 / 1_000.0
-    }
-
+impl WrkResult {
     fn parse(output: &str) -> Result<Self, BenchError> {
         let result: Self = serde_json::from_str(output.lines().last().unwrap_or_default())?;
         if result.requests > 0 && result.refused + result.unanswered == 0 {
@@ -91,7 +93,7 @@ mod tests {
 
     fn parse(requests: u64, refused: u64, unanswered: u64) -> Result<WrkResult, BenchError> {
         let line = json!({
-            "requests": requests, "us": 2_000_000, "p99_us": 6_500,
+            "requests": requests, "us": 2_000_000,
             "refused": refused, "unanswered": unanswered,
         });
         WrkResult::parse(&format!("Running 2s test\nRequests/sec: 1.00\n\n{line}\n"))
@@ -100,7 +102,7 @@ mod tests {
     #[test]
     fn parses_results_from_last_line() {
         let result = parse(9_000, 0, 0).unwrap();
-        assert_eq!((result.per_second(), result.p99_ms()), (4_500.0, 6.5));
+        assert_eq!((result.per_second(), result.operations()), (4_500.0, 9_000));
     }
 
     #[test]

@@ -19,21 +19,21 @@ function init(args)
     end
     file:close()
     at = math.floor(#requests * thread_number / tonumber(args[2]))
-    before, after = requests[1]:match("^(.-)############(.*)$")
+    is_template = requests[1]:find("############", 1, true)
 end
 
 function request()
     at = at + 1
-    if before then
-        return before .. string.format("%02d%010d", thread_number, at) .. after
+    if is_template then
+        return (requests[1]:gsub("############", string.format("%02d%010d", thread_number, at)))
     end
     return requests[at % #requests + 1]
 end
 
-function done(summary, latency)
+function done(summary)
     local errors = summary.errors
     io.write(string.format(
-        '\n{"requests":%d,"us":%d,"p99_us":%d,"refused":%d,"unanswered":%d}\n',
-        summary.requests, summary.duration, latency:percentile(99),
+        '\n{"requests":%d,"us":%d,"refused":%d,"unanswered":%d}\n',
+        summary.requests, summary.duration,
         errors.status, errors.connect + errors.read + errors.write + errors.timeout))
 end
