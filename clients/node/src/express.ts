@@ -63,6 +63,7 @@ export function requireLogin(options: RequireLoginOptions = {}): Middleware {
   const middleware: Middleware = (request, response, next) => {
     const rejection = guard(sessionOf(request), request.headers.accept);
     if (rejection === null) next();
+    else if ("then" in rejection) rejection.then((resolved) => { send(response, resolved); }).catch(next);
     else send(response, rejection);
   };
   registerGuard(middleware);

@@ -13,6 +13,7 @@ export interface FakeRequest {
   /** The JSON-encoded body. */
   readonly body: string | undefined;
   readonly preconditions?: Readonly<Record<string, string>>;
+  readonly idempotencyKey?: string | undefined;
   readonly bearer?: string | undefined;
 }
 

@@ -117,6 +117,7 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
     if (reply.sent || typeof done !== "function") throw toUserError(new SettingsError("requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook"));
     const rejection = guard(request.curfew, request.headers.accept);
     if (rejection === null) done();
+    else if ("then" in rejection) rejection.then((resolved) => { send(reply, resolved); }).catch((error: unknown) => { done(error as Error); });
     else send(reply, rejection);
   };
   guards.add(hook);

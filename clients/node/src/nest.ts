@@ -15,12 +15,14 @@ import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
 import { type Answer, graphqlExtensions, reportProblem } from "./problem.js";
-import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
+import { delayedRedirect, type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
 export { RequestSession } from "./web/session.js";
 export { Sessions };
+
+const UNKNOWN_TOKEN_MESSAGE = "the session token is unknown or was replaced; log in again";
 
 export type RequireLoginOptions = GuardOptions;
 
@@ -36,6 +38,7 @@ interface NestResponse {
   readonly headersSent: boolean;
   destroy(): void;
   header(name: string, value: string): unknown;
+  removeHeader(name: string): unknown;
   status(status: number): { send(body: string): unknown };
 }
 
@@ -77,11 +80,14 @@ Inject(Sessions)(CurfewModule, undefined, 1);
 /** Extends `HttpException` so that catch-all exception filters can read its status. */
 class GuardRejection extends HttpException {
   readonly answer: Answer;
+  /** Replaces `answer` once a node has responded. */
+  readonly pending: Promise<Answer> | undefined;
   readonly extensions: object;
 
-  constructor(answer: Answer) {
+  constructor(answer: Answer, pending?: Promise<Answer>) {
     super(JSON.parse(answer.body || "{}") as object, answer.status);
     this.answer = answer;
+    this.pending = pending?.catch(() => answer);
     this.extensions = graphqlExtensions(answer.headers.location === undefined ? answer.status : 401);
   }
 }
@@ -97,8 +103,10 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
       const request = requestOf(context);
       const rejection = guard(sessionOf(request), request.headers.accept);
       if (rejection === null) return true;
-      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), rejection);
-      throw new GuardRejection(rejection);
+      // A custom guard that calls this one could mistake a promise for permission, so the exception filter awaits it.
+      const error = "then" in rejection ? new GuardRejection(delayedRedirect(options.loginPage ?? "/", UNKNOWN_TOKEN_MESSAGE), rejection) : new GuardRejection(rejection);
+      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), error.answer);
+      throw error;
     },
   };
 }
@@ -160,6 +168,11 @@ export class CurfewFilter implements ExceptionFilter {
     const raw = response.raw ?? response;
     if (raw.headersSent) {
       raw.destroy();
+      return;
+    }
+    if (error instanceof GuardRejection && error.pending !== undefined) {
+      for (const name of Object.keys(error.answer.headers)) response.removeHeader(name);
+      error.pending.then((resolved) => { this.catch(new GuardRejection(resolved), host); }).catch(() => { raw.destroy(); });
       return;
     }
     const answer = error instanceof GuardRejection ? error.answer : reportProblem(error);

@@ -100,7 +100,8 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   const isAction = requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
-  if (isAction && !sessions().isInFetch) session.adaptErrors(owner().redirectIfUncaught);
+  // While the session is active, a redirect would make a failed logout look successful.
+  if (isAction && !sessions().isInFetch && !(await session.hasReplacedCookie().catch(() => true))) session.adaptErrors(owner().redirectIfUncaught);
   after(() => {
     shared[SHARED]?.requests?.delete(store);
     session.endHandler();
@@ -146,7 +147,7 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
         const leavesPage = isAction || (request.headers.get("sec-fetch-mode") ?? "navigate") === "navigate";
         if (mayBeLogout && leavesPage) await session.revokeRejectedTokens();
         // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
-        const rejection = owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
+        const rejection = await owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
         // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;

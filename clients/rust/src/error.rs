@@ -12,6 +12,7 @@ const MISCONFIGURATIONS: [&str; 4] = [
     "plain HTTP",
 ];
 
+const LOGIN_PAGE_DELAY_SECONDS: u32 = 10;
 const DATA_TOO_LARGE: &str = "session_data_too_large";
 
 /// The category of an [`Error`], which determines how to handle it.
@@ -45,8 +46,10 @@ pub struct Error {
     message: String,
     /// Step-up parameters for `WWW-Authenticate` (RFC 9470).
     pub(crate) challenge: String,
-    /// The login page, if the response is a redirect.
+    /// The login page, if the response leads there.
     pub(crate) location: Option<Box<str>>,
+    /// Whether the browser shows this error before it goes to `location`.
+    delays_redirect: bool,
 }
 
 impl Error {
@@ -66,7 +69,7 @@ impl Error {
     #[must_use]
     pub fn status(&self) -> u16 {
         match self.kind {
-            _ if self.location.is_some() => 303,
+            _ if self.location.is_some() && !self.delays_redirect => 303,
             ErrorKind::LoginRequired | ErrorKind::StepUpRequired => 401,
             ErrorKind::Forbidden => 403,
             ErrorKind::NotFound => 404,
@@ -83,6 +86,7 @@ impl Error {
             message: message.to_string(),
             challenge: String::new(),
             location: None,
+            delays_redirect: false,
         }
     }
 
@@ -132,6 +136,15 @@ impl Error {
         Self::new(ErrorKind::LoginRequired, "token_missing", "log in first")
     }
 
+    pub(crate) fn cookie_replaced() -> Self {
+        let message = "you are not logged out: the session is active, but this cookie was replaced; \
+            try again, or log in again to end that session";
+        Self {
+            delays_redirect: true,
+            ..Self::new(ErrorKind::LoginRequired, "session_not_found", message)
+        }
+    }
+
     pub(crate) fn cross_site() -> Self {
         let message = "a page on another site sent this request; if that site is yours, add it to trusted_origins";
         Self::new(ErrorKind::Forbidden, "cross_site_request", message)
@@ -156,11 +169,13 @@ impl Error {
             ("content-type", "application/problem+json".to_owned()),
             ("cache-control", "no-store".to_owned()),
         ];
-        headers.extend(
-            self.location
-                .as_deref()
-                .map(|url| ("location", url.to_owned())),
-        );
+        headers.extend(self.location.as_deref().map(|url| {
+            if self.delays_redirect {
+                ("refresh", format!("{LOGIN_PAGE_DELAY_SECONDS}; url={url}"))
+            } else {
+                ("location", url.to_owned())
+            }
+        }));
         let (code, detail) = match self.status() {
             401 => {
                 headers.push(("www-authenticate", self.www_authenticate()));

@@ -35,3 +35,13 @@ def old_factor_does_not_pass_the_guard(shop: Shop) -> None:
     cookie = shop.start(factors=factors).cookie
     shop.ask("GET /checked", cookie).expect(200)
     shop.ask("GET /strong", cookie).expect(401, "reauthentication_required")
+
+
+@row("sessions")
+def login_revokes_the_session_of_a_replaced_cookie(shop: Shop) -> None:
+    session = shop.start()
+    shop.ask("POST /factor", session.cookie).expect(200)
+    shop.ask("POST /me", session.cookie).expect(401)
+    assert shop.is_active(session.session_id)
+    shop.login(session.cookie)
+    assert not shop.is_active(session.session_id)

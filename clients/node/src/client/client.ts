@@ -142,6 +142,11 @@ export class Client {
     return changed;
   }
 
+  /** @internal Lists a user's active and ended sessions, including those that another process has just created. */
+  listLatest(userId: string): AsyncGenerator<SessionShape, void, undefined> {
+    return this.#list(userId, { status: "all", consistency: "strict" });
+  }
+
   /** @internal Replaces a session's data if it is still at this version. `null` means that it has no data. */
   async putData(sessionId: string, body: object, version: number | null): Promise<void> {
     const preconditions = version === null ? { "if-none-match": "*" } : { "if-match": `"${version}"` };

@@ -9,7 +9,7 @@ import type { Feed } from "./feed.js";
 import { checkFields, unsupportedError, apiError, type Store, type SessionRecord } from "./store.js";
 
 export function respond(store: Store, feed: Feed, call: FakeRequest): HttpResponse {
-  const json = (status: number, body: object | null): HttpResponse => ({ status, headers: status === 503 ? { "retry-after": "1" } : {}, body: Buffer.from(JSON.stringify(body)) });
+  const json = (status: number, body: object | null): HttpResponse => ({ status, headers: status === 503 ? { "retry-after": "1" } : {}, body: Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body)) });
   if (!feed.isAvailable) return json(503, { code: "no_answer", detail: "the test has made the cluster unavailable" });
   try {
     return json(200, route(store, feed, call));
@@ -19,13 +19,17 @@ export function respond(store: Store, feed: Feed, call: FakeRequest): HttpRespon
   }
 }
 
-function route(store: Store, feed: Feed, { method, path: target, body: text, bearer, preconditions = {} }: FakeRequest): object | null {
+function route(store: Store, feed: Feed, { method, path: target, body: text, bearer, idempotencyKey, preconditions = {} }: FakeRequest): object | null {
   const [path = "", query] = target.split("?");
   const body = JSON.parse(text ?? "{}") as object;
   const [, id = ""] = /^\/v1\/(?:sessions\/(?=ses_)|users\/)([^/]+)/.exec(path) ?? [];
   switch (`${method} ${id === "" ? path : path.replace(/^(\/v1\/\w+\/)[^/]+/, "$1{id}")}`) {
     case "POST /v1/sessions": {
+      if (idempotencyKey !== undefined && (store.loginBodies.get(idempotencyKey) ?? text) !== text) {
+        throw apiError(422, "idempotency_key_reused", "the Idempotency-Key was used with a different body");
+      }
       const record = store.start(body);
+      if (idempotencyKey !== undefined) store.loginBodies.set(idempotencyKey, text);
       return { ...withJwt(feed, record), ...tokenOf(record) };
     }
     case "POST /v1/sessions/refresh": {
@@ -48,6 +52,11 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
       const previousToken = record.token;
       store.change(record, body);
       return { session: record.session, ...(record.token === previousToken ? {} : tokenOf(record)) };
+    }
+    case "GET /v1/sessions/{id}/data": {
+      const { session, data } = requireFound(store.find({ session_id: id }));
+      if (session.status !== "active" || data === null) throw apiError(404, "data_not_found", "the session has no data");
+      return data.bytes;
     }
     case "PUT /v1/sessions/{id}/data":
       store.putData(requireUpdatable(store, id), Buffer.from(text ?? ""), preconditions);
@@ -100,11 +109,13 @@ function tokenOf({ token, rotation }: SessionRecord): object {
 }
 
 function revoke(store: Store, request: RevokeRequest): object {
-  checkFields(request, ["session_id", "session_token", "session_jwt", "user_id", "except_session_id", "reason", "confirm"]);
+  checkFields(request, ["session_id", "session_token", "session_jwt", "user_id", "except_session_id", "reason", "confirm", ...(request.session_token == null ? [] : ["dry_run"])]);
   const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
   const isSelected = (record: SessionRecord): boolean =>
     request.user_id == null ? record === target : record.session.user_id === request.user_id && record.session.session_id !== request.except_session_id;
-  return revokeAll(store, store.active().filter(isSelected), request.reason ?? null);
+  const selected = store.active().filter(isSelected);
+  if (request.dry_run === true) return { ...revokeAll(store, [], null), revoked: selected.length, dry_run: true };
+  return revokeAll(store, selected, request.reason ?? null);
 }
 
 function revokeAll(store: Store, sessions: readonly SessionRecord[], reason: string | null): object {

@@ -36,6 +36,8 @@ export interface SessionRecord {
 export class Store {
   readonly #feed: Feed;
   readonly #sessions = new Map<string, SessionRecord>();
+  /** The bodies of successful logins, by idempotency key. */
+  readonly loginBodies = new Map<string, string | undefined>();
   /** The simulated log index. */
   index = 0;
 
@@ -169,6 +171,7 @@ export class Store {
 
   clear(): void {
     this.#sessions.clear();
+    this.loginBodies.clear();
     this.#feed.publish({ scope: "all", revBelow: ++this.index, retentionMs: REVOCATION_RETENTION_MS });
   }
 }

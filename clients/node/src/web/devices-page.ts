@@ -3,7 +3,7 @@ import { createHash } from "../builtins.js";
 import { type CurfewError, RequestRefused } from "../errors.js";
 import { type Answer, toUserError } from "../problem.js";
 import type { Device } from "./devices.js";
-import { redirect } from "./guard.js";
+import { redirect, redirectToLogin } from "./guard.js";
 import { isFetchRequest } from "./request.js";
 import type { RequestSession } from "./session.js";
 
@@ -19,7 +19,7 @@ export interface DevicesOptions {
  */
 export async function devicesPage(session: RequestSession, request: IncomingMessage | Request, options: DevicesOptions = {}): Promise<Answer> {
   const wantsJson = !/text\/html|^\*|^$/.test(headerOf(request, "accept"));
-  if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson) return redirect(options.loginPage);
+  if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson) return redirectToLogin(session, options.loginPage);
   session.require();
   if (request.method === "POST") {
     const target = new URL(request.url ?? "", "http://localhost").searchParams.get("end") ?? "";

@@ -1,7 +1,10 @@
-import { CurfewError, SettingsError } from "../errors.js";
+import { CurfewError, LoginRequired, SettingsError } from "../errors.js";
 import { type Answer, reportProblem } from "../problem.js";
 import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
+
+const LOGIN_PAGE_DELAY_SECONDS = 10;
+const ACTIVE_SESSION_MESSAGE = "you are not logged out: the session is active, but this cookie was replaced; try again, or log in again to end that session";
 
 /** Guard options shared by all frameworks. */
 export interface GuardOptions extends StepUp {
@@ -10,7 +13,7 @@ export interface GuardOptions extends StepUp {
 }
 
 /** Returns a rejection response, or `null` if the request is allowed. */
-export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | null;
+export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | Promise<Answer> | null;
 
 /** Throws `SettingsError` if an option is unknown or invalid. */
 export function makeGuard(options: GuardOptions): Guard {
@@ -21,7 +24,7 @@ export function makeGuard(options: GuardOptions): Guard {
   }
   return (session, accept) => {
     if (session == null) throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
-    if (session.userId === null && !session.isUnavailable && loginPage !== undefined && accept?.includes("text/html") === true) return redirect(loginPage);
+    if (session.userId === null && !session.isUnavailable && loginPage !== undefined && accept?.includes("text/html") === true) return redirectToLogin(session, loginPage);
     try {
       session.require(stepUp);
       return null;
@@ -39,6 +42,27 @@ export function preventUseAsNestGuard(guard: object): void {
       throw new SettingsError("this function is not a Nest guard; pass `requireLogin()` from curfew/nest, with its parentheses");
     },
   });
+}
+
+/**
+ * Redirects unless the browser's session is still active. The request may be a logout, which the login page would make
+ * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up.
+ */
+export function redirectToLogin(session: RequestSession, loginPage: string): Answer | Promise<Answer> {
+  if (!session.hasUnknownToken) return redirect(loginPage);
+  return session.hasReplacedCookie().then(
+    (isReplaced) => (isReplaced ? delayedRedirect(loginPage, ACTIVE_SESSION_MESSAGE) : redirect(loginPage)),
+    (error: unknown) => {
+      if (error instanceof CurfewError) return reportProblem(error);
+      throw error;
+    },
+  );
+}
+
+/** Shows a 401 error before the browser goes to the login page. */
+export function delayedRedirect(loginPage: string, message: string): Answer {
+  const response = reportProblem(new LoginRequired(message, { code: "session_not_found", status: 401 }));
+  return { ...response, headers: { ...response.headers, refresh: `${LOGIN_PAGE_DELAY_SECONDS}; url=${loginPage}` } };
 }
 
 export function redirect(location: string): Answer {

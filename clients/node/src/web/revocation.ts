@@ -23,11 +23,26 @@ export async function revokePresented(services: Services, presented: readonly Pr
   }
 }
 
-/** Revokes the rejected tokens' sessions at logout, because a session stays active after `addFactor` replaces its token. */
-export async function revokeRejected({ client }: Services, presented: readonly PresentedCredential[]): Promise<void> {
+/** Revokes the rejected tokens' sessions, because a session stays active after `addFactor` replaces its token. */
+export async function revokeRejected({ client }: Services, presented: readonly PresentedCredential[], reason = "logout"): Promise<void> {
   for (const { credential, state } of presented) {
-    if (state === "rejected" && credential.kind === "token") await client.revoke({ session_token: credential.value, reason: "logout" });
+    if (state === "rejected" && credential.kind === "token") await client.revoke({ session_token: credential.value, reason });
   }
+}
+
+/** Whether a rejected cookie belongs to an active session. Only a revocation looks up replaced tokens, hence the dry run. */
+export async function includesReplacedCookie({ checker, client }: Services, presented: readonly PresentedCredential[]): Promise<boolean> {
+  for (const { credential } of presented.filter(({ isCookie, state }) => isCookie && state === "rejected")) {
+    const result = await checker.breaker.run((options) => client.revoke({ session_token: credential.value, dry_run: true }, options)).catch(ignoreMissingScope);
+    if (result !== null && result.revoked > 0) return true;
+  }
+  return false;
+}
+
+/** Guards and first logins don't require the `sessions:revoke` scope. */
+export function ignoreMissingScope(error: unknown): null {
+  if (error instanceof CurfewError && error.code === "insufficient_scope") return null;
+  throw error;
 }
 
 /** Revokes the refresh cookies' sessions at logout. Returns the tokens that it kept because their user isn't the JWT's. */
@@ -67,8 +82,8 @@ export async function revokeRetired({ client }: Services, tokens: readonly strin
 }
 
 /** Starts a session, and revokes the browser's previous session only if that succeeds. */
-export async function replaceSession(services: Services, presented: readonly PresentedCredential[], request: StartRequest & { user_id: string }): Promise<StartedSession> {
-  const start = (body: typeof request): Promise<StartedSession> => services.checker.breaker.runWrite((options) => services.client.start(body, options));
+export async function replaceSession(services: Services, presented: readonly PresentedCredential[], request: StartRequest & { user_id: string }, idempotencyKey?: string): Promise<StartedSession> {
+  const start = (body: typeof request): Promise<StartedSession> => services.checker.breaker.runWrite((options) => services.client.start(body, { ...options, idempotencyKey }));
   const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
   const previous = cookies.length > 0 ? cookies : presented.filter(({ state }) => state === "active");
   const [first, ...others] = previous;

@@ -9,15 +9,16 @@ import { lifetimeAttributes } from "./cookies/cookie-expiry.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
+import { startWithData } from "./data/repeated-login.js";
 import { SessionData } from "./data/session-data.js";
 import { DataStore } from "./data/store.js";
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
-import { fromRefreshToken, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
+import { fromRefreshToken, ignoreMissingScope, includesReplacedCookie, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
 import type { Identity, PresentedCredential } from "./identity/identify.js";
 import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
-import { NEW_LOGIN_REASON } from "./identity/rejection-cache.js";
+import { NEW_LOGIN_REASON, STEP_UP_MESSAGE } from "./identity/rejection-cache.js";
 import type { WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
@@ -201,14 +202,15 @@ export class RequestSession {
       const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
       const previous = [...this.#presented, ...refresh.revocable.map(fromRefreshToken)];
       const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
-      const data = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : {};
-      const request = { ...loginDefaults, ...fields, ...data, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
+      const carried = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : null;
+      const request = { ...loginDefaults, ...fields, ...carried?.fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
       const started = await this.#withoutWatch(() =>
         actor === undefined
-          ? replaceSession(this.#services, previous, request)
+          ? startWithData(client, request, carried?.source, (body, key) => replaceSession(this.#services, previous, body, key))
           : client.start({ ...request, actor: { session_token: this.#requireToken(), reason: actor.reason } }),
       );
       if (fields.audience == null) checker.checkAudience(started.session.audience);
+      if (this.hasUnknownToken) await revokeRejected(this.#services, previous.filter(({ isCookie }) => isCookie), NEW_LOGIN_REASON).catch(ignoreMissingScope);
       await revokeRetired(this.#services, this.#cookies.retired, NEW_LOGIN_REASON);
       await this.#dataStore.endAnonymousSession(NEW_LOGIN_REASON, request.visitor_token);
       if (actor === undefined) refresh.clear();
@@ -353,6 +355,16 @@ export class RequestSession {
     return this.#presented.some(({ isCookie, state }) => isCookie && state === "rejected");
   }
 
+  /** @internal Nodes report a token that a step-up has replaced as unknown, like that of a deleted session. */
+  get hasUnknownToken(): boolean {
+    return !this.hasUser && (this.#rejection?.code === "session_not_found" || this.#rejection?.message === STEP_UP_MESSAGE);
+  }
+
+  /** @internal Whether the cookie was rejected although its session is active. */
+  async hasReplacedCookie(): Promise<boolean> {
+    return this.hasUnknownToken && includesReplacedCookie(this.#services, this.#presented);
+  }
+
   /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */
   revokeRejectedTokens(): Promise<void> {
     return this.#withErrorHandling(() => revokeRejected(this.#services, this.#presented));
@@ -414,7 +426,7 @@ export class RequestSession {
       const token = changed.session_token ?? previousToken;
       if (token === null) return;
       if (token !== previousToken) {
-        if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced");
+        if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced", STEP_UP_MESSAGE);
         // The old token is now invalid, so set the cookie before the reload, which can fail.
         if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));

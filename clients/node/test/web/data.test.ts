@@ -83,3 +83,18 @@ test("a return path stays on the site", () => {
   }
   assert.equal(returnPath("/thé?from=//a%20b"), "/th%C3%A9?from=//a%20b");
 });
+
+test("a repeated login copies the data for only a minute", async (t) => {
+  const data = Buffer.from(JSON.stringify({ cart: '["tea"]' })).toString("base64");
+  const cookie = `__Host-session-anonymous=${(await sessions.client.start({ data })).session_token}`;
+  const logIn = async (): Promise<unknown> => {
+    const session = await open({ cookie });
+    await session.login("ada");
+    return session.data.get("cart");
+  };
+  const list = t.mock.method(sessions.client, "listLatest");
+  assert.deepEqual([await logIn(), list.mock.callCount(), await logIn()], [["tea"], 0, ["tea"]]);
+  const laterMs = Date.now() + 61_000;
+  t.mock.method(Date, "now", () => laterMs);
+  assert.equal(await logIn(), undefined);
+});

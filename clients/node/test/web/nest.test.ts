@@ -10,6 +10,7 @@ import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
 import { CurfewModule, CurrentSession, perSession, type RequestSession, requireLogin } from "../../src/nest.js";
 import { Browser } from "./support/browser.js";
+import { assertRedirectsOnlyAfterLogout } from "./support/replaced-cookie.js";
 import { collectWarnings } from "./support/warnings.js";
 
 interface AppOptions extends ModuleMetadata {
@@ -99,3 +100,7 @@ for (const [name, shop] of Object.entries(MISTAKES)) {
     assert.ok(browser === null || (await browser.get("/")).status >= 400);
   });
 }
+
+test("a guard doesn't redirect a browser whose session is active", async (t) => {
+  await assertRedirectsOnlyAfterLogout(await start(t, { decorators: [UseGuards(requireLogin({ loginPage: "/login" }))] }), "get");
+});

@@ -68,10 +68,17 @@ export default async function Page() {
   return <form action={leave}>{"flash:" + await (await curfew()).data.get("flash")}</form>;
 }`;
 
+/** Skips build work that no test depends on. */
+const CONFIG = "export default { experimental: { cpus: 1, turbopackMinify: false, turbopackSourceMaps: false } };";
+
 const INSTRUMENTATION = `import { configure } from "curfew/next";
 export const register = () => configure({ cookie: "sid", feed: process.env.FEED !== "off" });`;
 
-describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
+/** Only catches a hang. The two builds are CPU-bound, so a busy machine needs many times as long as an idle one. */
+const SUITE_TIMEOUT_MS = 900_000;
+const START_TIMEOUT_MS = 120_000;
+
+describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   let cluster: Cluster;
   let server: ChildProcess;
   let browser: Browser;
@@ -79,6 +86,7 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
   before(async () => {
     await writeExamples(FOLDER, isNextExample);
     await writeFile(join(FOLDER, "app/layout.js"), LAYOUT);
+    await writeFile(join(FOLDER, "next.config.mjs"), CONFIG);
     await writeFile(join(FOLDER, "instrumentation.js"), INSTRUMENTATION);
     await mkdir(join(FOLDER, "app/devices"));
     await writeFile(join(FOLDER, "app/devices/route.js"), DEVICES);
@@ -98,7 +106,7 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     const [port = 0] = await freePorts(1);
     server = next(["start", "--hostname", "127.0.0.1", "--port", String(port)]);
     browser = new Browser(`http://127.0.0.1:${port}`);
-    await waitUntil("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200);
+    await waitUntil("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200, START_TIMEOUT_MS);
   });
   after(async () => {
     server.kill();
@@ -160,7 +168,7 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
       const script = { origin: browser.origin, "sec-fetch-mode": "cors" };
       const logout = hasJavaScript ? { ...script, "next-action": action } : { ...script, "sec-fetch-mode": "navigate" };
 
-      assert.equal((await browser.get("/account")).headers.location, "/");
+      assert.match((await browser.get("/account")).text, /you are not logged out/);
       assert.equal((await browser.post("/account", script)).status, 401);
       await browser.post("/account", { ...logout, origin: "https://evil.example" }, "[]");
       await assert.doesNotReject(authenticate);
@@ -181,6 +189,15 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
     assert.equal(headers["x-action-redirect"], "/;replace");
   });
 
+  test("an unguarded action that fails with a replaced cookie doesn't redirect", async () => {
+    const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/leave")).text)?.[1] ?? "";
+    const { session, session_token } = await cluster.client.start({ user_id: "ada" });
+    await cluster.client.change(session.session_id, { add_factor: { method: "otp" } });
+    browser.cookies.set("sid", session_token);
+    const { status, headers } = await browser.post("/leave", { origin: browser.origin, "next-action": action }, "[]");
+    assert.deepEqual([status, headers["x-action-redirect"]], [500, undefined]);
+  });
+
   test("without a login page, the guard sends a server action to the home page", async () => {
     const { headers } = await browser.post("/guard", { origin: browser.origin, "next-action": "0".repeat(42) }, "[]");
     assert.equal(headers["x-action-redirect"], `${browser.origin}/;replace`);
@@ -197,7 +214,7 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
       proxy.close();
     });
     const client = new Browser(`http://127.0.0.1:${port}`);
-    await waitUntil("the server answers", async () => (await client.get("/").catch(() => null))?.status === 200);
+    await waitUntil("the server answers", async () => (await client.get("/").catch(() => null))?.status === 200, START_TIMEOUT_MS);
     client.cookies.set("sid", (await cluster.client.start({ user_id: "bob" })).session_token);
     for (const count of [1, 2]) {
       assert.match((await client.get("/repeated")).text, /<p>bob<\/p><p>bob<\/p>/);
@@ -235,7 +252,9 @@ describe("Next.js", { skip: missingBinary, timeout: 120_000 }, () => {
   });
 
   test("an edge runtime build fails with instructions", async () => {
-    await rm(join(FOLDER, "proxy.js"));
+    // The error doesn't depend on the pages, which are slow to compile.
+    for (const name of ["proxy.js", "instrumentation.js", "app"]) await rm(join(FOLDER, name), { recursive: true });
+    await mkdir(join(FOLDER, "app"));
     await writeFile(join(FOLDER, "middleware.js"), 'import { protect } from "curfew/next";\nexport const middleware = protect();');
     const build = promisify(execFile)(process.execPath, [NEXT, "build"], { cwd: FOLDER, env: { ...process.env, NEXT_TELEMETRY_DISABLED: "1" } });
     await assert.rejects(build, /Rename middleware\.js to proxy\.js/);

@@ -72,7 +72,7 @@ test("during a known outage, only one request at a time probes the nodes", async
   const request = (site = "same-origin"): Request => new Request("https://shop.example", { method: "POST", headers: { cookie: `__Host-session=cft_${"a".repeat(43)}`, "sec-fetch-site": site } });
 
   const session = await sessions.open(request());
-  assert.deepEqual([session.userId, session.isUnavailable, makeGuard({ loginPage: "/login" })(session, "text/html")?.status], [null, true, 503]);
+  assert.deepEqual([session.userId, session.isUnavailable, (await makeGuard({ loginPage: "/login" })(session, "text/html"))?.status], [null, true, 503]);
   await assert.rejects(session.logout(), { status: 503 });
   await assert.rejects(session.login("ada"), { status: 503 });
   await Promise.all(Array.from({ length: 20 }, () => sessions.open(request())));

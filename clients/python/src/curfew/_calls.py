@@ -51,6 +51,8 @@ class Call:
     may_wait: bool = False
     """The node may delay its response deliberately, so an attempt may use half of the remaining time."""
     preconditions: Mapping[str, str] = field(default_factory=dict)
+    idempotency_key: str | None = None
+    """Default: a new random key."""
 
 
 @dataclass(frozen=True)
@@ -58,10 +60,10 @@ class Pause:
     seconds: float
 
 
-def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
+def start(user_id: str | None, options: Mapping[str, Any], idempotency_key: str | None = None) -> Call:
     check_id_token(options)
     body = dict(options) if user_id is None else {"user_id": user_id, **options}
-    return Call("POST", "/v1/sessions", body, is_write=True)
+    return Call("POST", "/v1/sessions", body, is_write=True, idempotency_key=idempotency_key)
 
 
 def check_id_token(options: Mapping[str, Any]) -> None:
@@ -98,6 +100,11 @@ def list_page(user_id: str, cursor: str | None, **parameters: str) -> Call:
 def change(session_id: str, changes: Mapping[str, Any]) -> Call:
     may_wait = changes.get("confirm") == "everywhere"
     return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
+
+
+def get_data(session_id: str) -> Call:
+    """Reads a session's data, which must be JSON."""
+    return Call("GET", f"/v1/sessions/{_path_segment(session_id)}/data?consistency=strict")
 
 
 def put_data(session_id: str, data: Mapping[str, str], version: int | None) -> Call:
@@ -224,7 +231,7 @@ def _headers(call: Call) -> dict[str, str]:
     if call.body is not None:
         headers["Content-Type"] = "application/json"
     if call.is_write:
-        headers["Idempotency-Key"] = str(uuid.uuid4())
+        headers["Idempotency-Key"] = call.idempotency_key or str(uuid.uuid4())
     return headers
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 from typing import TYPE_CHECKING
 
 import pytest
 from django.core.exceptions import SynchronousOnlyOperation
 
-from curfew import LoginRequired, RequestRefused
+from curfew import Client, LoginRequired, RequestRefused
 from curfew.django import DjangoSession
 from curfew.web import LoginState, Web, WebRequest, return_path
+from curfew.web.data import _repeated_login
 
 if TYPE_CHECKING:
     from cluster import Cluster
@@ -18,11 +20,9 @@ if TYPE_CHECKING:
     from curfew.testing import StandIn
 
 
-def open_session(web: Web) -> DjangoSession:
+def open_session(web: Web, **headers: str) -> DjangoSession:
     """Django's session has both the blocking and the asynchronous methods."""
-    request = WebRequest(
-        method="POST", scheme="https", host="shop.example", path="/", client=None, header=lambda _: None
-    )
+    request = WebRequest(method="POST", scheme="https", host="shop.example", path="/", client=None, header=headers.get)
     return DjangoSession(web, LoginState(request))
 
 
@@ -101,3 +101,17 @@ def test_oversized_data_has_its_own_error_in_new_and_existing_sessions(cluster: 
         assert raised.value.code == "session_data_too_large"
         session.data.set("note", "x")
     web.nodes.close()
+
+
+def test_repeated_login_copies_data_only_within_the_window(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    web = Web()
+    anonymous = Client().request("POST", "/v1/sessions", {"data": base64.b64encode(b'{"cart": "1"}').decode()})
+
+    def log_in() -> object:
+        session = open_session(web, cookie=f"__Host-session-anonymous={anonymous['session_token']}")
+        session.login("ada")
+        return session.data.get("cart")
+
+    assert [log_in(), log_in()] == [1, 1]
+    monkeypatch.setattr(_repeated_login, "WINDOW_SECONDS", -1)
+    assert log_in() is None

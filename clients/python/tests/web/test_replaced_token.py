@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import pytest
 from cluster import Cluster, wait_until
 
 from curfew import Client, LoginRequired
 from curfew.testing import StandIn
-from curfew.web import AsyncSession, Web, WebRequest
+from curfew.web import Answer, AsyncSession, Web, WebRequest, answer_to
 from curfew.web.nodes import run
 
 
@@ -56,3 +56,29 @@ def test_replaced_token_logs_out_of_the_fake(header: str, prefix: str) -> None:
                 run(open_session(web, **headers).logout_everywhere())
             run(open_session(web, **headers).logout())
         assert [session["status"] for session in client.list("ada", status="all")] == ["revoked"]
+
+
+def guard_response(web: Web, method: str, token: str) -> Answer:
+    headers = {"cookie": f"__Host-session={token}", "accept": "text/html"}
+    request = WebRequest(method, "https", "shop.example", "/logout", None, headers.get)
+    with pytest.raises(LoginRequired) as rejection:
+        run(AsyncSession(web, run(web.enter(request, web.nodes)), web.nodes).require())
+    response = answer_to(rejection.value, request, web.login_url)
+    assert response is not None
+    return response
+
+
+@pytest.mark.parametrize("is_fake", [False, True])
+def test_guard_redirects_only_after_the_session_has_ended(cluster: Cluster, is_fake: bool) -> None:
+    with StandIn() if is_fake else nullcontext():
+        web = Web(nodes=cluster.urls, api_key=cluster.key, login_url="/login")
+        with web.verifier, closing(web.nodes):
+            started = run(web.nodes.client.start("guarded"))
+            token = started["session_token"]
+            run(web.nodes.client.change(started["session"]["session_id"], add_factor={"method": "otp"}))
+            for method in ("GET", "POST"):
+                response = guard_response(web, method, token)
+                assert (response.status, response.headers.get("Refresh")) == (401, "10; url=/login")
+                assert b"you are not logged out" in response.body
+            assert run(web.nodes.client.revoke(session_token=token))["revoked"] == 1
+            assert guard_response(web, "GET", token).status == 303

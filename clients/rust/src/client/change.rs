@@ -2,7 +2,7 @@
 //! patch that removes its other keys.
 
 use super::transport::Access;
-use super::{Change, Client, SessionResponse, new_request};
+use super::{Change, Client, SessionInfo, SessionResponse, new_request};
 use crate::{Error, ErrorKind};
 use curfew_verifier::{SessionId, jitter, sleep};
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ impl Client {
         }
         let mut changed = 0;
         for session in self
-            .list_with(user_id, &[("consistency", "strict")])
+            .list_with::<SessionInfo>(user_id, &[("consistency", "strict")])
             .await?
         {
             match self.change(session.session_id, change.clone()).await {

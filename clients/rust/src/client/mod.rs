@@ -3,6 +3,7 @@
 mod breaker;
 mod change;
 pub(crate) mod data;
+pub(crate) mod repeated_login;
 mod requests;
 mod responses;
 mod runtime;
@@ -87,30 +88,26 @@ impl Client {
         self.list_with(user_id, &[]).await
     }
 
-    async fn list_with(
+    async fn list_with<T: DeserializeOwned>(
         &self,
         user_id: &str,
         options: &[(&str, &str)],
-    ) -> Result<Vec<SessionInfo>, Error> {
+    ) -> Result<Vec<T>, Error> {
         #[derive(Deserialize)]
-        struct Page {
-            sessions: Vec<SessionInfo>,
+        struct Page<T> {
+            sessions: Vec<T>,
             next_cursor: Option<String>,
         }
 
         let mut sessions = Vec::new();
         let mut cursor: Option<String> = None;
         loop {
-            let mut query = vec![
-                ("user_id", user_id),
-                ("status", "active"),
-                ("limit", "1000"),
-            ];
+            let mut query = vec![("user_id", user_id), ("limit", "1000")];
             query.extend_from_slice(options);
             query.extend(cursor.as_deref().map(|cursor| ("cursor", cursor)));
             let mut request = new_request("GET", "/v1/users/sessions", Value::Null);
             request.query = &query;
-            let page: Page = self.send(request, Access::Read).await?;
+            let page: Page<T> = self.send(request, Access::Read).await?;
             sessions.extend(page.sessions);
             cursor = page.next_cursor;
             if cursor.is_none() {

@@ -70,7 +70,9 @@ impl Transport for Failover {
         access: Access,
     ) -> BoxFuture<'a, Result<Value, Error>> {
         request.header = match access {
-            Access::Write => Some(("idempotency-key", nonce())),
+            Access::Write => request
+                .header
+                .or_else(|| Some(("idempotency-key", nonce()))),
             Access::Read => lock(&self.position)
                 .as_ref()
                 .map(|position| ("curfew-position", position.to_string())),

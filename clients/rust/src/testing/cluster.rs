@@ -7,12 +7,14 @@ use super::validation::{
     check_data, check_field, problem,
 };
 use crate::Error;
+use crate::client::repeated_login::EVICTION_REASON;
 use crate::web::session::NEW_LOGIN_REASON;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_verifier::memory::{Change, Revocation, Scope};
 use curfew_verifier::{NodeRequest, SessionId, nonce};
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
 const ANONYMOUS_TTL_SECONDS: u64 = 14 * 86_400;
 const SESSION_TTL_SECONDS: u64 = 30 * 86_400;
@@ -24,6 +26,8 @@ pub(super) struct Cluster {
     pub(super) ttl_max_seconds: u64,
     audience: String,
     sessions: Vec<Record>,
+    /// The idempotency keys of successful logins.
+    login_keys: HashSet<String>,
 }
 
 impl Cluster {
@@ -34,6 +38,7 @@ impl Cluster {
             ttl_max_seconds: SESSION_TTL_SECONDS,
             audience: audience.to_owned(),
             sessions: Vec::new(),
+            login_keys: HashSet::new(),
         }
     }
 
@@ -46,7 +51,7 @@ impl Cluster {
         let bearer = json!({"session_token": request.bearer});
         let path: Vec<_> = request.path.split('/').skip(2).collect();
         Ok(match (request.method, &path[..]) {
-            ("POST", ["sessions"]) => self.start(body)?,
+            ("POST", ["sessions"]) => self.start_once(request)?,
             ("POST", ["sessions", "authenticate"]) => {
                 check_body(body, AUTHENTICATE_FIELDS, self.ttl_max_seconds)?;
                 check_credential(body)?;
@@ -66,14 +71,17 @@ impl Cluster {
                 json!({"session": self.describe(self.find(&json!({"session_id": id}))?)})
             }
             ("PATCH", ["sessions", id]) => self.change(self.find_writable(id)?, request)?,
+            ("GET", ["sessions", id, "data"]) => self.read_data(id)?,
             ("PUT", ["sessions", id, "data"]) => {
                 self.store_data(self.find_writable(id)?, request)?
             }
             ("GET", ["users", "sessions"]) => {
                 let user_id = request.query.iter().find(|pair| pair.0 == "user_id");
                 let selector = json!({"user_id": user_id.map(|pair| pair.1)});
-                let sessions = self
-                    .select_active(&selector)
+                let includes_ended = request.query.contains(&("status", "all"));
+                let sessions = (0..self.sessions.len())
+                    .filter(|&index| self.sessions[index].matches(&selector))
+                    .filter(|&index| includes_ended || self.status(index) == "active")
                     .map(|index| self.describe(index));
                 json!({"sessions": Value::from_iter(sessions)})
             }
@@ -132,6 +140,31 @@ impl Cluster {
         Ok(response)
     }
 
+    fn start_once(&mut self, request: &NodeRequest<'_>) -> Result<Value, Error> {
+        let key = request.header.as_ref().map(|(_, key)| key);
+        if key.is_some_and(|key| self.login_keys.contains(key)) {
+            return Err(problem(
+                422,
+                "idempotency_key_reused",
+                "the key was already used",
+            ));
+        }
+        let response = self.start(&request.body)?;
+        self.login_keys.extend(key.cloned());
+        Ok(response)
+    }
+
+    fn read_data(&self, id: &str) -> Result<Value, Error> {
+        let index = self.find(&json!({"session_id": id}))?;
+        let stored = self.sessions[index]
+            .data
+            .as_ref()
+            .filter(|_| self.status(index) == "active");
+        stored
+            .and_then(|(data, _)| serde_json::from_slice(data).ok())
+            .ok_or_else(|| problem(404, "data_not_found", "the session has no data"))
+    }
+
     fn initial_data(&self, body: &Value) -> Result<Option<Vec<u8>>, Error> {
         if body["visitor_token"].is_string() && body["replaces_token"].is_string() {
             return Err(Error::invalid_field(
@@ -158,7 +191,8 @@ impl Cluster {
         if let Some(limit) = body["sessions_per_user_max"].as_u64() {
             let active = Vec::from_iter(self.select_active(&json!({"user_id": body["user_id"]})));
             for index in active.into_iter().rev().skip(limit as usize - 1) {
-                self.revoke(&json!({"session_token": self.sessions[index].token}));
+                let token = &self.sessions[index].token;
+                self.revoke(&json!({"session_token": token, "reason": EVICTION_REASON}));
             }
         }
     }
@@ -241,6 +275,9 @@ impl Cluster {
 
     fn revoke(&mut self, body: &Value) -> Value {
         let selected: Vec<_> = self.select_active(body).collect();
+        if body["dry_run"] == true {
+            return json!({"revoked": selected.len(), "dry_run": true});
+        }
         let core = self.issuer.verifier.core();
         for &index in &selected {
             let record = &mut self.sessions[index];

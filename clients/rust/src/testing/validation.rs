@@ -10,9 +10,10 @@ pub(super) const AUTHENTICATE_FIELDS: &str =
     "session_token session_jwt extend_seconds with_data consistency touch";
 pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm";
 pub(super) const REVOKE_FIELDS: &str =
-    "session_id session_token session_jwt user_id except_session_id reason confirm";
+    "session_id session_token session_jwt user_id except_session_id reason confirm dry_run";
 /// Nodes accept these fields, but the fake ignores them.
-const IGNORED_FIELDS: &str = "actor rotation required_acr max_factor_age_seconds application issued_before dry_run session_token";
+const IGNORED_FIELDS: &str =
+    "actor rotation required_acr max_factor_age_seconds application issued_before session_token";
 const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
     exp iat iss jti may_act nbf rev sid status sub sub_id";
 const TEXT_MAX_BYTES: usize = 255;

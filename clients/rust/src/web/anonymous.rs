@@ -57,6 +57,19 @@ impl Context {
         Ok(Some(snapshot))
     }
 
+    /// Identifies the submissions of one user's login with this request's credentials.
+    pub(super) fn login_mark(&self, state: &DataState, user_id: &str) -> Option<String> {
+        let anonymous = self
+            .cookies
+            .find_anonymous(&self.request)
+            .map(|(_, token)| token);
+        let source = anonymous.or(self.login_token(state)).or(self
+            .request
+            .bearer()
+            .and(self.request.header("authorization")))?;
+        (!state.ignores_request).then(|| hash(&format!("{source};{user_id}")))
+    }
+
     fn login_token(&self, state: &DataState) -> Option<&str> {
         let &(_, token) = self.cookies.find(&self.request).first()?;
         (!state.ignores_request).then_some(token)

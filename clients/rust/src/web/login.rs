@@ -50,9 +50,9 @@ impl Session {
         if let Some(old) = &replaced {
             login.0["replaces_token"] = json!(old.credential);
         }
-        context.inherit_data(&mut login, current, &mut data).await?;
+        let mark = context.inherit_data(&mut login, current, &mut data).await?;
         let ends_anonymous = login.0.get("visitor_token").is_some();
-        let response = context.checker.client.start(login).await?;
+        let response = context.checker.client.start_with_data(login, mark).await?;
         if ends_anonymous {
             data.anonymous_token = None;
         }
@@ -218,16 +218,20 @@ impl Context {
         self.add_audience(body);
     }
 
-    /// Passes the browser's data on to a new session, unless it belongs to someone else.
+    /// Passes the browser's data on to a new session, unless it belongs to someone else. Returns
+    /// the login's mark if there is data, or if an earlier submission may have taken it.
     async fn inherit_data(
         &self,
         Login(body): &mut Login,
         current: Option<User>,
         data: &mut DataState,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<String>, Error> {
+        let mark = self.login_mark(data, body["user_id"].as_str().unwrap_or_default());
         let anonymous = self.read_anonymous(data).await?;
         let source = match current {
-            Some(user) if body["user_id"] != user.id() || user.actor().is_some() => None,
+            Some(user) if body["user_id"] != user.id() || user.actor().is_some() => {
+                return Ok(None);
+            }
             Some(user) => match user.read_data().await {
                 Err(error) if error.requires_login() || error.code() == "insufficient_scope" => {
                     None
@@ -241,10 +245,13 @@ impl Context {
             }
             None => anonymous,
         };
-        if let Some(encoded) = source.and_then(|snapshot| snapshot.data) {
+        if let Some(snapshot) = source {
+            let Some(encoded) = snapshot.data else {
+                return Ok(None);
+            };
             body["data"] = encoded.into();
         }
-        Ok(())
+        Ok(mark)
     }
 
     /// Also ends the anonymous session, but returns only the number of logins that were revoked.

@@ -6,7 +6,7 @@ use super::proxies::TrustedProxies;
 use super::redirect::LoginUrl;
 use super::request::Request;
 use crate::client::data::Entries;
-use crate::client::{new_request, transport::Access};
+use crate::client::{Revoked, new_request, transport::Access};
 use crate::identity::checker::Checker;
 use crate::identity::jwt::{Jwt, Successors};
 use crate::{Error, ErrorKind, User, lock};
@@ -114,7 +114,7 @@ impl Session {
     /// Returns the user, or `None` if nobody is logged in. Fails if Curfew cannot check the session
     /// or the request may be forged.
     pub async fn user(&self) -> Result<Option<User>, Error> {
-        match self.require_user().await {
+        match self.identify_once().await {
             Err(error) if error.requires_login() => Ok(None),
             result => result.map(Some),
         }
@@ -149,6 +149,15 @@ impl Session {
     }
 
     pub(crate) async fn require_user(&self) -> Result<User, Error> {
+        match self.identify_once().await {
+            Err(error) if error.location.is_some() && error.code() == "session_not_found" => {
+                Err(Box::pin(self.0.check_redirect(error)).await)
+            }
+            result => result,
+        }
+    }
+
+    async fn identify_once(&self) -> Result<User, Error> {
         if let Some(result) = &lock(&self.0.state).user {
             return result.clone();
         }
@@ -219,6 +228,31 @@ impl Context {
             error.location = url.location(page).map(Into::into);
         }
         error
+    }
+
+    /// Reports a session that is active although a step-up has replaced its cookie. The login page
+    /// would make a rejected logout look successful, and a revocation would log out a user whose
+    /// request merely overlapped the step-up.
+    async fn check_redirect(&self, redirect: Error) -> Error {
+        for (_, token) in self.cookies.find(&self.request) {
+            // Only a revocation looks up replaced tokens.
+            let body = json!({"session_token": token, "dry_run": true});
+            let mut request = new_request("POST", "/v1/sessions/revoke", body);
+            request.query = &[("consistency", "strict")];
+            match self
+                .checker
+                .client
+                .send::<Revoked>(request, Access::Read)
+                .await
+            {
+                Ok(result) if result.revoked > 0 => {
+                    return self.add_redirect(Error::cookie_replaced());
+                }
+                Err(error) if error.code() != "insufficient_scope" => return error,
+                _ => {}
+            }
+        }
+        redirect
     }
 
     async fn identify(&self) -> Result<User, Error> {

@@ -4,7 +4,7 @@ use actix_web::http::header::HeaderMap;
 use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, HttpResponse, web};
 use curfew_sessions::testing::Fake;
-use curfew_sessions::{CookieSettings, Curfew, Login, Session, User};
+use curfew_sessions::{Change, CookieSettings, Curfew, Login, Revoke, Session, User};
 
 async fn send(curfew: &Curfew, request: TestRequest) -> (u16, HeaderMap) {
     let login = async |session: Session| session.login(Login::new("ada")).await.map(|_| "");
@@ -39,6 +39,32 @@ async fn only_pages_without_a_login_are_redirected() {
     let ada = fake.login(Login::new("ada"));
     fake.set_available(false);
     assert_eq!(send(&curfew, page().insert_header(ada)).await.0, 503);
+}
+
+#[actix_web::test]
+async fn replaced_cookie_is_redirected_only_after_its_session_has_ended() {
+    let curfew = Fake::new().curfew().with_login_url("/login").unwrap();
+    let client = curfew.client();
+    let started = client.start(Login::new("ada")).await.unwrap();
+    let (id, token) = (started.session.session_id, started.session_token.unwrap());
+    client
+        .change(id, Change::new().factor("otp"))
+        .await
+        .unwrap();
+    let logout = || {
+        TestRequest::get()
+            .uri("/logout")
+            .insert_header(("accept", "text/html"))
+            .insert_header(("cookie", format!("__Host-session={}", token.expose())))
+    };
+    let (status, headers) = send(&curfew, logout()).await;
+    assert_eq!(status, 401);
+    assert_eq!(
+        headers.get("refresh").unwrap(),
+        "10; url=/login?next=%2Flogout"
+    );
+    assert_eq!(client.revoke(Revoke::session(id)).await.unwrap().revoked, 1);
+    assert_eq!(send(&curfew, logout()).await.0, 303);
 }
 
 #[actix_web::test]

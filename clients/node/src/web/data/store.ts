@@ -21,6 +21,14 @@ interface Change {
   readonly after: string | undefined;
 }
 
+/** What a login takes from the browser's previous session. */
+interface CarryOver {
+  /** The credential that identifies this browser's submissions of the login. */
+  readonly source: string;
+  /** Empty if the session has ended, possibly because of an earlier submission. */
+  readonly fields: Pick<StartRequest, "data" | "visitor_token">;
+}
+
 /** Reads and writes one request's session data, which belongs to its login or otherwise to its anonymous session. */
 export class DataStore {
   readonly #services: Services;
@@ -83,20 +91,24 @@ export class DataStore {
     });
   }
 
-  /** Returns the login fields that pass the current data on to the new session. */
-  carryOver(replacesSession: boolean): Promise<Pick<StartRequest, "data" | "visitor_token">> {
+  /** Returns the login fields that pass the current data on to the new session, or `null` if there is none. */
+  carryOver(replacesSession: boolean): Promise<CarryOver | null> {
     return this.#enqueue(async (login) => {
       const token = this.#anonymousToken;
+      const mayHaveData = token !== undefined || login !== null || this.#rejection?.code === "session_revoked";
+      const source = token ?? this.#loginToken ?? this.#request.header("authorization") ?? login?.value;
+      if (!mayHaveData || source === undefined) return null;
       // Nodes don't accept `visitor_token` together with `replaces_token`.
       const canMove = login === null && token !== undefined && !replacesSession;
-      if (canMove && this.#loginToken === undefined) return { visitor_token: token };
+      if (canMove && this.#loginToken === undefined) return { source, fields: { visitor_token: token } };
       const stored = await this.#fetch(login).catch((error: unknown) => {
         // A login requires neither a valid earlier session nor the `sessions:read` scope.
         if (error instanceof LoginRequired || hasCode(error, "insufficient_scope")) return null;
         throw error;
       });
-      if (canMove && stored !== null) return { visitor_token: token };
-      return stored?.data == null ? {} : { data: stored.data };
+      if (canMove && stored !== null) return { source, fields: { visitor_token: token } };
+      if (stored === null) return { source, fields: {} };
+      return stored.data == null ? null : { source, fields: { data: stored.data } };
     });
   }
 

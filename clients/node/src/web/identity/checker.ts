@@ -195,12 +195,12 @@ export class SessionChecker {
   }
 
   /** Records a local revocation or token replacement, which the verifier would learn about late or not at all. */
-  recordRevocation(tokenOrSessionId: string, reason: "logout" | "replaced"): void {
+  recordRevocation(tokenOrSessionId: string, reason: "logout" | "replaced", message = "the session was revoked"): void {
     const key = cacheKey(tokenOrSessionId);
     this.#jwts.delete(key);
     this.#fallback.exclude(tokenOrSessionId);
     this.cookieExpiries.forget(key);
-    this.#rejections.add(key, { code: "session_revoked", message: "the session was revoked", isReplaced: reason === "replaced" });
+    this.#rejections.add(key, { code: "session_revoked", message, isReplaced: reason === "replaced" });
   }
 
   /**

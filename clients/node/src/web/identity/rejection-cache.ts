@@ -1,5 +1,7 @@
 /** The revocation reason for a session that a new login replaces. */
 export const NEW_LOGIN_REASON = "new login in the same browser";
+/** Distinguishes a token that this process has replaced from one whose session was revoked. */
+export const STEP_UP_MESSAGE = "a step-up has replaced the session token";
 
 const MAX_ENTRIES = 10_000;
 /** Revocation and expiration are permanent, but other rejections may come from a lagging node. */

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_change|events|exp|iat|iss|jti|may_act|nbf|rev|sid|status|sub|sub_id"
 )
-LACKING_MEMBERS = frozenset({"application", "dry_run", "issued_before"})
+LACKING_MEMBERS = frozenset({"application", "issued_before"})
 ACTING_SECONDS = 3600
 ANONYMOUS_TTL_SECONDS = 14 * 86400
 DATA_MAX_BYTES = 65_536
@@ -48,6 +48,7 @@ class Asked(NamedTuple):
     audience: str
     body: bytes = b""
     preconditions: Mapping[str, str] = {}
+    idempotency_key: str | None = None
 
 
 class Routes:
@@ -55,6 +56,7 @@ class Routes:
 
     def __init__(self) -> None:
         self.store = Store()
+        self._login_bodies: dict[str | None, bytes] = {}
 
     def answer(self, call: Call, body: bytes | None, audience: str) -> Any:
         """Returns the response body, or raises the error that a client would."""
@@ -67,7 +69,10 @@ class Routes:
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
                 with self.store.lock:
                     name = unquote("".join(match.groups()))
-                    return route(self, Asked(name, fields, call.bearer, audience, body or b"", call.preconditions))
+                    request = Asked(
+                        name, fields, call.bearer, audience, body or b"", call.preconditions, call.idempotency_key
+                    )
+                    return route(self, request)
         raise _unsupported_error(f"{call.method} {path}")
 
     def open_feed(self, settings: Settings) -> Feed:
@@ -121,6 +126,8 @@ class Routes:
             }
         if previous := self.store.find({"session_token": members.get("replaces_token")}):
             self.store.end([previous], REPLACED)
+        elif "replaces_token" in members:
+            self.store.end(self.store.find_by_replaced_token(members["replaces_token"]), REPLACED)
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
         anonymous = self.store.find({"session_token": members.get("visitor_token")})
         if anonymous and anonymous.is_active and anonymous.session["user_id"] is None:
@@ -137,7 +144,11 @@ class Routes:
         return record
 
     def _start(self, request: Asked) -> Any:
+        if self._login_bodies.get(request.idempotency_key, request.body) != request.body:
+            raise _problem(422, "idempotency_key_reused", "the Idempotency-Key was used with a different body")
         record = self.start_session(request.members, request.audience)
+        if request.idempotency_key is not None:
+            self._login_bodies[request.idempotency_key] = request.body
         return {**self._with_jwt(record, request), **record.token_field()}
 
     def _refresh(self, request: Asked) -> Any:
@@ -207,6 +218,12 @@ class Routes:
             record.change = self.store.index
         return {"session": record.shown(), **rotated}
 
+    def _get_data(self, request: Asked) -> Any:
+        record = self._find_session({"session_id": request.name})
+        if not (record.is_active and record.data):
+            raise _problem(404, "data_not_found", "the session has no data")
+        return json.loads(record.data)
+
     def _put_data(self, request: Asked) -> None:
         if len(request.body) > DATA_MAX_BYTES:
             raise _problem(413, "body_too_large", "the body exceeds session_data_max_bytes")
@@ -225,6 +242,8 @@ class Routes:
         else:
             record = self.store.find({"session_id": request.name, **fields})
             records = [record] if record else self.store.find_by_replaced_token(fields.get("session_token", ""))
+        if fields.get("dry_run"):
+            return {**self.store.end([], None), "revoked": sum(record.is_active for record in records), "dry_run": True}
         return self.store.end(records, fields.get("reason"))
 
     def _explain(self, request: Asked) -> Any:
@@ -287,6 +306,7 @@ _ROUTES = {
     "POST /v1/sessions/explain": Routes._explain,
     "GET /v1/sessions/([^/]+)": Routes._get,
     "PATCH /v1/sessions/([^/]+)": Routes._change,
+    "GET /v1/sessions/([^/]+)/data": Routes._get_data,
     "PUT /v1/sessions/([^/]+)/data": Routes._put_data,
     "DELETE /v1/sessions/([^/]+)": Routes._revoke,
     "GET /v1/users/([^/]+)/sessions": Routes._list,

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from ..errors import CurfewError, LoginRequired, Refused, RequestRefused, StepUpRequired, Unavailable
+from ._replaced_cookie import CookieReplaced
 from .state import StepUpNeeded
 
 if TYPE_CHECKING:
     from .request import WebRequest
 
+LOGIN_PAGE_DELAY_SECONDS = 10
 TITLES = {401: "Log in first", 403: "Not allowed here", 503: "Try again soon"}
 CONFLICT_TITLES = {"session_limit_reached": "End another session first", "logged_out_at_provider": "Log in again"}
 
@@ -33,7 +35,9 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
     if isinstance(error, LoginRequired) or (isinstance(error, Refused) and error.status == 401):
         status = 401
         is_page = request.method == "GET" and request.wants_html
-        if login_url is not None and is_page and not isinstance(error, StepUpRequired):
+        if login_url is not None and isinstance(error, CookieReplaced):
+            headers["Refresh"] = f"{LOGIN_PAGE_DELAY_SECONDS}; url={login_url}"
+        elif login_url is not None and is_page and not isinstance(error, StepUpRequired):
             separator = "&" if "?" in login_url else "?"
             location = f"{login_url}{separator}next={quote(request.path, safe='')}"
             return Answer(303, headers={"Cache-Control": "no-store", "Location": location})

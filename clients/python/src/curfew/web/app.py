@@ -20,6 +20,7 @@ from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import FeedlessVerifier, LazyVerifier
 from ._in_flight import InFlightRequests
+from ._replaced_cookie import ReplacedCookies
 from .connection import CutWarning
 from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
@@ -122,6 +123,7 @@ class Web(WebSettings):
         self._in_flight = PerProcess(InFlightRequests)
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
+        self._replaced_cookies = ReplacedCookies()
 
     @property
     def verifier(self) -> LazyVerifier:
@@ -197,6 +199,8 @@ class Web(WebSettings):
             state.tokens = {token: name for token, name in state.tokens.items() if self.cookie.is_of_development(name)}
             state.retired_tokens = []
         await self._authenticate_cookie(identifier, state, nodes)
+        if state.refused is not None and self.login_url is not None and request.wants_html:
+            await self._replaced_cookies.check(state, identifier, nodes)
         bearer = await self._bearer(request, nodes)
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer

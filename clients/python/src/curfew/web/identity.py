@@ -56,7 +56,9 @@ class TokenRefused(LoginRequired):
     """A session token is not valid."""
 
     def __init__(self, refusal: Refusal) -> None:
-        super().__init__("the session has ended; log in again", code=refusal.code, status=401)
+        is_unknown = refusal.code == "session_not_found"
+        cause = "the session token is unknown or was replaced" if is_unknown else "the session has ended"
+        super().__init__(f"{cause}; log in again", code=refusal.code, status=401)
         self.is_over = refusal.is_over
 
 

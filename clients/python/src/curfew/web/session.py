@@ -12,6 +12,7 @@ import functools
 import re
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
+from .. import _calls
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
 from .calls import Noted
@@ -19,6 +20,7 @@ from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
+from .data._repeated_login import start_with_data
 from .guard import Guard
 from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
@@ -107,10 +109,13 @@ class AsyncSession(Visitor):
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
         has_other_user = self.user_id not in (None, user_id) or self.actor is not None
+        mark = None
         if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
-            fields |= await self._data_store.carry_over(replaces_session=previous_token is not None)
+            carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)
+            fields |= carried
+        start = functools.partial(self._start, user_id, previous_token)
         async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
-            response = await self._start(user_id, fields, previous_token)
+            response = await start_with_data(self._nodes, user_id, fields, mark, start)
         if previous_token is not None:
             for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
                 if token != previous_token:
@@ -144,7 +149,9 @@ class AsyncSession(Visitor):
         cookies = (*self._refresh_tokens.revocable, *self.state.tokens)
         return next(iter(cookies), bearer if bearer and is_session_token(bearer) else None)
 
-    async def _start(self, user_id: str, fields: Any, previous_token: str | None) -> SessionAnswer:
+    async def _start(
+        self, user_id: str, previous_token: str | None, fields: Any, idempotency_key: str | None
+    ) -> SessionAnswer:
         """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
         client = self._nodes.client
         if previous_token is not None:
@@ -154,7 +161,7 @@ class AsyncSession(Visitor):
                 if error.status != 400:  # Older nodes reject `replaces_token` with 400.
                     raise
         try:
-            response = await client.start(user_id, **fields)
+            response: SessionAnswer = await self._nodes.send(_calls.start(user_id, fields, idempotency_key))
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"

@@ -85,21 +85,28 @@ class DataStore:
                 backoff = min(backoff * 2, BACKOFF_MAX_SECONDS)
         raise _conflict_error()
 
-    async def carry_over(self, *, replaces_session: bool) -> dict[str, str]:
-        """Returns the login fields that pass the current data on to the new session."""
+    async def carry_over(self, user_id: str, *, replaces_session: bool) -> tuple[dict[str, str], str | None]:
+        """Returns the login fields that pass the current data on to the new session, and the login's mark."""
         identity = self.state.identity
         async with self._exclusive():
+            is_revoked = self.state.refused is not None and self.state.refused.code == "session_revoked"
+            if identity is None and self._anonymous_token is None and not is_revoked:
+                return {}, None
+            source = self._anonymous_token or self._data.login_token or self.state.request.header("authorization")
+            mark = _hash(f"{source};{user_id}") if source else None
             # Nodes don't accept `visitor_token` together with `replaces_token`.
             if identity is None and self._anonymous_token is not None and not replaces_session:
-                return {"visitor_token": self._anonymous_token}
+                return {"visitor_token": self._anonymous_token}, mark
             try:
                 stored = await self._fetch(identity)
             except CurfewError as error:
                 # A login requires neither a valid earlier session nor the `sessions:read` scope.
                 if isinstance(error, LoginRequired) or error.code == "insufficient_scope":
-                    return {}
+                    return {}, None
                 raise
-        return {"data": stored["data"]} if stored and stored.get("data") else {}
+        if stored is None:  # An earlier submission of this login may have ended the session.
+            return {}, mark
+        return ({"data": stored["data"]}, mark) if stored.get("data") else ({}, None)
 
     async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
         """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""

@@ -1,0 +1,86 @@
+"""Keeps the data when a login is submitted twice.
+
+The first submission ends the session that had the data, so it marks its new session, from which later submissions
+copy. No submission revokes another, because the browser may keep either cookie.
+"""
+
+from __future__ import annotations
+
+import base64
+import time
+import uuid
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
+
+from ... import _calls as calls
+from ...errors import CurfewError, RequestRefused
+from ._entries import encode_value
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from ...types import SessionAnswer
+    from ..nodes import Nodes
+
+    Start = Callable[[dict[str, Any], str | None], Awaitable[SessionAnswer]]
+    """Creates a session from its fields and an idempotency key."""
+
+MARK_ATTRIBUTE = "login_attempt"
+WINDOW_SECONDS = 60
+EVICTION_REASON = "session limit"
+
+
+async def start_with_data(
+    nodes: Nodes, user_id: str, fields: dict[str, Any], mark: str | None, start: Start
+) -> SessionAnswer:
+    """Starts the session. All submissions of a login have the same ``mark``, or none if no data carries over."""
+    if mark is None:
+        return await start(fields, None)
+    # The random suffix makes a node reject a reused key. A replay would give two logins the same token.
+    marked = {**fields, "attributes": {**fields["attributes"], MARK_ATTRIBUTE: f"{mark}.{uuid.uuid4()}"}}
+    if "data" in fields:
+        return await start(marked, None)
+    if "visitor_token" in fields:
+        try:
+            return await start(marked, mark)
+        except RequestRefused as error:
+            if error.code != "idempotency_key_reused":
+                raise
+    data = await _copy_data(nodes, user_id, mark)
+    return await start(fields if data is None else {**marked, "data": data}, None)
+
+
+async def _copy_data(nodes: Nodes, user_id: str, mark: str, tried_id: str | None = None) -> str | None:
+    session_id = None
+    try:
+        session_id = await _find_latest_submission(nodes, user_id, mark)
+        if session_id is None or session_id == tried_id:
+            return None
+        data = await nodes.send(calls.get_data(session_id))
+    except CurfewError as error:
+        # Another submission may have just evicted that session.
+        if error.status == 404 and session_id is not None:
+            return await _copy_data(nodes, user_id, mark, session_id)
+        # A login requires neither the `sessions:read` scope nor data in the SDK's format.
+        if error.code == "insufficient_scope" or error.status == 200:
+            return None
+        raise
+    return base64.b64encode(encode_value(data).encode()).decode()
+
+
+async def _find_latest_submission(nodes: Nodes, user_id: str, mark: str) -> str | None:
+    """Finds nothing once the window has passed or any of the submissions has logged out."""
+    latest: str | None = None
+    cursor = None
+    while True:
+        page = await nodes.send(calls.list_page(user_id, cursor, status="all", consistency="strict"))
+        for session in page["sessions"]:
+            if not str(session["attributes"].get(MARK_ATTRIBUTE)).startswith(mark):
+                continue
+            is_evicted = (session.get("revoked") or {}).get("reason") == EVICTION_REASON
+            started_at = datetime.fromisoformat(session["started_at"].replace("Z", "+00:00")).timestamp()
+            if (session["status"] != "active" and not is_evicted) or time.time() - started_at > WINDOW_SECONDS:
+                return None
+            latest = session["session_id"]
+        if (cursor := page["next_cursor"]) is None:
+            return latest
