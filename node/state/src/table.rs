@@ -20,6 +20,8 @@ const CHANGE_COUNTERS: usize = 65_536;
 pub(crate) trait Record: Serialize + DeserializeOwned {
     /// The first byte of every key in this table. Tags are never reused.
     const TAG: u8;
+    /// The format level that most rows need. Finding a row's level otherwise takes a second pass.
+    const LEVEL_HINT: Option<u32> = None;
     /// The part of the key that orders the rows.
     type Key: RowKey;
 
@@ -56,21 +58,26 @@ impl<R: Record> Table<R> {
     pub(crate) fn put(&mut self, record: impl Into<Arc<R>>, ledger: &mut Ledger) {
         let record = record.into();
         let key = record.key();
-        let new = encode_row(&*record, None);
+        let new = encode_row(&*record, R::LEVEL_HINT);
         let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
         ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
     }
 
     pub(crate) fn remove(&mut self, key: R::Key, ledger: &mut Ledger) -> Option<Arc<R>> {
         let old = self.0.remove(key)?;
-        ledger.write(encode_key::<R>(key), Some(&codec::encode(&*old)), None);
+        ledger.write(
+            encode_key::<R>(key),
+            Some(&encode_row(&*old, R::LEVEL_HINT)),
+            None,
+        );
         Some(old)
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        self.0
-            .iter()
-            .map(|(key, record)| (encode_key::<R>(*key), codec::encode(&**record)))
+        self.0.iter().map(|(key, record)| {
+            let row = codec::with_encoded(&**record, R::LEVEL_HINT, |bytes, _| bytes.to_vec());
+            (encode_key::<R>(*key), row)
+        })
     }
 
     /// Loads a row produced by [`Table::rows`]. Rejects non-canonical encodings.

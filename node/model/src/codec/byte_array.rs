@@ -11,7 +11,7 @@ use serde::{Deserializer, Serializer};
 use std::fmt;
 
 /// Use as `#[serde(with = "ByteArray")]`. Text formats such as JSON still get individual bytes.
-pub(crate) struct ByteArray<const N: usize> {
+pub struct ByteArray<const N: usize> {
     /// The number of leading eight-byte words.
     words: usize,
 }
@@ -27,10 +27,7 @@ impl<const N: usize> ByteArray<N> {
         self.words + (N - 8 * self.words)
     }
 
-    pub(crate) fn serialize<S: Serializer>(
-        bytes: &[u8; N],
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(bytes: &[u8; N], serializer: S) -> Result<S::Ok, S::Error> {
         let layout = Self::new(serializer.is_human_readable());
         let (words, rest) = bytes.split_at(8 * layout.words);
         let mut tuple = serializer.serialize_tuple(layout.element_count())?;
@@ -43,9 +40,7 @@ impl<const N: usize> ByteArray<N> {
         tuple.end()
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<[u8; N], D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; N], D::Error> {
         let layout = Self::new(deserializer.is_human_readable());
         deserializer.deserialize_tuple(layout.element_count(), layout)
     }

@@ -7,7 +7,7 @@
 mod byte_array;
 mod level;
 
-pub(crate) use byte_array::ByteArray;
+pub use byte_array::ByteArray;
 pub use level::LevelNumber;
 pub use level::{
     APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL, ATOMIC_UPDATES_LEVEL, COPY_CHECK_LEVEL,

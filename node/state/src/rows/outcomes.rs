@@ -1,7 +1,7 @@
 //! The rows that store the results of writes, so that a retried write is applied only once.
 
 use crate::table::Record;
-use curfew_model::codec::Since;
+use curfew_model::codec::{ByteArray, FAIR_CAPACITY_LEVEL, Since};
 use curfew_model::domain::{CommandId, LogIndex, SealedSecret, Timestamp};
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,9 @@ pub(crate) struct IdempotentWrite {
     /// Distinguishes a node retrying its proposal (same ID) from a client retrying its request.
     pub(crate) command_id: CommandId,
     /// Identifies the write; see [`curfew_model::domain::Idempotency`].
+    #[serde(with = "ByteArray")]
     pub(crate) scope: [u8; 32],
+    #[serde(with = "ByteArray")]
     pub(crate) body_hash: [u8; 32],
     pub(crate) outcome: StoredOutcome,
     /// The secret returned in the original response.
@@ -71,6 +73,7 @@ impl IdempotentWrite {
 
 impl Record for IdempotentWrite {
     const TAG: u8 = 13;
+    const LEVEL_HINT: Option<u32> = Some(FAIR_CAPACITY_LEVEL);
     type Key = LogIndex;
 
     fn key(&self) -> LogIndex {
