@@ -69,6 +69,7 @@ impl ServiceCall<'_> {
             )
         };
         let mut validated = check().await?;
+        let checked_token = validated.session.token;
         let mut extension = None;
         if let Some(ttl_ms) = params.extend_ms {
             let (session, new_extension) = self.extend(validated.session.id, ttl_ms).await?;
@@ -78,6 +79,11 @@ impl ServiceCall<'_> {
         let result =
             touch_and_issue_jwt(self.service, validated, &params.credential, &verified).await;
         let result = result.and_then(|(session, jwt)| {
+            // Extending or touching the session may have raced with a step-up, whose factors the
+            // replaced token must not gain.
+            if matches!(verified, VerifiedCredential::Token(_)) && session.token != checked_token {
+                return Err(ActorError::SessionEnded);
+            }
             let data = params
                 .with_data
                 .then(|| read_session_data(self.service, &session));
@@ -90,7 +96,7 @@ impl ServiceCall<'_> {
             })
         });
         match result {
-            // The session ended after it was checked. Check again to report why it ended.
+            // The credential became invalid after it was checked. Check again to report why.
             Err(ActorError::SessionEnded) => Err(check()
                 .await
                 .err()

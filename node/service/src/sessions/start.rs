@@ -179,11 +179,12 @@ impl ServiceCall<'_> {
     /// evicted it. In that case the JWT is already revoked. Its lifetime is measured from the start
     /// of the session, so it cannot outlive the revocation record, even if this node has not seen
     /// the revocation yet. The exception is an idempotent retry, which gets no JWT for an ended
-    /// session.
+    /// session, or after a step-up has replaced the token.
     pub fn first_jwt(self, write: &AppliedWrite) -> Result<Option<MintedJwt>, Problem> {
         let SessionWithStatus { session, status } = write.session()?;
-        let is_active = matches!(status, SessionStatus::Active);
-        if session.user_id.is_none() || (write.is_replay && !is_active) {
+        let is_token_valid =
+            matches!(status, SessionStatus::Active) && session.replaced_tokens.is_empty();
+        if session.user_id.is_none() || (write.is_replay && !is_token_valid) {
             return Ok(None);
         }
         // Don't start an actor until the session is used, because most new sessions are not used

@@ -90,6 +90,33 @@ fn retried_creation_does_not_restore_a_revoked_session() {
 }
 
 #[test]
+fn retried_creation_does_not_restore_a_replaced_token() {
+    let node = node();
+    let body = json!({"user_id": "keyed-step-up"});
+    let create = || {
+        node.idempotent_request("POST", "/v1/sessions", "step-up", Some(&body))
+            .expect(201, "")
+    };
+    let first = create();
+    let path = format!("/v1/sessions/{}", first.json_string("/session/session_id"));
+    let stepped_up = node
+        .request(
+            "PATCH",
+            &path,
+            Some(&json!({"add_factor": {"method": "otp"}})),
+        )
+        .expect(200, "");
+
+    let retry = create();
+    assert_replayed(&first, &retry, &["/session/session_id", "/session_token"]);
+    assert!(retry.body.get("session_jwt").is_none(), "{retry:?}");
+    node.authenticate(&json!({"session_token": retry.body["session_token"]}))
+        .expect(401, "session_not_found");
+    node.authenticate(&json!({"session_token": stepped_up.body["session_token"]}))
+        .expect(200, "");
+}
+
+#[test]
 fn idempotency_key_is_scoped_to_method_and_path() {
     let node = node();
     let start = |user: &str| {

@@ -65,8 +65,8 @@ impl WriteRequest for CreateSession {
         let body = with_session_token(&without_token, &token);
         if minted.is_some() && matches!(status, SessionStatus::Active) {
             // Cache the response, so that an `authenticate` request that follows soon afterward
-            // returns the same JWT.
-            let credential = SessionCredential::parse_token(&token)?;
+            // returns the same JWT. In a replay, `token` may no longer be the session's.
+            let credential = SessionCredential::Token(session.token);
             let entry = CacheCandidate {
                 credential: &credential.cache_key(),
                 valid_until: Timestamp(u64::MAX),
