@@ -21,6 +21,33 @@ fn minority_goes_stale_and_recovers() {
     conditions::check_final_state(&cluster);
 }
 
+#[test]
+fn strict_read_needs_a_majority_even_if_its_response_is_cached() {
+    let plan =
+        ClusterPlan::new("cached_strict_read", 3).settings("[policy]\nmax_staleness_ms = 30000");
+    let cluster = TestCluster::prepare(plan);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    let follower = cluster.any_follower();
+    let client = cluster.client("test").without_retries();
+    let session = client.start_with_retry(follower, "ada");
+    let read = |level| client.authenticate(follower, &session, level);
+    assert!(read(ReadLevel::Local).is_active());
+
+    (1..=3)
+        .filter(|node| *node != follower)
+        .for_each(|node| cluster.kill(node));
+    let outcome = read(ReadLevel::Strict);
+    assert!(
+        matches!(outcome, ReadOutcome::Unavailable(_)),
+        "{outcome:?}"
+    );
+    assert!(
+        read(ReadLevel::Local).is_active(),
+        "the node is still fresh"
+    );
+}
+
 /// Signs in to the console of a node, and returns the cookie.
 fn sign_in(cluster: &TestCluster, id: u64) -> String {
     let request = ureq::post(format!("http://{}/console/session", cluster.admin(id)))

@@ -8,7 +8,7 @@ use super::response::{SessionResponse, serialize_auth_response};
 use super::validation::{self, AcrName};
 use crate::request::call::{Call, HandlerResult, set_debug_log_subject};
 use crate::request::consistency::Consistency;
-use crate::request::response_cache::{CacheCandidate, ResponseDependencies};
+use crate::request::response_cache::{CacheCandidate, CachedResponse, ResponseDependencies};
 use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
 use actix_web::http::header::ContentType;
@@ -39,11 +39,18 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
         Box::pin(call.read_idempotency_key()).await?;
     }
     let cache_key = is_cacheable(&request).then(|| request.credential.cache_key());
-    if let Some(response) = cache_key
-        .as_ref()
-        .and_then(|cache_key| cached_response(&call, cache_key))
-    {
-        return Ok(response);
+    if let Some(cache_key) = &cache_key {
+        let mut cached = find_cached(&call, cache_key);
+        // On a miss, the session service waits for the barrier instead.
+        if cached.is_some() && request.level != ReadConsistency::Local {
+            Box::pin(request.level.ensure_readable(call.service())).await?;
+            cached = find_cached(&call, cache_key);
+        }
+        if let Some(entry) = cached {
+            let mut response = json_response(entry.body.clone());
+            set_debug_log_subject(&mut response, &entry.session_id.0);
+            return Ok(response);
+        }
     }
     let terms = ResponseDependencies::capture(&call.shared.cluster.view().read());
     let Authentication {
@@ -139,7 +146,7 @@ pub(crate) async fn refresh(mut call: Call) -> HandlerResult {
 
 /// Returns the cached response for a credential if it is still valid, this node is fresh, and the
 /// caller can access the session.
-fn cached_response(call: &Call, cache_key: &str) -> Option<HttpResponse> {
+fn find_cached(call: &Call, cache_key: &str) -> Option<Arc<CachedResponse>> {
     call.shared.ensure_fresh().ok()?;
     let now = call.shared.cluster.now();
     let entry =
@@ -148,11 +155,7 @@ fn cached_response(call: &Call, cache_key: &str) -> Option<HttpResponse> {
             .get(&call.shared.cluster.view().read(), cache_key, now)?;
     call.caller
         .can_access(Access::Sessions, &entry.client_id, &[])
-        .then(|| {
-            let mut response = json_response(entry.body.clone());
-            set_debug_log_subject(&mut response, &entry.session_id.0);
-            response
-        })
+        .then_some(entry)
 }
 
 fn json_response(body: Bytes) -> HttpResponse {
@@ -193,12 +196,9 @@ pub struct AuthenticateRequest {
     pub touch: Option<bool>,
 }
 
-/// Only local validity checks with no other options use the response cache.
+/// Only validity checks with no other options use the response cache.
 fn is_cacheable(request: &AuthenticateParams) -> bool {
-    request.level == ReadConsistency::Local
-        && request.extend_ms.is_none()
-        && request.step_up == StepUp::default()
-        && !request.with_data
+    request.extend_ms.is_none() && request.step_up == StepUp::default() && !request.with_data
 }
 
 fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Problem> {
