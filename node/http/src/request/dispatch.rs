@@ -97,7 +97,13 @@ pub(crate) async fn handle_request(
         drop(audit_guard);
         response
     };
-    pin!(work).instrument(info.span()).await
+    let response = pin!(work).instrument(info.span()).await;
+    if info.is_write {
+        // Writes commit in batches. Building all of their responses before sending any keeps the
+        // CPU caches warm, and wakes the clients less often.
+        tokio::task::yield_now().await;
+    }
+    response
 }
 
 /// Returns whether the client requests a protocol upgrade, as Java's HTTP client does on its first
