@@ -84,12 +84,12 @@ def test_error_class_matches_the_failure(client: Client, cluster: Cluster) -> No
 def test_async_client_creates_changes_and_revokes_sessions(cluster: Cluster) -> None:
     async def scenario() -> None:
         async with AsyncClient(nodes=cluster.urls, api_key=cluster.key) as client:
-            started = await asyncio.gather(*(client.start("bob") for _ in range(5)))
-            listed = [session["session_id"] async for session in client.list("bob")]
+            started = await asyncio.gather(*(client.start("async-client-user") for _ in range(5)))
+            listed = [session["session_id"] async for session in client.list("async-client-user")]
             assert sorted(listed) == sorted(response["session"]["session_id"] for response in started)
             changed = await client.change(listed[0], attributes={"theme": "dark"})
             assert (await client.get(listed[0]))["session"]["attributes"] == changed["session"]["attributes"]
-            assert (await client.revoke(user_id="bob"))["revoked"] == 5
+            assert (await client.revoke(user_id="async-client-user"))["revoked"] == 5
             with pytest.raises(LoginRequired):
                 await client.authenticate(session_token=started[0]["session_token"])
 

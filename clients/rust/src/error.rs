@@ -112,6 +112,14 @@ impl Error {
         Self::new(ErrorKind::Invalid, DATA_TOO_LARGE, message)
     }
 
+    /// A node's message suggests that the session is gone, but it stays active after a step-up.
+    pub(crate) fn into_token_error(mut self) -> Self {
+        if self.code == "session_not_found" {
+            self.message = "the session token is unknown or was replaced; log in again".into();
+        }
+        self
+    }
+
     pub(crate) fn wrong_audience(actual: &[String]) -> Self {
         let audience = actual.join(" or ");
         Self::settings(format!(
@@ -138,7 +146,7 @@ impl Error {
 
     pub(crate) fn cookie_replaced() -> Self {
         let message = "you are not logged out: the session is active, but this cookie was replaced; \
-            try again, or log in again to end that session";
+            log in again to end that session";
         Self {
             delays_redirect: true,
             ..Self::new(ErrorKind::LoginRequired, "session_not_found", message)

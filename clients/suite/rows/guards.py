@@ -41,7 +41,7 @@ def old_factor_does_not_pass_the_guard(shop: Shop) -> None:
 def login_revokes_the_session_of_a_replaced_cookie(shop: Shop) -> None:
     session = shop.start()
     shop.ask("POST /factor", session.cookie).expect(200)
-    shop.ask("POST /me", session.cookie).expect(401)
+    assert "replaced" in shop.ask("POST /me", session.cookie).expect(401).json["detail"]
     assert shop.is_active(session.session_id)
     shop.login(session.cookie)
     assert not shop.is_active(session.session_id)

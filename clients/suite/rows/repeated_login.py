@@ -19,6 +19,12 @@ def copies(shop: Shop) -> Iterator[list[Browser]]:
         shop.revoke()
 
 
+def session_id(shop: Shop, browser: Browser) -> str:
+    body = {"session_token": browser.cookies[LOGIN]}
+    query = "?consistency=strict" if shop.application.has_network else ""
+    return str(shop.call("POST", f"/v1/sessions/explain{query}", body)["session_id"])
+
+
 @row("sessions")
 def every_submission_gets_the_data_under_its_own_token(shop: Shop) -> None:
     for concurrency in (1, 3):
@@ -48,6 +54,31 @@ def data_does_not_return_after_a_logout(shop: Shop) -> None:
                 browser.run(("login", shop.user))
             submissions[kept].run(("logout",))
             assert late.run(("login", shop.user), GET_CART) is None
+
+
+@row("sessions")
+def ending_one_submission_revokes_the_others(shop: Shop) -> None:
+    for index, step in enumerate((("logout",), ("login", f"{shop.user}-next"), ("login", shop.user))):
+        for *submissions, _ in copies(shop):
+            phone = with_cart(shop)
+            for browser in (*submissions, phone):
+                browser.run(("login", shop.user))
+            ids = [session_id(shop, browser) for browser in (*submissions, phone)]
+            kept = submissions[index % 2]
+            kept.run(step)
+            assert [shop.is_active(value) for value in ids] == [False, False, True]
+            assert kept.run(GET_CART) == ("tea" if step == ("login", shop.user) else None)
+            kept.run(("logout",))
+
+
+@row("sessions")
+def logout_with_a_revoked_cookie_revokes_the_other_submissions(shop: Shop) -> None:
+    for first, second, _ in copies(shop):
+        for browser in (first, second):
+            browser.run(("login", shop.user))
+        shop.call("POST", "/v1/sessions/revoke", {"session_token": first.cookies[LOGIN]})
+        first.run(("logout",))
+        assert not shop.is_active(session_id(shop, second))
 
 
 @row("sessions", "network", alone=True)

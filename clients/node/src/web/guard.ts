@@ -4,7 +4,7 @@ import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
 
 const LOGIN_PAGE_DELAY_SECONDS = 10;
-const ACTIVE_SESSION_MESSAGE = "you are not logged out: the session is active, but this cookie was replaced; try again, or log in again to end that session";
+const ACTIVE_SESSION_MESSAGE = "you are not logged out: the session is active, but this cookie was replaced; log in again to end that session";
 
 /** Guard options shared by all frameworks. */
 export interface GuardOptions extends StepUp {

@@ -2,7 +2,9 @@
 import type { RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
 import { CurfewError, LoginRequired, RequestRefused } from "../errors.js";
+import { markOf } from "./data/repeated-login.js";
 import type { PresentedCredential } from "./identity/identify.js";
+import { cacheKey } from "./identity/jwt-cache.js";
 import { peekClaims } from "./identity/jwt.js";
 import { NEW_LOGIN_REASON } from "./identity/rejection-cache.js";
 import type { Services } from "./services.js";
@@ -103,6 +105,33 @@ export async function replaceSession(services: Services, presented: readonly Pre
   // Prevent in-flight requests that carry the rejected cookie from deleting the new one.
   for (const entry of presented) if (entry.isCookie && entry.state === "rejected") recordRevocation(services, entry, "replaced");
   return started;
+}
+
+/** Selects the credentials for `revokeDuplicates`. Call it before their revocation, which clears the cache. */
+export function possiblyMarked({ checker }: Services, presented: readonly PresentedCredential[]): PresentedCredential[] {
+  return presented.filter(({ credential: { kind, value }, state }) => (kind === "jwt" ? state !== "rejected" : !checker.cookieExpiries.isUnmarked(cacheKey(value))));
+}
+
+/** Revokes the other submissions of ended logins, whose delayed responses would log the browser in again. */
+export async function revokeDuplicates({ client }: Services, presented: readonly PresentedCredential[], reason: string, keptMark?: string): Promise<void> {
+  for (const entry of presented) {
+    try {
+      const call = { method: "POST", path: "/v1/sessions/explain?consistency=strict", body: toRevokeRequest(entry) } as const;
+      const owner = await client.request<Partial<SessionShape>>(call);
+      if (owner.user_id == null) continue;
+      const sessions: SessionShape[] = [];
+      for await (const session of client.listLatest(owner.user_id)) sessions.push(session);
+      const ended = sessions.find(({ session_id, status }) => session_id === owner.session_id && status !== "active");
+      const mark = ended && markOf(ended);
+      if (mark === undefined || mark === keptMark) continue;
+      for (const session of sessions) {
+        if (session.status === "active" && markOf(session) === mark) await client.revoke({ session_id: session.session_id, reason });
+      }
+    } catch (error) {
+      // An unknown or malformed token has no session to look up.
+      if (!(error instanceof CurfewError && ["session_not_found", "invalid_field"].includes(error.code))) ignoreMissingScope(error);
+    }
+  }
 }
 
 function toRevokeRequest({ sessionId, credential: { kind, value } }: PresentedCredential): RevokeRequest {

@@ -9,11 +9,11 @@ import { lifetimeAttributes } from "./cookies/cookie-expiry.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
-import { startWithData } from "./data/repeated-login.js";
+import { markOf, startWithData } from "./data/repeated-login.js";
 import { SessionData } from "./data/session-data.js";
 import { DataStore } from "./data/store.js";
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
-import { fromRefreshToken, ignoreMissingScope, includesReplacedCookie, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
+import { fromRefreshToken, ignoreMissingScope, includesReplacedCookie, possiblyMarked, revokeDuplicates, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
 import type { Identity, PresentedCredential } from "./identity/identify.js";
 import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
@@ -201,6 +201,7 @@ export class RequestSession {
       const { refresh } = this.#cookies;
       const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
       const previous = [...this.#presented, ...refresh.revocable.map(fromRefreshToken)];
+      const marked = actor === undefined ? possiblyMarked(this.#services, previous).filter(({ state }) => state !== "rejected") : [];
       const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
       const carried = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : null;
       const request = { ...loginDefaults, ...fields, ...carried?.fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
@@ -219,11 +220,12 @@ export class RequestSession {
         refresh.deliver(started.refresh_token, started.session);
         this.#presented = [];
         this.#setRotatingLogin(readJwt(started.session_jwt));
-        return;
+      } else {
+        this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started));
+        this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
+        this.#setCookie(started.session_token, started.session);
       }
-      this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started));
-      this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
-      this.#setCookie(started.session_token, started.session);
+      await revokeDuplicates(this.#services, marked, NEW_LOGIN_REASON, markOf(started.session));
     });
   }
 
@@ -508,13 +510,16 @@ export class RequestSession {
     const { found, retired, refresh } = this.#cookies;
     const hasCookie = found.length + retired.length + refresh.revocable.length > 0 || this.hasAnonymousCookie;
     if (hasCookie && (crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request))) throw new CrossSiteRequest();
+    const marked = revocation === null ? possiblyMarked(this.#services, [...this.#presented, ...refresh.revocable.map(fromRefreshToken)]) : [];
     const kept = await this.#withoutWatch(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
       await revokePresented(this.#services, this.#presented, "logout");
       await revokeRetired(this.#services, retired, "logout");
       await revokeRejected(this.#services, this.#presented);
       await this.#dataStore.endAnonymousSession("logout");
-      return revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
+      const tokens = await revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
+      await revokeDuplicates(this.#services, marked, "logout");
+      return tokens;
     });
     this.#login = null;
     if (this.#inFlight !== null) this.#inFlight.login = null;

@@ -2,6 +2,7 @@
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { CurfewError } from "../../src/index.js";
 import { type RequestSession, returnPath, Sessions } from "../../src/web/index.js";
 
 declare module "../../src/web/index.js" {
@@ -97,4 +98,18 @@ test("a repeated login copies the data for only a minute", async (t) => {
   const laterMs = Date.now() + 61_000;
   t.mock.method(Date, "now", () => laterMs);
   assert.equal(await logIn(), undefined);
+});
+
+test("a logout looks up only marked sessions, and revokes its own even if that fails", async (t) => {
+  for (const [isMarked, code] of [[false, "internal"], [true, "internal"], [true, "insufficient_scope"]] as const) {
+    const session = await open();
+    if (isMarked) await session.data.set("cart", ["tea"]);
+    await session.login("ada");
+    const session_token = session.sessionToken;
+    const lookup = t.mock.method(sessions.client, "request", () => Promise.reject(new CurfewError("lookup failed", { code, status: 403 })));
+    await (isMarked && code === "internal" ? assert.rejects(session.logout()) : session.logout());
+    assert.equal(lookup.mock.callCount(), Number(isMarked));
+    lookup.mock.restore();
+    await assert.rejects(sessions.client.authenticate({ session_token }), { code: "session_revoked" });
+  }
 });

@@ -4,7 +4,7 @@
 
 use super::data::{Entries, encode};
 use super::transport::Access;
-use super::{Client, Login, SessionResponse, new_request};
+use super::{Client, Login, Revoke, SessionInfo, SessionResponse, new_request};
 use crate::{Error, ErrorKind};
 use curfew_verifier::clock::{Clock as _, SystemClock};
 use curfew_verifier::nonce;
@@ -15,6 +15,16 @@ const MARK_ATTRIBUTE: &str = "login_attempt";
 const WINDOW_MS: i64 = 60_000;
 pub(crate) const EVICTION_REASON: &str = "session limit";
 const STRICT: (&str, &str) = ("consistency", "strict");
+
+impl SessionInfo {
+    pub(crate) fn login_mark(&self) -> Option<&str> {
+        self.attributes
+            .get(MARK_ATTRIBUTE)?
+            .as_str()?
+            .split('.')
+            .next()
+    }
+}
 
 impl Client {
     /// All submissions of a login have the same `mark`, or none if no data carries over.
@@ -56,6 +66,39 @@ impl Client {
             }
         }
         self.start(Login(marked)).await
+    }
+
+    /// Revokes the other submissions of an ended login, whose delayed responses would log the
+    /// browser in again.
+    pub(crate) async fn revoke_duplicates(
+        &self,
+        credential: Value,
+        reason: &str,
+        kept_mark: Option<&str>,
+    ) -> Result<(), Error> {
+        let mut request = new_request("POST", "/v1/sessions/explain", credential);
+        request.query = &[STRICT];
+        let owner: Value = self.send(request, Access::Read).await?;
+        let Some(user_id) = owner["user_id"].as_str() else {
+            return Ok(());
+        };
+        let sessions: Vec<SessionInfo> = self
+            .list_with(user_id, &[("status", "all"), STRICT])
+            .await?;
+        let mark = sessions
+            .iter()
+            .find(|own| own.status != "active" && owner["session_id"] == own.session_id.to_string())
+            .and_then(SessionInfo::login_mark);
+        if mark.is_none() || mark == kept_mark {
+            return Ok(());
+        }
+        for session in &sessions {
+            if session.status == "active" && session.login_mark() == mark {
+                self.revoke(Revoke::session(session.session_id).reason(reason))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     async fn copy_data(&self, user_id: &str, mark: &str) -> Result<Option<Entries>, Error> {

@@ -146,6 +146,12 @@ impl Checker {
         let _ = core.remember(&[revocation], core.reading());
     }
 
+    /// Whether the session is known to have no login mark.
+    pub(crate) fn is_unmarked(&self, token: &str) -> bool {
+        self.cached_jwt(&hash(token))
+            .is_some_and(|jwt| jwt.is_marked.get() == Some(&false))
+    }
+
     /// Makes the next check of this token ask a node.
     pub(crate) fn forget(&self, token: &str) {
         lock(&self.caches).jwts.remove(&hash(token));
@@ -309,7 +315,10 @@ impl Checker {
 
     async fn renew(&self, key: TokenHash, token: &str, trigger: Trigger) -> CheckResult {
         let previous = self.cached_jwt(&key);
-        let result = self.exchange(token, trigger).await;
+        let result = self
+            .exchange(token, trigger)
+            .await
+            .map_err(Error::into_token_error);
         if let (Some(jwt), Err(error)) = (&previous, &result) {
             self.record_rejection(&jwt.claims, error);
         }
@@ -416,7 +425,10 @@ impl Checker {
     }
 
     fn decode(&self, response: &SessionResponse) -> Option<Arc<Jwt>> {
-        Jwt::decode_unverified(response.session_jwt.as_ref()?.expose(), self.audience())
+        let jwt = Jwt::decode_unverified(response.session_jwt.as_ref()?.expose(), self.audience())?;
+        jwt.is_marked
+            .get_or_init(|| response.session.login_mark().is_some());
+        Some(jwt)
     }
 }
 

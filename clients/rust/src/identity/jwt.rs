@@ -11,6 +11,8 @@ pub(crate) struct Jwt {
     pub(crate) claims: Claims,
     /// When each [`Trigger`] next renews this JWT, if it is cached for a session token.
     due: [DueTime; 3],
+    /// Whether the session has a login mark, if a node returned it with this JWT.
+    pub(super) is_marked: OnceLock<bool>,
 }
 
 /// The JWTs that have replaced a user's expired one. The list only grows, because callers may still
@@ -24,6 +26,7 @@ impl Jwt {
             encoded: encoded.to_owned(),
             claims,
             due: Default::default(),
+            is_marked: OnceLock::new(),
         })
     }
 

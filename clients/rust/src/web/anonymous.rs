@@ -5,11 +5,10 @@ use super::cookie::CookieKind;
 use super::session::{Context, DataState};
 use crate::client::Secret;
 use crate::client::data::{Entries, Snapshot, encode};
-use crate::{Error, Login, Revoke, lock};
+use crate::{Error, ErrorKind, Login, Revoke, lock};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_verifier::Refused;
 use serde_json::{Value, json};
 
 /// The attribute that records which login cookie the browser had when the session started.
@@ -98,7 +97,12 @@ impl Context {
             return Ok(());
         }
         state.anonymous_cookie = Some(self.cookies.issue_retry(request, &marker));
-        Err(Refused::Revoked.into())
+        let message = "the session token is no longer valid, so the data was not saved";
+        Err(Error::new(
+            ErrorKind::LoginRequired,
+            "session_revoked",
+            message,
+        ))
     }
 
     pub(super) async fn start_anonymous(

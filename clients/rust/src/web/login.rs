@@ -7,6 +7,7 @@ use crate::identity::checker::is_session_token;
 use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
 use curfew_verifier::SessionId;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ impl Session {
                     .filter(|bearer| bearer.session_id.is_some()),
             );
         }
+        let marked = context.possibly_marked(&previous, &[]);
         let has_login = previous.iter().any(|old| old.session_id.is_some());
         let current = if has_login { self.user().await? } else { None };
         // The node replaces one session atomically, so a login succeeds at the session limit.
@@ -71,6 +73,9 @@ impl Session {
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
+        context
+            .revoke_duplicates(marked, NEW_LOGIN_REASON, response.session.login_mark())
+            .await?;
         Ok(user)
     }
 
@@ -81,7 +86,12 @@ impl Session {
     /// because nodes before 0.4.0 forget a token that [`add_factor`](Self::add_factor) replaced.
     pub async fn logout(&self) -> Result<(), Error> {
         let presented = self.presented_at_logout().await?;
+        // Including ended cookies lets a retry finish a failed logout.
+        let cookies = self.0.cookies.find_revocable(&self.0.request);
+        let tokens: Vec<&str> = cookies.iter().map(|&(_, token)| token).collect();
+        let marked = self.0.possibly_marked(&presented, &tokens);
         let revoked = self.0.revoke_at_logout(&presented).await?;
+        self.0.revoke_duplicates(marked, "logout", None).await?;
         let is_unknown =
             |old: &Presented| old.session_id.is_none() && is_session_token(&old.credential);
         if revoked == 0 && !presented.is_empty() && presented.iter().all(is_unknown) {
@@ -316,6 +326,41 @@ impl Context {
             }
         }
         Ok(revoked)
+    }
+
+    fn possibly_marked(&self, presented: &[Presented], tokens: &[&str]) -> BTreeSet<String> {
+        presented
+            .iter()
+            .map(|old| old.credential.as_str())
+            .chain(tokens.iter().copied())
+            .filter(|credential| !self.checker.is_unmarked(credential))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    async fn revoke_duplicates(
+        &self,
+        credentials: BTreeSet<String>,
+        reason: &str,
+        kept_mark: Option<&str>,
+    ) -> Result<(), Error> {
+        let client = &self.checker.client;
+        for credential in credentials {
+            let body = if is_session_token(&credential) {
+                json!({"session_token": credential})
+            } else {
+                json!({"session_jwt": credential})
+            };
+            match client.revoke_duplicates(body, reason, kept_mark).await {
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        "insufficient_scope" | "session_not_found" | "invalid_field"
+                    ) => {}
+                result => result?,
+            }
+        }
+        Ok(())
     }
 
     fn clear_user(&self) {

@@ -52,11 +52,15 @@ async function copyData(client: Client, userId: string, mark: string, triedId?: 
 async function findLatestSubmission(client: Client, userId: string, mark: string): Promise<string | undefined> {
   let latest: SessionShape | undefined;
   for await (const session of client.listLatest(userId)) {
-    const value = session.attributes[MARK_ATTRIBUTE];
-    if (typeof value !== "string" || !value.startsWith(mark)) continue;
+    if (markOf(session) !== mark) continue;
     const hasEnded = session.status !== "active" && session.revoked?.reason !== EVICTION_REASON;
     if (hasEnded || Date.now() - Date.parse(session.started_at) > WINDOW_MS) return undefined;
     latest = session;
   }
   return latest?.session_id;
+}
+
+export function markOf({ attributes }: SessionShape): string | undefined {
+  const value = attributes[MARK_ATTRIBUTE];
+  return typeof value === "string" ? value.split(".")[0] : undefined;
 }

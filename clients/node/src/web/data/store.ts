@@ -211,7 +211,7 @@ function hasCode(error: unknown, ...codes: string[]): boolean {
 }
 
 function sessionEndedError(): LoginRequired {
-  return new LoginRequired("the session has ended, so its data was not saved", { code: "session_revoked", status: 401 });
+  return new LoginRequired("the session token is no longer valid, so the data was not saved", { code: "session_revoked", status: 401 });
 }
 
 /** Nodes report oversized data differently for new and existing sessions. */

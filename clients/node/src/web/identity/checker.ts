@@ -23,6 +23,9 @@ const EXPLAIN_TIMEOUT_MS = 500;
 /** How long to omit `touch` after a node has rejected it. */
 const TOUCH_UNSUPPORTED_MS = 60_000;
 
+/** A node's message suggests that the session is gone, but it stays active after a step-up. */
+const UNKNOWN_TOKEN_MESSAGE = "the session token is unknown or was replaced; log in again";
+
 /** What caused a check. Only a request counts as activity. */
 type Trigger = "request" | "stream" | "handler";
 
@@ -354,6 +357,7 @@ export class SessionChecker {
     const send = (body: AuthenticateRequest): Promise<AuthenticatedSession> => this.breaker.run((options) => this.#client.authenticate(body, options));
     const skipsTouch = trigger === "stream" && performance.now() >= this.#omitTouchUntilMs;
     const response = await send(skipsTouch || trigger === "handler" ? { ...request, touch: false } : request).catch((error: unknown) => {
+      if (error instanceof LoginRequired && error.code === "session_not_found" && request.session_token != null) error.message = UNKNOWN_TOKEN_MESSAGE;
       // Nodes before 0.5.0 count every check as activity.
       if (!(skipsTouch && error instanceof CurfewError && error.code === "unknown_field")) throw error;
       this.#omitTouchUntilMs = performance.now() + TOUCH_UNSUPPORTED_MS;

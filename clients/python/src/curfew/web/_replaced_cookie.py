@@ -22,7 +22,7 @@ class CookieReplaced(LoginRequired):
     def __init__(self) -> None:
         super().__init__(
             "you are not logged out: the session is active, but this cookie was replaced; "
-            "try again, or log in again to end that session",
+            "log in again to end that session",
             code="session_not_found",
             status=401,
         )

@@ -7,6 +7,7 @@ from collections import OrderedDict
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
+from ._login_mark import mark_of
 from .memory import SESSIONS_MAX
 
 if TYPE_CHECKING:
@@ -17,6 +18,7 @@ class _Expiry(NamedTuple):
     expires_at: datetime
     pending_max_age: int | None
     """The ``Max-Age`` that has not been sent to the browser yet."""
+    is_unmarked: bool
 
 
 class CookieEnds:
@@ -36,9 +38,15 @@ class CookieEnds:
                 needs_update = (expires_at - _parse_timestamp(session["started_at"])).microseconds != 0
             else:
                 needs_update = entry.pending_max_age is not None or expires_at > entry.expires_at
-            self._expiries[key] = _Expiry(expires_at, cookie_max_age(session) if needs_update and not is_sent else None)
+            max_age = cookie_max_age(session) if needs_update and not is_sent else None
+            self._expiries[key] = _Expiry(expires_at, max_age, mark_of(session) is None)
             if len(self._expiries) > SESSIONS_MAX:
                 self._expiries.popitem(last=False)
+
+    def is_unmarked(self, key: bytes) -> bool:
+        """Whether the session is known to have no login mark."""
+        with self._lock:
+            return key in self._expiries and self._expiries[key].is_unmarked
 
     def take_due(self, key: bytes) -> int | None:
         """Returns the new ``Max-Age`` of a cookie, once."""
@@ -46,7 +54,7 @@ class CookieEnds:
             entry = self._expiries.get(key)
             if entry is None or entry.pending_max_age is None:
                 return None
-            self._expiries[key] = _Expiry(entry.expires_at, None)
+            self._expiries[key] = entry._replace(pending_max_age=None)
             return entry.pending_max_age
 
     def forget(self, key: bytes) -> None:

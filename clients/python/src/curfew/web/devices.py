@@ -40,7 +40,7 @@ async def devices(session: AsyncSession, body: bytes) -> Answer:
         return Answer(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_NO_STORE})
     result = await session.ask("POST", "/v1/devices/end", selection, bearer=token)
     if selection.get("session_id") == session.session_id:
-        session.forget()
+        await session.finish_logout(token)
     if request.wants_html:
         return Answer(303, headers={"Location": request.path.partition("?")[0], **_NO_STORE})
     return _json_response(result)

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 from .. import _calls
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
+from ._login_mark import mark_of
 from .calls import Noted
 from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
-from .data._repeated_login import start_with_data
+from .data._repeated_login import revoke_duplicates, start_with_data
 from .guard import Guard
 from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
@@ -109,6 +110,8 @@ class AsyncSession(Visitor):
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
         has_other_user = self.user_id not in (None, user_id) or self.actor is not None
+        is_rejected = self.state.identity is None and self.state.refused is not None
+        marked = self._possibly_marked(None if is_rejected else previous_token) if previous_token else []
         mark = None
         if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
             carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)
@@ -129,11 +132,22 @@ class AsyncSession(Visitor):
                 self.web.delete_cookie(self.state)
             self._refresh_tokens.deliver(response["refresh_token"], response["session"])
             self._set_rotating_identity(self.web.identifier.fresh(None, response))
-            return
-        self.state.identity = self.web.identifier.fresh(response["session_token"], response)
-        self.state.by_cookie = True
-        self.state.end = None
-        self._set_cookie(response)
+        else:
+            self.state.identity = self.web.identifier.fresh(response["session_token"], response)
+            self.state.by_cookie = True
+            self.state.end = None
+            self._set_cookie(response)
+        await revoke_duplicates(self._nodes, marked, REPLACED, mark_of(response["session"]))
+
+    def _possibly_marked(self, *credentials: str | None) -> list[str]:
+        """Returns these credentials and the refresh cookies, except those known to have no login mark."""
+        candidates = dict.fromkeys(filter(None, (*credentials, *self._refresh_tokens.revocable)))
+        return [value for value in candidates if not self.web.identifier.cookie_ends.is_unmarked(key_of(value))]
+
+    async def finish_logout(self, token: str) -> None:
+        """Internal. Completes a logout after the devices page has revoked this session."""
+        await revoke_duplicates(self._nodes, self._possibly_marked(token), "logout")
+        self.forget()
 
     async def _revoke_retired_tokens(self, reason: str) -> None:
         """These sessions would otherwise become usable again if ``domain`` were changed back."""
@@ -240,6 +254,7 @@ class AsyncSession(Visitor):
             self.web.refuse_cross_site(state.request, is_login=False)
         if refresh_token is not None:
             await client.revoke(session_token=read_refresh_token(refresh_token), reason="logout")
+        marked = self._possibly_marked(identity.token if identity else None, *state.tokens, bearer, refresh_token)
         await self._revoke_refresh_cookies()
         if identity is not None:
             await client.revoke(session_id=identity.session.session_id, reason="logout")
@@ -258,6 +273,7 @@ class AsyncSession(Visitor):
             await client.revoke(session_token=state.rejected_bearer, reason="logout")
         state.rejected_bearer = None
         await self._data_store.end_anonymous_session("logout")
+        await revoke_duplicates(self._nodes, marked, "logout")
         self.forget()
 
     async def _revoke_by_jwt(self, jwt: str) -> None:

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, Any
 
 from ... import _calls as calls
 from ...errors import CurfewError, RequestRefused
+from .._login_mark import MARK_ATTRIBUTE, mark_of
 from ._entries import encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from ...types import SessionAnswer
+    from ...types import Session, SessionAnswer
     from ..nodes import Nodes
 
     Start = Callable[[dict[str, Any], str | None], Awaitable[SessionAnswer]]
     """Creates a session from its fields and an idempotency key."""
 
-MARK_ATTRIBUTE = "login_attempt"
 WINDOW_SECONDS = 60
 EVICTION_REASON = "session limit"
 
@@ -71,16 +71,41 @@ async def _copy_data(nodes: Nodes, user_id: str, mark: str, tried_id: str | None
 async def _find_latest_submission(nodes: Nodes, user_id: str, mark: str) -> str | None:
     """Finds nothing once the window has passed or any of the submissions has logged out."""
     latest: str | None = None
+    for session in await _list_sessions(nodes, user_id):
+        if mark_of(session) != mark:
+            continue
+        revocation = session.get("revoked")
+        is_evicted = revocation is not None and revocation.get("reason") == EVICTION_REASON
+        started_at = datetime.fromisoformat(session["started_at"].replace("Z", "+00:00")).timestamp()
+        if (session["status"] != "active" and not is_evicted) or time.time() - started_at > WINDOW_SECONDS:
+            return None
+        latest = session["session_id"]
+    return latest
+
+
+async def revoke_duplicates(nodes: Nodes, credentials: list[str], reason: str, kept_mark: str | None = None) -> None:
+    """Revokes the other submissions of ended logins, whose delayed responses would log the browser in again."""
+    for credential in credentials:
+        body = {"session_jwt" if "." in credential else "session_token": credential}
+        try:
+            owner = await nodes.client.request("POST", "/v1/sessions/explain?consistency=strict", body)
+            sessions = await _list_sessions(nodes, owner["user_id"]) if owner.get("user_id") else []
+            own = next((session for session in sessions if session["session_id"] == owner["session_id"]), None)
+            if own is None or own["status"] == "active" or mark_of(own) in (None, kept_mark):
+                continue
+            for session in sessions:
+                if session["status"] == "active" and mark_of(session) == mark_of(own):
+                    await nodes.client.revoke(session_id=session["session_id"], reason=reason)
+        except CurfewError as error:
+            if error.code not in ("insufficient_scope", "session_not_found", "invalid_field"):
+                raise
+
+
+async def _list_sessions(nodes: Nodes, user_id: str) -> list[Session]:
+    sessions: list[Session] = []
     cursor = None
     while True:
         page = await nodes.send(calls.list_page(user_id, cursor, status="all", consistency="strict"))
-        for session in page["sessions"]:
-            if not str(session["attributes"].get(MARK_ATTRIBUTE)).startswith(mark):
-                continue
-            is_evicted = (session.get("revoked") or {}).get("reason") == EVICTION_REASON
-            started_at = datetime.fromisoformat(session["started_at"].replace("Z", "+00:00")).timestamp()
-            if (session["status"] != "active" and not is_evicted) or time.time() - started_at > WINDOW_SECONDS:
-                return None
-            latest = session["session_id"]
+        sessions += page["sessions"]
         if (cursor := page["next_cursor"]) is None:
-            return latest
+            return sessions

@@ -259,4 +259,6 @@ def _conflict_error() -> Unavailable:
 
 
 def _session_ended_error() -> LoginRequired:
-    return LoginRequired("the session has ended, so its data was not saved", code="session_revoked", status=401)
+    return LoginRequired(
+        "the session token is no longer valid, so the data was not saved", code="session_revoked", status=401
+    )
