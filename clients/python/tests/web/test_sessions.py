@@ -26,8 +26,11 @@ def browser(shop: Server) -> Iterator[httpx.Client]:
 
 def test_parallel_requests_renew_once(shop: Server, cluster: Cluster) -> None:
     with shop.browser() as browser:
-        browser.post("/login", params={"idle": 8})
+        token = cluster.start_session("parallel", ttl_seconds=6)["session_token"]
+        browser.headers["Authorization"] = f"Bearer {token}"
         expiry = browser.get("/me").json()["claims"]["exp"]
+        # Only the cached JWT is short-lived, so a slow machine can't make a second renewal due.
+        cluster.call("POST", "/v1/sessions/authenticate", {"session_token": token, "extend_seconds": 3600})
         time.sleep(max(expiry - time.time(), 0) + 0.1)
         before = authentication_count(cluster)
         with ThreadPoolExecutor(20) as pool:
