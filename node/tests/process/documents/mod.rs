@@ -116,7 +116,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/reference/benchmarks.md",
-        "sudo apt install",
+        "scripts/install-tools",
         "it changes the machine",
     ),
     (
