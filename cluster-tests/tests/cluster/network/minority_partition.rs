@@ -8,7 +8,7 @@
 //! 4. The same is repeated with the leader. The other nodes elect a new leader and keep serving.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, WriteOutcome};
-use cluster_tests::cluster::TestCluster;
+use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::{self, wait_until};
 
 #[test]
