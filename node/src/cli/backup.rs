@@ -11,7 +11,7 @@ use super::error::CliError;
 use super::terminal::prompt;
 use super::terminal::render;
 use curfew_backup::archive::GapPolicy;
-use curfew_backup::destination::{Impact, BackupFiles};
+use curfew_backup::destination::{BackupFiles, Impact};
 use curfew_backup::format::{self as backup, Backup, BackupError, BackupHeader, BackupKeySource};
 use curfew_backup::restore::RestorePoint;
 use curfew_crypto::secret::hex;

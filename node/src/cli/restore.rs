@@ -9,7 +9,7 @@ use super::files;
 use super::terminal::prompt;
 use super::terminal::render::escape_text;
 use curfew_backup::archive::GapPolicy;
-use curfew_backup::destination::{Impact, BackupFiles};
+use curfew_backup::destination::{BackupFiles, Impact};
 use curfew_backup::restore::{DiscardedRevocations, RestorePoint};
 use curfew_server::boot::{
     RestorePurpose, RestoreSummary, RestoredCa, RetainedState, check_restore_target, restore,
@@ -85,7 +85,12 @@ fn run_as_owner(
     let (retained_state, fence) = match (args.replace, &source) {
         // The restored cluster would lack the later logouts of an old one that is still running.
         (false, Some(source)) if !args.drill && source.has_archive(old_cluster) => (
-            source.confirm_while_stopped(console, old_cluster, Impact::Harmless, choose_retained_state)?,
+            source.confirm_while_stopped(
+                console,
+                old_cluster,
+                Impact::Harmless,
+                choose_retained_state,
+            )?,
             None,
         ),
         (false, _) => (choose_retained_state(console)?, None),
@@ -95,7 +100,12 @@ fn run_as_owner(
                 source.select_cluster(Some(old_cluster))?.latest.clone(),
             );
             (
-                source.confirm_while_stopped(console, old_cluster, Impact::Destructive, choose_retained_state)?,
+                source.confirm_while_stopped(
+                    console,
+                    old_cluster,
+                    Impact::Destructive,
+                    choose_retained_state,
+                )?,
                 Some(fence),
             )
         }
