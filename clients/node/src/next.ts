@@ -10,7 +10,7 @@ import { after, type NextRequest, NextResponse } from "next/server.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
 import type { Cookie } from "./web/cookies/cookies.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { type GuardOptions, makeGuard } from "./web/guard.js";
+import { activeSessionWarning, type GuardOptions, makeGuard } from "./web/guard.js";
 import type { WebRequest } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
@@ -142,10 +142,17 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
       request,
       async (session) => {
         const isAction = request.method === "POST" && request.headers.has("next-action");
-        // The login page would look like a successful logout. Revoke the session first, or give a script a 401.
-        const mayBeLogout = !["GET", "HEAD", "OPTIONS"].includes(request.method) && session.hasRejectedCookie;
+        // The login page would look like a successful logout, so an active session and a script get 401 instead.
+        const mayBeLogout = session.mayBeRejectedLogout;
         const leavesPage = isAction || (request.headers.get("sec-fetch-mode") ?? "navigate") === "navigate";
-        if (mayBeLogout && leavesPage) await session.revokeRejectedTokens();
+        if (mayBeLogout && leavesPage) {
+          if (await session.hasReplacedCookie()) {
+            const warning = activeSessionWarning(options.loginPage ?? "/");
+            return new Response(warning.body, warning);
+          }
+          await session.revokeRejectedTokens();
+          await session.recordRejectedLogout();
+        }
         // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
         const rejection = await owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
         // Override the page's header, which would let a CDN cache a static page for a year.

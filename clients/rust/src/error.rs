@@ -145,8 +145,8 @@ impl Error {
     }
 
     pub(crate) fn cookie_replaced() -> Self {
-        let message = "you are not logged out: the session is active, but this cookie was replaced; \
-            log in again to end that session";
+        let message = "This request failed, and you are not logged out. Your session is active, but \
+            its cookie was replaced. Try again, or log in again to end that session.";
         Self {
             delays_redirect: true,
             ..Self::new(ErrorKind::LoginRequired, "session_not_found", message)
@@ -173,8 +173,13 @@ impl Error {
 
     /// Returns the response's headers and body, which don't reveal addresses or settings.
     pub(crate) fn render(&self) -> (Vec<(&'static str, String)>, String) {
+        let content_type = if self.delays_redirect {
+            "text/plain"
+        } else {
+            "application/problem+json"
+        };
         let mut headers = vec![
-            ("content-type", "application/problem+json".to_owned()),
+            ("content-type", content_type.to_owned()),
             ("cache-control", "no-store".to_owned()),
         ];
         headers.extend(self.location.as_deref().map(|url| {
@@ -209,6 +214,9 @@ impl Error {
             }
             _ => (self.code(), self.message.as_str()),
         };
+        if self.delays_redirect {
+            return (headers, detail.to_owned());
+        }
         let body = serde_json::json!({"status": self.status(), "code": code, "detail": detail});
         (headers, body.to_string())
     }

@@ -170,6 +170,15 @@ def data_stays_with_its_user(shop: Shop) -> None:
 
 
 @row("sessions")
+def token_from_before_a_step_up_gets_no_data(shop: Shop) -> None:
+    browser = with_cart(shop, shop.user)
+    stale = Browser(shop, browser.cookies, SCRIPT)
+    browser.ask("POST /factor").expect(200)
+    assert browser.run(GET_CART) == "tea" and stale.run(GET_CART) is None
+    assert stale.run(("login", shop.user), GET_CART) is None
+
+
+@row("sessions")
 def logout_deletes_the_data(shop: Shop) -> None:
     for user in (None, shop.user):
         browser = with_cart(shop, user)

@@ -4,7 +4,7 @@ import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
 
 const LOGIN_PAGE_DELAY_SECONDS = 10;
-const ACTIVE_SESSION_MESSAGE = "you are not logged out: the session is active, but this cookie was replaced; log in again to end that session";
+const ACTIVE_SESSION_MESSAGE = "This request failed, and you are not logged out. Your session is active, but its cookie was replaced. Try again, or log in again to end that session.";
 
 /** Guard options shared by all frameworks. */
 export interface GuardOptions extends StepUp {
@@ -49,9 +49,9 @@ export function preventUseAsNestGuard(guard: object): void {
  * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up.
  */
 export function redirectToLogin(session: RequestSession, loginPage: string): Answer | Promise<Answer> {
-  if (!session.hasUnknownToken) return redirect(loginPage);
+  if (!session.hasUnknownToken && !session.mayBeRejectedLogout) return redirect(loginPage);
   return session.hasReplacedCookie().then(
-    (isReplaced) => (isReplaced ? delayedRedirect(loginPage, ACTIVE_SESSION_MESSAGE) : redirect(loginPage)),
+    (isReplaced) => (isReplaced ? activeSessionWarning(loginPage) : session.recordRejectedLogout().then(() => redirect(loginPage))),
     (error: unknown) => {
       if (error instanceof CurfewError) return reportProblem(error);
       throw error;
@@ -63,6 +63,12 @@ export function redirectToLogin(session: RequestSession, loginPage: string): Ans
 export function delayedRedirect(loginPage: string, message: string): Answer {
   const response = reportProblem(new LoginRequired(message, { code: "session_not_found", status: 401 }));
   return { ...response, headers: { ...response.headers, refresh: `${LOGIN_PAGE_DELAY_SECONDS}; url=${loginPage}` } };
+}
+
+/** The Next.js router passes the message to an action's caller only with this exact content type. */
+export function activeSessionWarning(loginPage: string): Answer {
+  const { status, headers } = delayedRedirect(loginPage, ACTIVE_SESSION_MESSAGE);
+  return { status, headers: { ...headers, "content-type": "text/plain" }, body: ACTIVE_SESSION_MESSAGE };
 }
 
 export function redirect(location: string): Answer {

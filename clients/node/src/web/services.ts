@@ -12,6 +12,7 @@ export interface Services {
   readonly cookie: SessionCookie;
   readonly refreshCookie: SessionCookie;
   readonly anonymousCookie: SessionCookie;
+  readonly logoutCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
   /** Sets the audience of new sessions if the application uses a custom one. */
   readonly loginDefaults: { readonly audience?: string[] };

@@ -225,6 +225,7 @@ export class RequestSession {
         this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
         this.#setCookie(started.session_token, started.session);
       }
+      if (rotation !== "body") this.#cookies.logout.allowLogin(started.session);
       await revokeDuplicates(this.#services, marked, NEW_LOGIN_REASON, markOf(started.session));
     });
   }
@@ -320,9 +321,9 @@ export class RequestSession {
     return this.#cookies.finalize(isShared);
   }
 
-  /** @internal Like `cookieAtBegin`, but includes the refresh cookie and the anonymous session's cookie. */
+  /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values()].filter((cookie) => cookie !== null);
+    return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values(), this.#cookies.logout.change].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
@@ -330,7 +331,7 @@ export class RequestSession {
     const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
     // The framework may have copied a cookie from another response.
     const setCookie = head.header("set-cookie");
-    const isCopied = setCookie !== null && [this.#services.cookie, this.#services.refreshCookie, this.#services.anonymousCookie].some((cookie) => cookie.isSetBy(setCookie));
+    const isCopied = setCookie !== null && [this.#services.cookie, this.#services.refreshCookie, this.#services.anonymousCookie, this.#services.logoutCookie].some((cookie) => cookie.isSetBy(setCookie));
     const hasCredential = cookies.length > 0 || isCopied || this.#hasIssuedTokens;
     return headChanges(head, { cookies, hasCredential, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
   }
@@ -351,9 +352,9 @@ export class RequestSession {
     return this.#login !== null;
   }
 
-  /** @internal Whether the request has no user, but has a cookie that a step-up may have replaced. Forged requests don't count. */
-  get hasRejectedCookie(): boolean {
-    if (this.hasUser || this.#services.crossSite.isForged(this.#request)) return false;
+  /** @internal Whether this state-changing request has no user, but has a rejected cookie. Forged requests don't count. */
+  get mayBeRejectedLogout(): boolean {
+    if (this.hasUser || ["GET", "HEAD", "OPTIONS"].includes(this.#request.method) || this.#services.crossSite.isForged(this.#request)) return false;
     return this.#presented.some(({ isCookie, state }) => isCookie && state === "rejected");
   }
 
@@ -365,6 +366,12 @@ export class RequestSession {
   /** @internal Whether the cookie was rejected although its session is active. */
   async hasReplacedCookie(): Promise<boolean> {
     return this.hasUnknownToken && includesReplacedCookie(this.#services, this.#presented);
+  }
+
+  /** @internal Call this before redirecting a request that may be a logout, so that a delayed login can't follow it. */
+  async recordRejectedLogout(): Promise<void> {
+    const { found, logout } = this.#cookies;
+    if (this.mayBeRejectedLogout && logout.change === null) await logout.record(found[0]?.token);
   }
 
   /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */
@@ -445,6 +452,7 @@ export class RequestSession {
     for (const { name, token } of this.#cookies.refresh.found) {
       try {
         const { active, session, successor } = await this.#services.checker.refresh(token);
+        await this.#cookies.logout.rejectLateLogin(token, active.sessionId, Date.parse(session.started_at));
         if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
         this.#setRotatingLogin(active);
         return;
@@ -521,6 +529,8 @@ export class RequestSession {
       await revokeDuplicates(this.#services, marked, "logout");
       return tokens;
     });
+    // A client that sends its own credential orders its logins itself, and may keep another user's refresh cookie.
+    const usesCookies = this.#presented.length === 0 || (found.length > 0 && kept.length === 0);
     this.#login = null;
     if (this.#inFlight !== null) this.#inFlight.login = null;
     this.#rejection = null;
@@ -528,6 +538,7 @@ export class RequestSession {
     this.#wasRead = true;
     this.#cookies.remove();
     refresh.clear(kept);
+    if (usesCookies) await this.#cookies.logout.record((found[0] ?? refresh.found[0])?.token);
     if (this.#isLongLived) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 

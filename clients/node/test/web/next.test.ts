@@ -158,7 +158,7 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   });
 
   for (const hasJavaScript of [true, false]) {
-    test(`a guarded logout revokes a session whose cookie a step-up replaced, ${hasJavaScript ? "with" : "without"} JavaScript`, async () => {
+    test(`a guarded action with a replaced cookie fails until the session has ended, ${hasJavaScript ? "with" : "without"} JavaScript`, async () => {
       await submitForm("/");
       const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
       const { session, session_token } = await cluster.client.start({ user_id: "ada" });
@@ -171,13 +171,32 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
       assert.match((await browser.get("/account")).text, /you are not logged out/);
       assert.equal((await browser.post("/account", script)).status, 401);
       await browser.post("/account", { ...logout, origin: "https://evil.example" }, "[]");
+      const failure = await browser.post("/account", { ...logout, "sec-fetch-dest": "empty" }, "[]");
+      assert.deepEqual([failure.status, failure.headers["content-type"], failure.headers["x-action-redirect"], failure.headers["set-cookie"]], [401, "text/plain", undefined, undefined]);
+      assert.match(failure.text, /you are not logged out/);
       await assert.doesNotReject(authenticate);
 
+      browser.cookies.set("sid", changed.session_token ?? "");
+      await submitForm("/account");
+      browser.cookies.set("sid", session_token);
       const { status, headers } = await browser.post("/account", logout, "[]");
       assert.deepEqual([status, headers["x-action-redirect"] ?? headers.location], hasJavaScript ? [401, `${browser.origin}/;replace`] : [303, "/"]);
       await assert.rejects(authenticate, { code: "session_revoked" });
     });
   }
+
+  test("a delayed login can't undo a logout action, even if the guard redirected it", async () => {
+    await submitForm("/");
+    const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
+    // The first logout has an active cookie, and the others have a revoked one.
+    for (const path of ["/account", "/account", "/guard"]) {
+      const { session_token } = await cluster.client.start({ user_id: "ada" });
+      await browser.post(path, { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
+      browser.cookies.set("sid", session_token);
+      assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
+      browser.cookies.delete("sid-logout");
+    }
+  });
 
   test("an unguarded action can set a flash message at logout, and redirects after a revocation", async () => {
     await submitForm("/");
@@ -199,6 +218,7 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   });
 
   test("without a login page, the guard sends a server action to the home page", async () => {
+    await cluster.revoke({ user_id: "ada" });
     const { headers } = await browser.post("/guard", { origin: browser.origin, "next-action": "0".repeat(42) }, "[]");
     assert.equal(headers["x-action-redirect"], `${browser.origin}/;replace`);
     const form = await browser.post("/guard", { origin: browser.origin, "sec-fetch-mode": "navigate", "content-type": "multipart/form-data" });

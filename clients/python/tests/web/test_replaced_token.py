@@ -79,6 +79,7 @@ def test_guard_redirects_only_after_the_session_has_ended(cluster: Cluster, is_f
             for method in ("GET", "POST"):
                 response = guard_response(web, method, token)
                 assert (response.status, response.headers.get("Refresh")) == (401, "10; url=/login")
+                assert response.headers["Content-Type"] == "text/plain"
                 assert b"you are not logged out" in response.body
             assert run(web.nodes.client.revoke(session_token=token))["revoked"] == 1
             assert guard_response(web, "GET", token).status == 303

@@ -5,5 +5,5 @@ mod cache;
 pub(crate) mod checker;
 mod in_flight;
 pub(crate) mod jwt;
-mod schedule;
+pub(crate) mod schedule;
 pub(crate) mod user;

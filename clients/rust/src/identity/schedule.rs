@@ -40,12 +40,15 @@ impl DueTime {
     }
 }
 
+/// Converts a node's timestamp to milliseconds since the Unix epoch.
+pub(crate) fn epoch_ms(text: &str) -> Option<u64> {
+    u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok()
+}
+
 /// Returns when a node will next record activity: a tenth of the idle timeout after the last use.
 pub(super) fn next_touch_ms(session: &SessionInfo) -> Option<u64> {
-    let parse =
-        |text: &str| u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
-    let deadline_ms = parse(session.idle_expires_at.as_ref()?)?;
-    let last_seen_ms = parse(&session.last_seen_at)?;
+    let deadline_ms = epoch_ms(session.idle_expires_at.as_ref()?)?;
+    let last_seen_ms = epoch_ms(&session.last_seen_at)?;
     Some(last_seen_ms + deadline_ms.saturating_sub(last_seen_ms) / 10)
 }
 

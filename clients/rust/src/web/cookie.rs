@@ -219,9 +219,13 @@ impl CookiePolicy {
     /// Returns a `Set-Cookie` value that lets the browser retry a rejected data write.
     pub(super) fn issue_retry(&self, request: &Request, marker: &str) -> String {
         const MAX_AGE_SECONDS: i64 = 3600;
-        let name = self.name(self.environment(request) == Environment::Development);
-        let name = format!("{name}{ANONYMOUS_SUFFIX}-retry");
+        let name = self.name_with_suffix(request, ANONYMOUS_SUFFIX) + "-retry";
         self.format(request, &name, marker, Some(MAX_AGE_SECONDS))
+    }
+
+    pub(super) fn name_with_suffix(&self, request: &Request, suffix: &str) -> String {
+        let name = self.name(self.environment(request) == Environment::Development);
+        format!("{name}{suffix}")
     }
 
     pub(super) fn issued_count(&self) -> u64 {
@@ -264,7 +268,7 @@ impl CookiePolicy {
         is_cross_site && !is_link && !trusted.iter().any(is_source)
     }
 
-    fn is_own_name(&self, request: &Request, name: &str) -> bool {
+    pub(super) fn is_own_name(&self, request: &Request, name: &str) -> bool {
         name == self.name(false)
             || (name == self.name(true)
                 && self.settings.secure.is_none()
@@ -287,7 +291,13 @@ impl CookiePolicy {
         }
     }
 
-    fn format(&self, request: &Request, name: &str, value: &str, max_age: Option<i64>) -> String {
+    pub(super) fn format(
+        &self,
+        request: &Request,
+        name: &str,
+        value: &str,
+        max_age: Option<i64>,
+    ) -> String {
         let environment = self.environment(request);
         let may_be_production = environment != Environment::Development;
         let is_secure = self

@@ -73,6 +73,7 @@ impl Session {
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
+        context.allow_login(&user.jwt);
         context
             .revoke_duplicates(marked, NEW_LOGIN_REASON, response.session.login_mark())
             .await?;
@@ -105,6 +106,7 @@ impl Session {
             ));
         }
         self.0.clear_user();
+        self.0.record_logout().await;
         Ok(())
     }
 
@@ -145,6 +147,7 @@ impl Session {
         let presented = self.presented_at_logout().await?;
         self.0.revoke_at_logout(&presented).await?;
         self.0.clear_user();
+        self.0.record_logout().await;
         Ok(())
     }
 

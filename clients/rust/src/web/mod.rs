@@ -6,6 +6,7 @@ pub(crate) mod cookie;
 pub(crate) mod data;
 mod devices;
 mod login;
+mod logout_cookie;
 pub(crate) mod proxies;
 pub(crate) mod redirect;
 pub(crate) mod request;

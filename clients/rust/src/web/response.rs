@@ -59,6 +59,7 @@ impl Session {
         let cookies = [
             state.set_cookie.take().or(deletion),
             state.anonymous_cookie.take(),
+            state.logout_cookie.take(),
         ];
         if cookies.iter().any(Option::is_some) {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));

@@ -84,6 +84,9 @@ pub(super) struct State {
     pub(super) has_responded: bool,
     pub(super) anonymous_cookie: Option<String>,
     pub(super) has_anonymous_data: bool,
+    /// The cluster time at which this request logged out.
+    pub(super) logged_out_ms: Option<u64>,
+    pub(super) logout_cookie: Option<String>,
     is_long_lived: bool,
 }
 
@@ -299,6 +302,9 @@ impl Context {
         let mut rejection = None;
         for (_, token) in self.cookies.find(&self.request) {
             match self.checker.check(token).await {
+                Ok(Some(jwt)) if self.find_covering_logout(&jwt).is_some() => {
+                    rejection = Some(Box::pin(self.reject_late_login(&jwt)).await?);
+                }
                 Ok(Some(jwt)) => return Ok(self.new_user(token, jwt, true)),
                 Ok(None) => {}
                 Err(error) if error.requires_login() => rejection = Some(error),

@@ -59,6 +59,7 @@ async fn replaced_cookie_is_redirected_only_after_its_session_has_ended() {
     };
     let (status, headers) = send(&curfew, logout()).await;
     assert_eq!(status, 401);
+    assert_eq!(headers.get("content-type").unwrap(), "text/plain");
     assert_eq!(
         headers.get("refresh").unwrap(),
         "10; url=/login?next=%2Flogout"

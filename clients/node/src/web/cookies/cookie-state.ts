@@ -3,6 +3,8 @@ import { CurfewError } from "../../errors.js";
 import { AnonymousCookie } from "./anonymous-cookie.js";
 import type { Cookie } from "./cookies.js";
 import type { WebRequest } from "../request.js";
+import type { Services } from "../services.js";
+import { LogoutCookie } from "./logout-cookie.js";
 import { RefreshTokens } from "./refresh-tokens.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
@@ -27,6 +29,7 @@ export class CookieState {
   /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
+  readonly logout: LogoutCookie;
   readonly #anonymousCookie: SessionCookie;
   #anonymous: AnonymousCookie | null = null;
   #pendingCookie: Cookie | null = null;
@@ -36,7 +39,9 @@ export class CookieState {
   /** When the cookies' sessions were confirmed to have ended. */
   #endedMs: number | null = null;
 
-  constructor({ cookie, refreshCookie, anonymousCookie }: Record<"cookie" | "refreshCookie" | "anonymousCookie", SessionCookie>, request: WebRequest, response: WebResponse) {
+  constructor(services: Services, request: WebRequest, response: WebResponse) {
+    const { cookie, refreshCookie, anonymousCookie } = services;
+    this.logout = new LogoutCookie(services, request, response);
     this.refresh = new RefreshTokens(refreshCookie, request, response);
     this.#cookie = cookie;
     this.#anonymousCookie = anonymousCookie;

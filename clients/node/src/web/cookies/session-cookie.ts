@@ -32,9 +32,10 @@ export const REFRESH_SUFFIX = "-refresh";
  * could leave a retired token in the other cookie, which would later look like a stolen copy.
  */
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
-const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous" };
+export const LOGOUT_SUFFIX = "-logout";
+const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX };
 
-/** Determines the name and attributes of a cookie that contains a session token or a refresh token. */
+/** Determines the name and attributes of a cookie that contains a token or the time of a logout. */
 export class SessionCookie {
   /** The number of session cookies that this process has issued, used to detect concurrent logins. */
   loginCount = 0;
@@ -64,7 +65,7 @@ export class SessionCookie {
     this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
     this.#suffix = SUFFIXES[kind];
-    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken }[kind];
+    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp }[kind];
   }
 
   /** Returns the request's cookies that contain well-formed tokens. */
@@ -95,8 +96,12 @@ export class SessionCookie {
 
   /** Returns the cookie that lets the browser retry a rejected data write. */
   createRetry(request: WebRequest, marker: string): Cookie {
+    return this.createWithMaxAge(request, marker, RETRY_MAX_AGE_SECONDS, "-retry");
+  }
+
+  createWithMaxAge(request: WebRequest, value: string, maxAgeSeconds: number, suffix = ""): Cookie {
     const name = this.#environment(request) === "development" ? this.#plainName : this.name;
-    return this.#build(request, `${name}-retry`, marker, RETRY_MAX_AGE_SECONDS);
+    return this.#build(request, name + suffix, value, maxAgeSeconds);
   }
 
   /** Like `create`, but with a given name. */
@@ -155,6 +160,10 @@ export function isSessionToken(text: string): boolean {
 /** Requires exactly 32 bytes of Base64, because a node rejects a login whose `visitor_token` is malformed. */
 function isCanonicalToken(text: string): boolean {
   return /^cft_[\w-]{42}[AEIMQUYcgkosw048]$/.test(text);
+}
+
+function isTimestamp(text: string): boolean {
+  return /^\d{1,15}$/.test(text);
 }
 
 /** Whether a value has the format of a refresh token. */

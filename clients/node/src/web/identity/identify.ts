@@ -3,6 +3,7 @@ import { LoginRequired, type Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { Credential, Login, SessionChecker } from "./checker.js";
 import type { CookieState } from "../cookies/cookie-state.js";
+import type { LogoutCookie } from "../cookies/logout-cookie.js";
 import { peekClaims } from "./jwt.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
@@ -37,7 +38,10 @@ const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
 /** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can check it. */
 export async function identify({ checker, crossSite }: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
   const isForged = crossSite.isForged(request);
-  const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), false), checkCookies(checker, cookies)]);
+  const cookieCheck = checkCookies(checker, cookies);
+  // That check may revoke a session from which a gateway derived the bearer credential.
+  if (cookies.found.length > 0 && cookies.logout.isPresent) await cookieCheck;
+  const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), false), cookieCheck]);
   const presented = [...cookie.presented, ...bearer.presented];
   if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login)) return { ...bearer, presented };
   // Keep the credentials, so that a login from an identity provider still replaces the previous session.
@@ -52,7 +56,7 @@ export async function identify({ checker, crossSite }: Services, request: WebReq
 }
 
 /** The first cookie with an active session wins. */
-async function checkCookies(checker: SessionChecker, { found }: CookieState): Promise<Identity> {
+async function checkCookies(checker: SessionChecker, { found, logout }: CookieState): Promise<Identity> {
   const presented: PresentedCredential[] = [];
   let last = ANONYMOUS;
   for (const { token } of found) {
@@ -61,18 +65,19 @@ async function checkCookies(checker: SessionChecker, { found }: CookieState): Pr
       if (token !== last.login.credential.value) presented.push({ credential, isCookie: true, state: "unknown", sessionId: null });
       continue;
     }
-    const checked = await check(checker, credential, true);
+    const checked = await check(checker, credential, true, logout);
     presented.push(...checked.presented);
     if (checked !== ANONYMOUS) last = checked;
   }
   return { ...last, presented };
 }
 
-async function check(checker: SessionChecker, credential: Credential | null, isCookie: boolean): Promise<CheckResult> {
+async function check(checker: SessionChecker, credential: Credential | null, isCookie: boolean, logout?: LogoutCookie): Promise<CheckResult> {
   if (credential === null) return ANONYMOUS;
   try {
     const session = await checker.check(credential);
     if (session === null) return ANONYMOUS;
+    if (logout?.mayCover(session) === true) await logout.rejectLateLogin(credential.value, session.sessionId, await checker.startedAtMs(credential.value));
     return { login: { credential, session }, rejection: null, presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }] };
   } catch (error) {
     if (!(error instanceof LoginRequired)) throw error;

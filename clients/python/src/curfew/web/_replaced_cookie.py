@@ -21,8 +21,8 @@ class CookieReplaced(LoginRequired):
 
     def __init__(self) -> None:
         super().__init__(
-            "you are not logged out: the session is active, but this cookie was replaced; "
-            "log in again to end that session",
+            "This request failed, and you are not logged out. Your session is active, but its cookie was replaced. "
+            "Try again, or log in again to end that session.",
             code="session_not_found",
             status=401,
         )

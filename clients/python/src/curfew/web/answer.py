@@ -37,7 +37,9 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         is_page = request.method == "GET" and request.wants_html
         if login_url is not None and isinstance(error, CookieReplaced):
             headers["Refresh"] = f"{LOGIN_PAGE_DELAY_SECONDS}; url={login_url}"
-        elif login_url is not None and is_page and not isinstance(error, StepUpRequired):
+            headers |= {"Content-Type": "text/plain", "WWW-Authenticate": challenge_for(error)}
+            return Answer(status, str(error).encode(), headers)
+        if login_url is not None and is_page and not isinstance(error, StepUpRequired):
             separator = "&" if "?" in login_url else "?"
             location = f"{login_url}{separator}next={quote(request.path, safe='')}"
             return Answer(303, headers={"Cache-Control": "no-store", "Location": location})

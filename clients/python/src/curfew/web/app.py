@@ -20,9 +20,10 @@ from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import FeedlessVerifier, LazyVerifier
 from ._in_flight import InFlightRequests
+from ._logout_cookie import LogoutCookie
 from ._replaced_cookie import ReplacedCookies
 from .connection import CutWarning
-from .cookie import SessionCookie, is_session_token
+from .cookie import LOGOUT_SUFFIX, SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
 from .memory import key_of
 from .nodes import AsyncNodes, BlockingNodes, Flights
@@ -216,11 +217,14 @@ class Web(WebSettings):
         all_ended = bool(state.tokens)
         for token, name in state.tokens.items():
             try:
-                state.identity = await identifier.by_token(nodes, token)
+                identity = await identifier.by_token(nodes, token)
+                if LOGOUT_SUFFIX in (state.request.header("cookie") or ""):
+                    await LogoutCookie(self.cookie, identifier, state, nodes).reject_late_login(token, identity)
             except TokenRefused as rejection:
                 state.refused = rejection
                 all_ended = all_ended and rejection.is_over
             else:
+                state.identity = identity
                 state.by_cookie = True
                 state.refused = None
                 state.tokens = {token: name, **state.tokens}
@@ -257,7 +261,7 @@ class Web(WebSettings):
             state.bearer = bearer if is_outdated else None
             state.rejected_bearer = bearer
         else:
-            if identity.session.session_id == cookie_session_id:
+            if identity.session.session_id in (cookie_session_id, state.late_session_id):
                 return
             state.refused = None
             state.bearer = bearer

@@ -18,6 +18,8 @@ _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
 _CANONICAL_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{42}[AEIMQUYcgkosw048]")
 """Exactly 32 bytes of Base64. A node rejects a login whose ``visitor_token`` is malformed."""
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
+_TIMESTAMP = re.compile(r"[0-9]{1,15}")
+LOGOUT_SUFFIX = "-logout"
 _PREFIXES = ("__Host-", "__Secure-")
 _PARTITIONED_SUFFIX = "-partitioned-refresh"
 """A partitioned cookie has a separate name because requests don't include cookie attributes. Under one name, a rotation
@@ -55,6 +57,8 @@ class SessionCookie:
     """Whether this is the refresh cookie, whose names end with ``-refresh``."""
     is_anonymous: bool = False
     """Whether this is the anonymous session's cookie, whose names end with ``-anonymous``."""
+    is_logout: bool = False
+    """Whether this is the logout cookie, which contains a time instead of a token."""
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
@@ -83,7 +87,7 @@ class SessionCookie:
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """Maps each of the request's tokens to its cookie name."""
-        names = [STAND_IN_COOKIE] if _process.fake_cluster and not self.is_anonymous else []
+        names = [STAND_IN_COOKIE] if _process.fake_cluster and not (self.is_anonymous or self.is_logout) else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # A proxied request can look local, and applications on localhost share their cookies.
@@ -140,6 +144,8 @@ class SessionCookie:
 
     @property
     def _suffix(self) -> str:
+        if self.is_logout:
+            return LOGOUT_SUFFIX
         return "-refresh" if self.is_refresh else "-anonymous" if self.is_anonymous else ""
 
     @property
@@ -157,7 +163,8 @@ class SessionCookie:
         return self.secure is False or self._is_local(request)
 
     def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
-        is_token = (_REFRESH_TOKEN if self.is_refresh else _CANONICAL_TOKEN if self.is_anonymous else _TOKEN).fullmatch
+        pattern = _REFRESH_TOKEN if self.is_refresh else _CANONICAL_TOKEN if self.is_anonymous else _TOKEN
+        is_token = (_TIMESTAMP if self.is_logout else pattern).fullmatch
         names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]

@@ -16,6 +16,7 @@ from .. import _calls
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
 from ._login_mark import mark_of
+from ._logout_cookie import LogoutCookie
 from .calls import Noted
 from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
@@ -99,6 +100,10 @@ class AsyncSession(Visitor):
     def _refresh_tokens(self) -> RefreshTokens:
         return RefreshTokens(self.web.cookie, self.state)
 
+    @property
+    def _logout_cookie(self) -> LogoutCookie:
+        return LogoutCookie(self.web.cookie, self.web.identifier, self.state, self._nodes)
+
     @Noted
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
@@ -137,6 +142,8 @@ class AsyncSession(Visitor):
             self.state.by_cookie = True
             self.state.end = None
             self._set_cookie(response)
+        if options.get("rotation") != "body":
+            self._logout_cookie.allow_login(response["session"])
         await revoke_duplicates(self._nodes, marked, REPLACED, mark_of(response["session"]))
 
     def _possibly_marked(self, *credentials: str | None) -> list[str]:
@@ -147,7 +154,18 @@ class AsyncSession(Visitor):
     async def finish_logout(self, token: str) -> None:
         """Internal. Completes a logout after the devices page has revoked this session."""
         await revoke_duplicates(self._nodes, self._possibly_marked(token), "logout")
+        await self._record_logout()
+
+    async def _record_logout(self, refresh_token: str | None = None) -> None:
+        state = self.state
+        refresh_cookies = self._refresh_tokens.found
+        # A client that sends its own credential orders its logins itself, and may keep another user's refresh cookie.
+        has_credential = state.presented_jwt or state.bearer or refresh_token
+        uses_cookies = not has_credential or (state.tokens and not refresh_cookies)
         self.forget()
+        if uses_cookies and not self.web.is_forged(state.request, is_login=False):
+            token = next(iter(state.tokens or refresh_cookies), None)
+            await self._logout_cookie.record(token, self.web.request_verifier.now())
 
     async def _revoke_retired_tokens(self, reason: str) -> None:
         """These sessions would otherwise become usable again if ``domain`` were changed back."""
@@ -207,6 +225,7 @@ class AsyncSession(Visitor):
         for token, name in self._refresh_tokens.found.items():
             try:
                 identity, response = await self.web.identifier.refresh(self._nodes, token)
+                await self._logout_cookie.reject_late_login(token, identity, response["session"])
             except LoginRequired as error:
                 rejection = error
                 continue
@@ -274,7 +293,7 @@ class AsyncSession(Visitor):
         state.rejected_bearer = None
         await self._data_store.end_anonymous_session("logout")
         await revoke_duplicates(self._nodes, marked, "logout")
-        self.forget()
+        await self._record_logout(refresh_token)
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
         try:
@@ -302,7 +321,7 @@ class AsyncSession(Visitor):
             await self._revoke_refresh_cookies()
             await self._revoke_retired_tokens("logout")
             await self._data_store.end_anonymous_session("logout")
-            self.forget()
+            await self._record_logout()
 
     def require(
         self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn

@@ -103,6 +103,12 @@ class LoginState:
     """The Curfew credential in ``Authorization``, if it was rejected."""
     data: DataState | None = None
     """Created on first use, because most requests don't need it."""
+    logged_out_ms: int | None = None
+    """The cluster time at which this request logged out."""
+    logout_cookie: str | None = None
+    """The ``Set-Cookie`` value for the logout cookie."""
+    late_session_id: str | None = None
+    """The session that was rejected because its cookie arrived after a logout."""
 
     def require_checked_credentials(self) -> None:
         """Raises during an outage, in which the request may have a session that is not recorded here."""
@@ -158,6 +164,8 @@ class LoginState:
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
         if self.data is not None and self.data.set_cookie is not None:
             cookies.append(self.data.set_cookie)
+        if self.logout_cookie is not None:
+            cookies.append(self.logout_cookie)
         if not cookies and not self.has_issued_tokens:
             return changes, []
         return {**changes, **caching.NEVER_STORED}, cookies

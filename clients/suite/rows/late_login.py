@@ -1,0 +1,146 @@
+"""A login response that reaches the browser after a logout."""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+
+from proxy import Fault
+from rows import rotation
+from rows.data import GET_CART, LOGIN, NAVIGATION, Browser, data_request, stored, with_cart
+from rows.trouble import fail
+from shop import FROM_STRANGER, Shop, bearer, row
+from wire import Response, until
+
+LOGOUT = "__Host-session-logout"
+PAGE = {**NAVIGATION, "sec-fetch-dest": "document"}
+WINDOW_MS = 600_000
+
+
+def delayed_login(shop: Shop, browser: Browser) -> Response:
+    return shop.ask(data_request(("login", shop.user)), browser.headers).expect(200)
+
+
+def expect_no_login(shop: Shop, browser: Browser, late: Response) -> None:
+    browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+    session_id = stored(shop, browser.cookies[LOGIN])["session"]["session_id"]
+    browser.ask("GET /me").expect(401, "session_revoked")
+    assert not shop.is_active(session_id)
+
+
+def started_ms(shop: Shop, token: str) -> int:
+    return round(datetime.fromisoformat(stored(shop, token)["session"]["started_at"]).timestamp() * 1000)
+
+
+def logout_time(offset_seconds: int) -> dict[str, str]:
+    return {LOGOUT: str(int((time.time() + offset_seconds) * 1000))}
+
+
+@row("sessions")
+def second_tab_cannot_undo_a_logout(shop: Shop) -> None:
+    for earlier_logout in ({}, logout_time(-60)):
+        for host in ("shop.example", "localhost:3000"):
+            browser = Browser(shop, earlier_logout, {**PAGE, "host": host})
+            late = delayed_login(shop, browser)
+            browser.run(("login", shop.user))
+            deletion, marker = browser.ask("POST /logout").expect(200).cookies
+            assert not deletion.value and marker.name == f"{deletion.name}-logout", marker
+            assert marker.attributes == {**deletion.attributes, "max-age": str(400 * 86400)}, marker
+            browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+            browser.ask("GET /me").expect(401, "session_revoked")
+
+
+@row("sessions")
+def logout_with_an_old_cookie_or_none_ends_the_missed_login(shop: Shop) -> None:
+    for cookies in ({LOGIN: shop.start().token}, {}):
+        browser = Browser(shop, cookies, PAGE)
+        late = delayed_login(shop, browser)
+        browser.run(("logout",))
+        expect_no_login(shop, browser, late)
+
+
+@row("sessions")
+def logout_everywhere_ends_another_users_late_login(shop: Shop) -> None:
+    browser = Browser(shop, headers=PAGE)
+    late = delayed_login(shop, browser)
+    browser.run(("login", f"{shop.user}-next"))
+    browser.ask("POST /logout-everywhere").expect(200)
+    expect_no_login(shop, browser, late)
+
+
+@row("sessions", "network")
+def next_users_login_does_not_erase_the_logout(shop: Shop) -> None:
+    browser = Browser(shop, headers=PAGE)
+    late = delayed_login(shop, browser)
+    browser.run(("logout",))
+    until("the logout is in the past", lambda: time.time() * 1000 > int(browser.cookies[LOGOUT]) + 500)
+    browser.run(("login", f"{shop.user}-next"))
+    expect_no_login(shop, browser, late)
+
+
+@row("sessions")
+def only_a_session_from_just_before_the_logout_is_rejected(shop: Shop) -> None:
+    for age_ms, status in ((-1, 200), (0, 401), (WINDOW_MS, 401), (WINDOW_MS + 1, 200)):
+        session = shop.start()
+        browser = Browser(shop, {LOGIN: session.token, LOGOUT: str(started_ms(shop, session.token) + age_ms)})
+        # A gateway may derive a bearer JWT from the cookie.
+        shop.ask("GET /me", {**browser.headers, **bearer(session.jwt)}).expect(status)
+        assert shop.is_active(session.session_id) == (status == 200)
+        shop.revoke()
+
+
+@row("sessions")
+def new_login_always_works(shop: Shop) -> None:
+    for cookies in ({}, logout_time(60)):
+        browser = Browser(shop, cookies, PAGE)
+        for steps in ([], [("logout",)], []):
+            browser.run(*steps, ("login", shop.user))
+            browser.ask("GET /me").expect(200)
+            browser.run(("logout",))
+
+
+@row("sessions")
+def malformed_time_is_ignored(shop: Shop) -> None:
+    token = shop.start().token
+    for value in ("", "soon", "-1", "Infinity", "1e99", "9" * 13, "9" * 5000):
+        Browser(shop, {LOGIN: token, LOGOUT: value}).ask("GET /me").expect(200)
+
+
+@row("sessions")
+def only_the_browsers_own_logout_is_recorded(shop: Shop) -> None:
+    cookie = shop.start().cookie
+    for headers in (FROM_STRANGER, {**FROM_STRANGER, **cookie}, {**PAGE, **bearer(shop.start().jwt)}, cookie):
+        assert not any(each.value for each in shop.ask("POST /logout", headers).cookies), headers
+    for headers in ({**PAGE, "sec-fetch-site": "cross-site"}, {**FROM_STRANGER, **cookie}):
+        response = shop.ask(data_request(("logout",), method="GET"), headers)
+        assert not any(each.value for each in response.cookies), response
+
+
+@row("sessions")
+def late_login_passes_on_no_data(shop: Shop) -> None:
+    browser = Browser(shop, with_cart(shop, shop.user).cookies | logout_time(1), PAGE)
+    assert browser.run(("login", shop.user), GET_CART) is None
+
+
+@row("sessions", "rotation")
+def late_refresh_cookie_is_rejected(shop: Shop) -> None:
+    late, current = (rotation.Device(shop, "cookie", PAGE) for _ in range(2))
+    _, marker = rotation.post(shop, "logout", {**PAGE, **rotation.cookie(current.token)}).expect(200).cookies
+    browser = Browser(shop, {marker.name: marker.value, rotation.COOKIE: late.token}, PAGE)
+    rotation.expect_rejection(rotation.post(shop, "refresh", browser.headers), "session_revoked")
+    assert not shop.is_active(late.session_id)
+    browser.cookies |= {
+        it.name: it.value for it in rotation.post(shop, "login", browser.headers, mode="cookie").cookies
+    }
+    rotation.post(shop, "refresh", browser.headers).expect(200)
+
+
+@row("sessions", "network", alone=True)
+def outage_does_not_admit_a_late_login(shop: Shop) -> None:
+    token = shop.start().token
+    start = started_ms(shop, token)
+    current, late = (Browser(shop, {LOGIN: token, LOGOUT: str(time_ms)}) for time_ms in (start - 1, start))
+    current.ask("GET /me").expect(200)
+    fail(shop, Fault.DOWN, Fault.DOWN)
+    late.ask("GET /me").expect(503)
+    assert Browser(shop, logout_time(0)).ask("GET /hello").expect(200).text == "nobody"
