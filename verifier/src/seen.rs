@@ -102,6 +102,18 @@ impl<T> fmt::Debug for Seen<T> {
 }
 
 impl<T: Kept> Seen<T> {
+    /// Looks up the entry for an encoded JWT.
+    pub fn find(&self, jwt: &str) -> Option<arc_swap::Guard<Option<Arc<T>>>> {
+        self.find_by_key(jwt.as_bytes(), |entry| entry.jwt() == jwt)
+    }
+
+    /// Stores a verified JWT.
+    pub fn put(&self, entry: Arc<T>) {
+        self.put_by_key(entry.jwt().as_bytes(), entry.priority(), entry.clone());
+    }
+}
+
+impl<T> Seen<T> {
     /// Creates a cache with `capacity` slots, rounded up to a power of two. Zero disables caching.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
@@ -116,9 +128,14 @@ impl<T: Kept> Seen<T> {
         }
     }
 
-    /// Looks up the entry for an encoded JWT.
-    pub fn find(&self, jwt: &str) -> Option<arc_swap::Guard<Option<Arc<T>>>> {
-        let hash = self.hash(jwt);
+    /// Looks up an entry. `key` only selects candidates, so `is_match` must compare the whole
+    /// credential.
+    pub fn find_by_key(
+        &self,
+        key: &[u8],
+        is_match: impl Fn(&T) -> bool,
+    ) -> Option<arc_swap::Guard<Option<Arc<T>>>> {
+        let hash = self.hash(key);
         let set = self.set_for_hash(hash)?;
         let candidates = set
             .labels
@@ -127,12 +144,12 @@ impl<T: Kept> Seen<T> {
             .filter(|(label, _)| tag(label.load(Ordering::Acquire)) == tag(hash));
         candidates
             .map(|(_, slot)| slot.load())
-            .find(|entry| entry.as_ref().is_some_and(|entry| entry.jwt() == jwt))
+            .find(|entry| entry.as_deref().is_some_and(&is_match))
     }
 
-    /// Stores a verified JWT.
-    pub fn put(&self, entry: Arc<T>) {
-        let hash = self.hash(entry.jwt());
+    /// Stores an entry. `key` must end with a signature or a hash.
+    pub fn put_by_key(&self, key: &[u8], entry_priority: u64, entry: Arc<T>) {
+        let hash = self.hash(key);
         let Some(set) = self.set_for_hash(hash) else {
             return;
         };
@@ -152,7 +169,7 @@ impl<T: Kept> Seen<T> {
         else {
             return;
         };
-        let label = tag(hash) | u64::from(u32::try_from(entry.priority()).unwrap_or(u32::MAX));
+        let label = tag(hash) | u64::from(u32::try_from(entry_priority).unwrap_or(u32::MAX));
         set.slots[slot].store(Some(entry));
         set.labels[slot].store(label, Ordering::Release);
     }
@@ -192,8 +209,7 @@ impl<T: Kept> Seen<T> {
         self.sets.get(hash as usize & mask)
     }
 
-    fn hash(&self, jwt: &str) -> u64 {
-        let bytes = jwt.as_bytes();
+    fn hash(&self, bytes: &[u8]) -> u64 {
         let mut hasher = self.hash_builder.build_hasher();
         hasher.write(&bytes[bytes.len().saturating_sub(HASHED_BYTES)..]);
         hasher.finish() | (1 << 63)

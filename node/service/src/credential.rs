@@ -12,15 +12,12 @@ use super::service::Service;
 pub(crate) use crate::error::problems::{ensure_active, unknown_credential};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
     Acr, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionId, Timestamp, TokenHash,
 };
 use curfew_state::State;
 use serde_json::Value;
-use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Error messages for a credential sent in the wrong field.
@@ -53,7 +50,7 @@ pub fn describe_credential(text: &str) -> Option<&'static str> {
 }
 
 /// A credential presented for a session. Tokens are looked up by hash.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SessionCredential {
     Token(TokenHash),
     Jwt(String),
@@ -88,14 +85,6 @@ impl SessionCredential {
         hash.or_else(|_| hash_custom_token(text))
             .map(Self::Token)
             .map_err(malformed)
-    }
-
-    /// Returns the response cache key. Session tokens are never stored, only their hashes.
-    pub fn cache_key(&self) -> Cow<'_, str> {
-        match self {
-            Self::Token(hash) => URL_SAFE_NO_PAD.encode(hash.0).into(),
-            Self::Jwt(jwt) => jwt.into(),
-        }
     }
 
     /// Runs the checks that don't require the session.

@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use curfew_crypto::tokens::MintedJwt;
 use curfew_model::domain::{ActivePolicy, Keyring, Session, SessionId, Timestamp};
+use curfew_service::credential::SessionCredential;
 use curfew_state::{SessionRow, State};
-use curfew_verifier::seen::{Kept, Seen};
+use curfew_verifier::seen::Seen;
 use std::sync::Arc;
 
 /// Cache capacity for credentials that have been used. This is about 90 MB with typical sessions.
@@ -24,8 +25,8 @@ pub(crate) struct ResponseCache {
 
 /// A response and the data needed to check that it is still valid.
 pub(crate) struct CachedResponse {
-    /// A JWT, or the hash of a session token.
-    credential: Box<str>,
+    /// Includes the kind of credential, so that a token's hash is never accepted as a JWT.
+    credential: SessionCredential,
     pub(crate) session_id: SessionId,
     /// The application that created the session.
     pub(crate) client_id: Box<str>,
@@ -44,7 +45,7 @@ pub(crate) struct ResponseDependencies {
 
 /// A successful response to insert into the cache.
 pub(crate) struct CacheCandidate<'a> {
-    pub(crate) credential: &'a str,
+    pub(crate) credential: &'a SessionCredential,
     /// When the credential expires, assuming that its session stays active.
     pub(crate) valid_until: Timestamp,
     pub(crate) session: &'a Session,
@@ -83,12 +84,12 @@ impl ResponseCache {
     pub(crate) fn get(
         &self,
         state: &State,
-        credential: &str,
+        credential: &SessionCredential,
         now: Timestamp,
     ) -> Option<Arc<CachedResponse>> {
         let lookup = |cache: &Seen<CachedResponse>| {
             cache
-                .find(credential)?
+                .find_by_key(key(credential), |entry| entry.credential == *credential)?
                 .as_ref()
                 .filter(|response| response.is_valid(state, now))
                 .cloned()
@@ -144,7 +145,7 @@ fn insert_if_cacheable(
         .min(session.deadline().at)
         .min(next_touch_at)
         .min(jwt.map_or(Timestamp(u64::MAX), MintedJwt::reusable_until));
-    if body.len() + credential.len() > ENTRY_MAX_BYTES {
+    if body.len() + key(credential).len() > ENTRY_MAX_BYTES {
         return;
     }
     // If no row matches, the response contains data that isn't stored yet, such as a newer
@@ -154,15 +155,17 @@ fn insert_if_cacheable(
     };
     let session_id = session.id;
     let client_id = session.client_id.as_str().into();
-    cache.put(Arc::new(CachedResponse {
-        credential: credential.into(),
+    let entry = Arc::new(CachedResponse {
+        credential: credential.clone(),
         session_id,
         client_id,
         body: body.clone(),
         row,
         dependencies,
         valid_until,
-    }));
+    });
+    // A full cache evicts the response that expires first.
+    cache.put_by_key(key(credential), valid_until.unix_seconds(), entry);
 }
 
 impl CachedResponse {
@@ -173,13 +176,9 @@ impl CachedResponse {
     }
 }
 
-impl Kept for CachedResponse {
-    fn jwt(&self) -> &str {
-        &self.credential
-    }
-
-    /// A full cache evicts the response that expires first.
-    fn priority(&self) -> u64 {
-        self.valid_until.unix_seconds()
+fn key(credential: &SessionCredential) -> &[u8] {
+    match credential {
+        SessionCredential::Token(hash) => &hash.0,
+        SessionCredential::Jwt(jwt) => jwt.as_bytes(),
     }
 }

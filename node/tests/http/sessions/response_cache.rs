@@ -1,6 +1,9 @@
 //! The node may reuse a cached `authenticate` response only if nothing has changed.
 
 use crate::node::{HttpNode, node, start_node};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use curfew_crypto::tokens::SessionToken;
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 
@@ -85,4 +88,39 @@ fn policy_changes_invalidate_the_cached_response() {
         );
     }
     stopper.stop().expect("the node stops");
+}
+
+#[test]
+fn hash_of_a_cached_token_is_not_a_credential() {
+    let node = node();
+    let session = node.create_session("again-3");
+    authenticate_repeatedly(node, &json!({"session_token": session.token}));
+    let hash = URL_SAFE_NO_PAD.encode(SessionToken::parse(&session.token).unwrap().hash().0);
+    node.authenticate(&json!({"session_jwt": hash}))
+        .expect(401, "token_invalid");
+    node.authenticate(&json!({"session_token": hash}))
+        .expect(401, "session_not_found");
+}
+
+#[test]
+fn extension_that_overlaps_a_step_up_does_not_gain_the_factor() {
+    let node = node();
+    for _ in 0..20 {
+        let session = node.create_session("again-4");
+        let extension = json!({"session_token": session.token, "extend_seconds": 3600});
+        std::thread::scope(|scope| {
+            let step_up = scope.spawn(|| {
+                let path = format!("/v1/sessions/{}", session.id);
+                let patch = json!({"add_factor": {"method": "otp"}});
+                node.request("PATCH", &path, Some(&patch)).expect(200, "");
+            });
+            while !step_up.is_finished() {
+                let response = node.authenticate(&extension);
+                let factors = response.body["session"]["factors"].to_string();
+                assert!(!factors.contains("otp"), "{response:?}");
+            }
+        });
+        node.authenticate(&extension)
+            .expect(401, "session_not_found");
+    }
 }

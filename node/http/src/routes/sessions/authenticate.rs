@@ -11,7 +11,7 @@ use crate::request::consistency::Consistency;
 use crate::request::response_cache::{CacheCandidate, CachedResponse, ResponseDependencies};
 use crate::request::{idempotency, position};
 use actix_web::HttpResponse;
-use actix_web::http::header::ContentType;
+use actix_web::http::header::HeaderValue;
 use bytes::Bytes;
 use curfew_crypto::tokens::{MintedJwt, RefreshToken};
 use curfew_model::domain::{Acr, SESSION_TOKEN_PREFIX, SessionStatus, Timestamp};
@@ -38,13 +38,12 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
         call.caller.require_scope(ApiScope::SessionsWrite)?;
         Box::pin(call.read_idempotency_key()).await?;
     }
-    let cache_key = is_cacheable(&request).then(|| request.credential.cache_key());
-    if let Some(cache_key) = &cache_key {
-        let mut cached = find_cached(&call, cache_key);
+    if is_cacheable(&request) {
+        let mut cached = find_cached(&call, &request.credential);
         // On a miss, the session service waits for the barrier instead.
         if cached.is_some() && request.level != ReadConsistency::Local {
             Box::pin(request.level.ensure_readable(call.service())).await?;
-            cached = find_cached(&call, cache_key);
+            cached = find_cached(&call, &request.credential);
         }
         if let Some(entry) = cached {
             let mut response = json_response(entry.body.clone());
@@ -52,6 +51,10 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
             return Ok(response);
         }
     }
+    Box::pin(authenticate_uncached(&call, &request)).await
+}
+
+async fn authenticate_uncached(call: &Call, request: &AuthenticateParams) -> HandlerResult {
     let terms = ResponseDependencies::capture(&call.shared.cluster.view().read());
     let Authentication {
         session,
@@ -59,11 +62,11 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
         data,
         valid_until,
         extension,
-    } = Box::pin(call.service().authenticate(&request)).await?;
+    } = call.service().authenticate(request).await?;
     let body = serialize_auth_response(&session, jwt.as_ref(), data.as_ref())?;
-    if let Some(cache_key) = &cache_key {
+    if is_cacheable(request) {
         let entry = CacheCandidate {
-            credential: cache_key,
+            credential: &request.credential,
             valid_until,
             session: &session,
             jwt: jwt.as_ref(),
@@ -146,13 +149,13 @@ pub(crate) async fn refresh(mut call: Call) -> HandlerResult {
 
 /// Returns the cached response for a credential if it is still valid, this node is fresh, and the
 /// caller can access the session.
-fn find_cached(call: &Call, cache_key: &str) -> Option<Arc<CachedResponse>> {
+fn find_cached(call: &Call, credential: &SessionCredential) -> Option<Arc<CachedResponse>> {
     call.shared.ensure_fresh().ok()?;
     let now = call.shared.cluster.now();
     let entry =
         call.shared
             .response_cache
-            .get(&call.shared.cluster.view().read(), cache_key, now)?;
+            .get(&call.shared.cluster.view().read(), credential, now)?;
     call.caller
         .can_access(Access::Sessions, &entry.client_id, &[])
         .then_some(entry)
@@ -160,7 +163,7 @@ fn find_cached(call: &Call, cache_key: &str) -> Option<Arc<CachedResponse>> {
 
 fn json_response(body: Bytes) -> HttpResponse {
     HttpResponse::Ok()
-        .content_type(ContentType::json())
+        .content_type(HeaderValue::from_static("application/json"))
         .body(body)
 }
 

@@ -68,7 +68,7 @@ impl WriteRequest for CreateSession {
             // returns the same JWT. In a replay, `token` may no longer be the session's.
             let credential = SessionCredential::Token(session.token);
             let entry = CacheCandidate {
-                credential: &credential.cache_key(),
+                credential: &credential,
                 valid_until: Timestamp(u64::MAX),
                 session,
                 jwt: minted.as_ref(),
