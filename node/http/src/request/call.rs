@@ -88,7 +88,7 @@ pub(crate) struct Call {
     /// The body, once it has been read.
     pub(super) body: Bytes,
     /// Identifies a write that has an `Idempotency-Key`, so that a retry is recognized.
-    pub(super) idempotency: Option<Idempotency>,
+    pub(super) idempotency: Option<Box<Idempotency>>,
 }
 
 impl Call {
@@ -98,7 +98,7 @@ impl Call {
             service: &self.shared.service,
             caller: &self.caller,
             arrival: &self.arrival,
-            idempotency: self.idempotency.as_ref(),
+            idempotency: self.idempotency.as_deref(),
             audit: &self.audit,
         }
     }

@@ -24,9 +24,11 @@ use curfew_service::error::Problem;
 use curfew_telemetry::names;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tracing::field::display;
 use tracing::{Instrument as _, Span};
@@ -98,12 +100,28 @@ pub(crate) async fn handle_request(
         response
     };
     let response = pin!(work).instrument(info.span()).await;
+    // Building several responses before sending any keeps the CPU caches warm, and wakes the clients
+    // less often.
     if info.is_write {
-        // Writes commit in batches. Building all of their responses before sending any keeps the
-        // CPU caches warm, and wakes the clients less often.
+        // This also waits for the other writes that the same commit has completed.
         tokio::task::yield_now().await;
+    } else {
+        run_queued_tasks().await;
     }
     response
+}
+
+/// Moves this task to the back of the run queue. Unlike `yield_now`, this doesn't poll for I/O.
+async fn run_queued_tasks() {
+    let mut is_first_poll = true;
+    poll_fn(|cx| {
+        if std::mem::take(&mut is_first_poll) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    })
+    .await;
 }
 
 /// Returns whether the client requests a protocol upgrade, as Java's HTTP client does on its first

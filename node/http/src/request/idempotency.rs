@@ -47,7 +47,7 @@ impl Call {
             query,
             body: &body,
         };
-        self.idempotency = Some(identity.digest());
+        self.idempotency = Some(Box::new(identity.digest()));
         Ok(())
     }
 }

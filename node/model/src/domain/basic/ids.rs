@@ -233,7 +233,8 @@ fn parse_hex_u32(text: &str) -> Option<u32> {
 /// input with nonzero trailing bits.
 #[must_use]
 pub fn decode_exact<const N: usize>(text: &str) -> Option<[u8; N]> {
-    URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok()
+    let mut bytes = [0; N];
+    (URL_SAFE_NO_PAD.decode_slice(text, &mut bytes) == Ok(N)).then_some(bytes)
 }
 
 #[cfg(test)]
