@@ -330,7 +330,7 @@ impl ClusterChecker<'_> {
             .with_summary(summary)
             .steps(self.restart_steps())
             .step(format!(
-                "If the node's machine or disk is permanently lost, join a new node, which takes its place. To continue with fewer nodes instead, run `curfew cluster remove {}`.",
+                "If the node's machine or disk is permanently lost, a spare or newly joined node takes its place automatically. To continue with fewer nodes instead, run `curfew cluster remove {}`.",
                 ids[0]
             ));
         Some(finding.steps(no_restart))

@@ -139,7 +139,7 @@ impl Announcer {
             .map(|(id, address)| format!("node {id} at {address}"))
             .collect();
         Some(format!(
-            "no other member responds ({}): start them. If their addresses have changed, start this node with --members and the new address of any member",
+            "no other member responds ({}): start them. If their addresses have changed, start this node with --members and the new address of any member. If this node was replaced, move its data directory aside and join it as a new node",
             peers.join(", ")
         ))
     }
