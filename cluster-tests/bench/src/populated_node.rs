@@ -4,8 +4,10 @@ use super::BenchError;
 use super::cluster::BenchCluster;
 use super::progress::format_thousands;
 use super::requests::{Credentials, NodeApi};
-use super::rounds::Bench;
+use super::rounds::{Bench, ms_since};
 use crate::machine::procfs::{resident_bytes, wait_until_idle};
+use cluster_tests::clock::now_us;
+use cluster_tests::conditions::wait_for;
 use cluster_tests::rng::Rng;
 
 const SAMPLE_SIZE: u64 = 20_000;
@@ -38,6 +40,19 @@ impl PopulatedNode {
             sample,
             bytes_per_session,
         })
+    }
+
+    /// Restarts the node, and returns the time from its start until it is ready.
+    pub(crate) fn restart_ms(&self) -> f64 {
+        self.nodes.terminate(1);
+        let start_us = now_us();
+        self.nodes.start(1);
+        wait_for("a ready node", || {
+            self.nodes
+                .readyz(1)
+                .filter(|response| response.status == 200)
+        });
+        ms_since(start_us)
     }
 }
 

@@ -24,7 +24,7 @@ const PEER: &str = "bare actix-web";
 const BURST: Duration = Duration::from_millis(50);
 const BURSTS_PER_ROUND: u64 = 10;
 /// These rounds take only a second, so there are more of them than in other benchmarks.
-const ROUNDS_FACTOR: u64 = 5;
+const ROUNDS_PER_PROCESS: u64 = 3;
 
 pub(super) fn measure(
     bench: &Bench<'_>,
@@ -39,13 +39,15 @@ pub(super) fn measure(
     let requests: Vec<_> = tokens
         .map(|token| request("session_token", token))
         .collect();
-    let bare = BareServer::start(&bench.options.dir, api.address, &requests[0])?;
-    let pids = [node.nodes.pid(1), bare.process.pid()];
 
     let compare = |build_requests: &dyn Fn(Vec<String>) -> Vec<Vec<u8>>| {
         bench.progress.print(&format!("  taking turns with {PEER}"));
         let mut rounds = Rounds::new(PEER);
-        for _ in 0..bench.options.rounds() {
+        for _ in 0..bench.options.rounds() * bench.options.size(2, 1) {
+            // Two processes of the same binary can differ by 5%, so measure many of them.
+            node.restart_ms();
+            let bare = BareServer::start(&bench.options.dir, api.address, &requests[0])?;
+            let pids = [node.nodes.pid(1), bare.process.pid()];
             // This also keeps signing out of the rounds, because the node reuses these JWTs.
             let requests = build_requests(api.fetch_jwts(&node.sample)?);
             wait_until_idle(&pids);
@@ -81,7 +83,7 @@ fn add_rounds(
     }
     let mut peer = BurstClients::connect(addresses[1], CLIENTS, requests)?;
     peer.run(BURST, &mut warm_up)?;
-    for _ in 0..ROUNDS_FACTOR {
+    for _ in 0..ROUNDS_PER_PROCESS {
         let curfew_cpu = CpuMeter::start(&pids[..1])?;
         let peer_cpu = CpuMeter::start(&pids[1..])?;
         let [mut curfew_total, mut peer_total] = [Completed::default(); 2];

@@ -6,10 +6,8 @@ use crate::populated_node::{PopulatedNode, idle_memory_bytes};
 use crate::progress::format_thousands;
 use crate::report_line::{ReportLine, Unit};
 use crate::requests::NodeApi;
-use crate::rounds::{Bench, ms_since};
+use crate::rounds::Bench;
 use crate::session_store::{DATA_BYTES, SessionStore};
-use cluster_tests::clock::now_us;
-use cluster_tests::conditions::wait_for;
 
 /// The default `visitors_max`, which applies because the stored sessions are anonymous.
 const ANONYMOUS_SESSIONS_MAX: u64 = 1_000_000;
@@ -19,7 +17,7 @@ pub(super) fn measure_restart(
     node: &PopulatedNode,
 ) -> Result<Vec<ReportLine>, BenchError> {
     let rounds = 0..bench.options.rounds();
-    let times_ms = rounds.map(|_| restart_ms(&node.nodes)).collect();
+    let times_ms = rounds.map(|_| node.restart_ms()).collect();
     let api = NodeApi {
         address: node.nodes.leader_api(),
         key: node.nodes.root_key(),
@@ -52,16 +50,6 @@ pub(super) fn measure_memory(
             vec![bytes_per_session_with_data(bench, with_data)?],
         ),
     ])
-}
-
-fn restart_ms(nodes: &BenchCluster) -> f64 {
-    nodes.terminate(1);
-    let start_us = now_us();
-    nodes.start(1);
-    wait_for("a ready node", || {
-        nodes.readyz(1).filter(|response| response.status == 200)
-    });
-    ms_since(start_us)
 }
 
 fn bytes_per_session_with_data(bench: &Bench<'_>, sessions: u64) -> Result<f64, BenchError> {
