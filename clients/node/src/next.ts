@@ -101,7 +101,10 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   const isAction = requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
   // While the session is active, a redirect would make a failed logout look successful.
-  if (isAction && !sessions().isInFetch && !(await session.hasReplacedCookie().catch(() => true))) session.adaptErrors(owner().redirectIfUncaught);
+  if (isAction && !sessions().isInFetch && !(await session.hasReplacedCookie().catch(() => true))) {
+    const recordLogout = await session.prepareRejectedLogout();
+    session.adaptErrors((error) => owner().redirectIfUncaught(error, recordLogout));
+  }
   after(() => {
     shared[SHARED]?.requests?.delete(store);
     session.endHandler();
@@ -190,8 +193,13 @@ function redirectAction(request: NextRequest, location: string): Response {
 }
 
 /** Adds the digest by which Next.js recognizes `redirect("/")`. It copies the error, which other requests may share. */
-function redirectIfUncaught(error: CurfewError): CurfewError {
+function redirectIfUncaught(error: CurfewError, recordLogout: (() => void) | null): CurfewError {
   if (!(error instanceof LoginRequired) || error instanceof StepUpRequired) return error;
+  try {
+    recordLogout?.();
+  } catch {
+    // Cookies are read-only in the render that follows an action, which can't be a logout.
+  }
   const copy = new LoginRequired(error.message, { code: error.code, status: error.status, cause: error });
   return Object.assign(copy, { digest: "NEXT_REDIRECT;replace;/;303;" });
 }

@@ -370,8 +370,13 @@ export class RequestSession {
 
   /** @internal Call this before redirecting a request that may be a logout, so that a delayed login can't follow it. */
   async recordRejectedLogout(): Promise<void> {
+    (await this.prepareRejectedLogout())?.();
+  }
+
+  /** @internal Like `recordRejectedLogout`, for an adapter that can't wait once it knows about the redirect. */
+  async prepareRejectedLogout(): Promise<(() => void) | null> {
     const { found, logout } = this.#cookies;
-    if (this.mayBeRejectedLogout && logout.change === null) await logout.record(found[0]?.token);
+    return this.mayBeRejectedLogout && logout.change === null ? logout.prepare(found[0]?.token) : null;
   }
 
   /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */

@@ -208,6 +208,17 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     assert.equal(headers["x-action-redirect"], "/;replace");
   });
 
+  test("a delayed login can't undo an unguarded logout action that redirected", async () => {
+    await submitForm("/");
+    const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/leave")).text)?.[1] ?? "";
+    await cluster.revoke({ user_id: "ada" });
+    const { session_token } = await cluster.client.start({ user_id: "ada" });
+    await browser.post("/leave", { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
+    browser.cookies.set("sid", session_token);
+    assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
+    browser.cookies.delete("sid-logout");
+  });
+
   test("an unguarded action that fails with a replaced cookie doesn't redirect", async () => {
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/leave")).text)?.[1] ?? "";
     const { session, session_token } = await cluster.client.start({ user_id: "ada" });

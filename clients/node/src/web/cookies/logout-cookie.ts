@@ -37,13 +37,20 @@ export class LogoutCookie {
 
   /** Sets the cookie if a browser sent the request. `token` is from its login cookie, and the request must not be forged. */
   async record(token: string | undefined): Promise<void> {
+    (await this.prepare(token))?.();
+  }
+
+  /** Like `record`, but sets the cookie only when the returned function is called. */
+  async prepare(token: string | undefined): Promise<(() => void) | null> {
     const { header } = this.#request;
     // Another site's request may lack a login cookie that the browser does have.
-    if (header("sec-fetch-dest") === null || (token === undefined && header("sec-fetch-site") !== "same-origin")) return;
+    if (header("sec-fetch-dest") === null || (token === undefined && header("sec-fetch-site") !== "same-origin")) return null;
     const value = String(Math.floor(await this.#clusterTimeMs(token)));
     const cookie = this.#services.logoutCookie.createWithMaxAge(this.#request, value, MAX_AGE_SECONDS);
-    this.#found = [...this.#cookies, { name: cookie.name, token: value }];
-    this.#change(cookie);
+    return () => {
+      this.#change(cookie);
+      this.#found = [...this.#cookies, { name: cookie.name, token: value }];
+    };
   }
 
   /** Deletes the cookie only if it would reject this new login, because a delayed deletion could erase a later logout. */
