@@ -7,13 +7,14 @@ from datetime import datetime
 
 from proxy import Fault
 from rows import rotation
-from rows.data import GET_CART, LOGIN, NAVIGATION, Browser, data_request, stored, with_cart
+from rows.data import GET_CART, LOGIN, NAVIGATION, SCRIPT, SET_CART, Browser, data_request, stored, with_cart
 from rows.trouble import fail
 from shop import FROM_STRANGER, Shop, bearer, row
 from wire import Response, until
 
 LOGOUT = "__Host-session-logout"
 PAGE = {**NAVIGATION, "sec-fetch-dest": "document"}
+FETCH = {**SCRIPT, "sec-fetch-dest": "empty"}
 WINDOW_MS = 600_000
 
 
@@ -32,6 +33,10 @@ def started_ms(shop: Shop, token: str) -> int:
     return round(datetime.fromisoformat(stored(shop, token)["session"]["started_at"]).timestamp() * 1000)
 
 
+def logout_times(browser: Browser) -> list[int]:
+    return [int(value) for name, value in browser.cookies.items() if name.startswith(LOGOUT)]
+
+
 def logout_time(offset_seconds: int) -> dict[str, str]:
     return {LOGOUT: str(int((time.time() + offset_seconds) * 1000))}
 
@@ -44,7 +49,7 @@ def second_tab_cannot_undo_a_logout(shop: Shop) -> None:
             late = delayed_login(shop, browser)
             browser.run(("login", shop.user))
             deletion, marker = browser.ask("POST /logout").expect(200).cookies
-            assert not deletion.value and marker.name == f"{deletion.name}-logout", marker
+            assert not deletion.value and marker.name == f"{deletion.name}-logout-{marker.value}", marker
             assert marker.attributes == {**deletion.attributes, "max-age": str(400 * 86400)}, marker
             browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
             browser.ask("GET /me").expect(401, "session_revoked")
@@ -57,6 +62,44 @@ def logout_with_an_old_cookie_or_none_ends_the_missed_login(shop: Shop) -> None:
         late = delayed_login(shop, browser)
         browser.run(("logout",))
         expect_no_login(shop, browser, late)
+
+
+@row("sessions")
+def rejected_logout_ends_the_missed_login(shop: Shop) -> None:
+    for request in ("POST /me", "POST /logout-everywhere"):
+        for headers in (PAGE, FETCH):
+            browser = Browser(shop, {LOGIN: shop.start().token}, headers)
+            late = delayed_login(shop, browser)
+            browser.ask(request).expect(401)
+            # Concurrent scripts must not fill the cookie jar.
+            assert (LOGOUT in browser.cookies) == (headers is FETCH)
+            expect_no_login(shop, browser, late)
+
+
+@row("sessions")
+def other_rejections_are_not_logouts(shop: Shop) -> None:
+    browser = Browser(shop, {LOGIN: shop.start().token}, FETCH)
+    shop.ask("POST /factor", browser.headers).expect(200)
+    assert not browser.ask("POST /me").expect(401).cookies
+    browser = Browser(shop, {LOGIN: shop.start().token}, FETCH)
+    delayed_login(shop, browser)
+    assert not shop.ask("POST /me", {**browser.headers, **FROM_STRANGER}).cookies
+    browser.ask("GET /me").expect(401)
+    browser.retry(SET_CART)
+    assert not logout_times(browser)
+
+
+@row("sessions")
+def delayed_logout_does_not_replace_a_newer_one(shop: Shop) -> None:
+    browser = Browser(shop, headers=PAGE)
+    browser.run(("logout",))
+    delayed = shop.ask("POST /logout", browser.headers).expect(200)
+    late = delayed_login(shop, browser)
+    browser.run(("logout",))
+    browser.cookies |= {cookie.name: cookie.value for cookie in delayed.cookies}
+    expect_no_login(shop, browser, late)
+    browser.run(("logout",))
+    assert len(logout_times(browser)) == 1, browser.cookies
 
 
 @row("sessions")
@@ -73,7 +116,7 @@ def next_users_login_does_not_erase_the_logout(shop: Shop) -> None:
     browser = Browser(shop, headers=PAGE)
     late = delayed_login(shop, browser)
     browser.run(("logout",))
-    until("the logout is in the past", lambda: time.time() * 1000 > int(browser.cookies[LOGOUT]) + 500)
+    until("the logout is in the past", lambda: time.time() * 1000 > max(logout_times(browser)) + 500)
     browser.run(("login", f"{shop.user}-next"))
     expect_no_login(shop, browser, late)
 
@@ -91,7 +134,8 @@ def only_a_session_from_just_before_the_logout_is_rejected(shop: Shop) -> None:
 
 @row("sessions")
 def new_login_always_works(shop: Shop) -> None:
-    for cookies in ({}, logout_time(60)):
+    future = logout_time(60)[LOGOUT]
+    for cookies in ({}, {LOGOUT: future, f"{LOGOUT}-{future}": future}):
         browser = Browser(shop, cookies, PAGE)
         for steps in ([], [("logout",)], []):
             browser.run(*steps, ("login", shop.user))

@@ -76,6 +76,7 @@ export class RequestSession {
   /** The last error thrown to the handler, which may explain a 500 response. */
   #error: CurfewError | null = null;
   #wasRead = false;
+  #wasLoginRequired = false;
   /** Whether the response body may contain a rotating session's JWT or refresh token. */
   #hasIssuedTokens = false;
   /** Whether the response may be specific to a user or to an anonymous session. */
@@ -323,7 +324,8 @@ export class RequestSession {
 
   /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values(), this.#cookies.logout.change].filter((cookie) => cookie !== null);
+    if (this.#wasLoginRequired && this.mayBeRejectedLogout && this.#hasEndedCookie) this.#cookies.logout.recordRejection();
+    return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
@@ -376,7 +378,7 @@ export class RequestSession {
   /** @internal Like `recordRejectedLogout`, for an adapter that can't wait once it knows about the redirect. */
   async prepareRejectedLogout(): Promise<(() => void) | null> {
     const { found, logout } = this.#cookies;
-    return this.mayBeRejectedLogout && logout.change === null ? logout.prepare(found[0]?.token) : null;
+    return this.mayBeRejectedLogout && logout.changes.length === 0 ? logout.prepare(found[0]?.token) : null;
   }
 
   /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */
@@ -489,6 +491,10 @@ export class RequestSession {
     this.#setLogin(null, session);
   }
 
+  get #hasEndedCookie(): boolean {
+    return ["session_revoked", "session_expired"].includes(this.#rejection?.code ?? "") && !this.hasUnknownToken && this.#presented.every(({ isCookie }) => isCookie);
+  }
+
   get #dataStore(): DataStore {
     return (this.#store ??= new DataStore(this.#services, this.#request, this.#cookies, this.#rejection, () => this.#login?.credential ?? null));
   }
@@ -578,6 +584,7 @@ export class RequestSession {
   }
 
   #requireLogin(): Login {
+    this.#wasLoginRequired = true;
     const login = this.#readLogin();
     if (this.#isLongLived) this.#ended?.signal.throwIfAborted();
     if (login === null) throw this.#rejection ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });

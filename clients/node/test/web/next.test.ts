@@ -194,7 +194,7 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
       await browser.post(path, { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
       browser.cookies.set("sid", session_token);
       assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
-      browser.cookies.delete("sid-logout");
+      for (const name of browser.cookies.keys()) if (name.startsWith("sid-logout")) browser.cookies.delete(name);
     }
   });
 
@@ -216,7 +216,7 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     await browser.post("/leave", { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
     browser.cookies.set("sid", session_token);
     assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
-    browser.cookies.delete("sid-logout");
+    for (const name of browser.cookies.keys()) if (name.startsWith("sid-logout")) browser.cookies.delete(name);
   });
 
   test("an unguarded action that fails with a replaced cookie doesn't redirect", async () => {

@@ -1,6 +1,6 @@
 //! Stores the time of a browser's last logout, so that a delayed login response can't undo it.
 
-use super::session::Context;
+use super::session::{Context, State};
 use crate::client::{new_request, transport::Access};
 use crate::identity::{jwt::Jwt, schedule::epoch_ms};
 use crate::{Error, Revoke, lock};
@@ -14,6 +14,8 @@ const MAX_AGE_SECONDS: i64 = 400 * 86_400;
 /// A session that is older than this at logout has no login response in transit.
 const WINDOW_MS: u64 = 600_000;
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Proxies limit the size of a response's headers.
+const DELETIONS_MAX: usize = 8;
 
 impl Context {
     /// Sets the cookie if a browser sent the request, which must not be forged.
@@ -31,40 +33,71 @@ impl Context {
         };
         // Fall back to the verifier's estimate, because the logout itself has succeeded.
         let now_ms = cluster_ms.unwrap_or_else(|| self.checker.verifier.core().now_ms());
-        let name = self.cookies.name_with_suffix(request, SUFFIX);
-        let cookie =
-            self.cookies
-                .format(request, &name, &now_ms.to_string(), Some(MAX_AGE_SECONDS));
-        let mut state = lock(&self.state);
-        state.logged_out_ms = Some(now_ms);
-        state.logout_cookie = Some(cookie);
+        self.set_logout(&mut lock(&self.state), now_ms, true);
     }
 
-    /// Deletes the cookie only if it would reject this new login, because a delayed deletion could
-    /// erase a later logout.
-    pub(super) fn allow_login(&self, jwt: &Jwt) {
-        let mut state = lock(&self.state);
-        if let Some(name) = self.find_covering_logout(jwt) {
-            state.logout_cookie = Some(self.cookies.format(&self.request, name, "", Some(0)));
-        } else if state.logged_out_ms.is_some_and(|time| covers(time, jwt)) {
-            state.logout_cookie = None;
+    /// Records a request that was rejected for an ended session's cookie, because it may be a
+    /// logout. Scripts share one cookie name, because they can send many requests at once.
+    pub(super) fn record_rejection(&self, state: &mut State) {
+        let request = &self.request;
+        if state.was_login_required
+            && matches!(&state.user, Some(Err(error)) if error.has_session_ended())
+            && !(request.is_safe || request.bearer().is_some() || self.cookies.is_forged(request))
+            && state.logout_cookies.is_empty()
+            && let Some(destination) = request.header("sec-fetch-dest")
+        {
+            let now_ms = self.checker.verifier.core().now_ms();
+            self.set_logout(state, now_ms, destination == "document");
         }
     }
 
-    /// Returns the cookie's name if the logout should have ended this session.
-    pub(super) fn find_covering_logout(&self, jwt: &Jwt) -> Option<&str> {
-        if !self
-            .request
+    /// A delayed response can't overwrite or delete a newer cookie that has its time in its name.
+    fn set_logout(&self, state: &mut State, time_ms: u64, has_time_in_name: bool) {
+        let mut name = self.cookies.name_with_suffix(&self.request, SUFFIX);
+        if has_time_in_name {
+            name = format!("{name}-{time_ms}");
+            let previous = self.logouts().filter(|(name, _)| !name.ends_with(SUFFIX));
+            for (name, _) in previous.take(DELETIONS_MAX) {
+                state.logout_cookies.insert(name.to_owned(), None);
+            }
+        }
+        state.logout_cookies.insert(name, Some(time_ms));
+    }
+
+    /// Deletes only the cookies that would reject this new login, because the others may still
+    /// block an earlier one.
+    pub(super) fn allow_login(&self, jwt: &Jwt) {
+        let changes = &mut lock(&self.state).logout_cookies;
+        changes.retain(|_, time| !time.is_some_and(|time| covers(time, jwt)));
+        for (name, _) in self.logouts().filter(|&(_, time)| covers(time, jwt)) {
+            changes.insert(name.to_owned(), None);
+        }
+    }
+
+    /// Returns the `Set-Cookie` value that stores a time, or deletes the cookie if there is none.
+    pub(super) fn format_logout(&self, name: &str, time_ms: Option<u64>) -> String {
+        let (value, max_age) = time_ms.map_or((String::new(), 0), |time| {
+            (time.to_string(), MAX_AGE_SECONDS)
+        });
+        self.cookies
+            .format(&self.request, name, &value, Some(max_age))
+    }
+
+    /// Whether a logout should have ended this session.
+    pub(super) fn is_late_login(&self, jwt: &Jwt) -> bool {
+        self.request
             .values("cookie")
             .any(|line| line.contains(SUFFIX))
-        {
-            return None;
-        }
-        self.request.cookies().find_map(|(name, value)| {
-            let is_ours = self
-                .cookies
-                .is_own_name(&self.request, name.strip_suffix(SUFFIX)?);
-            (is_ours && covers(value.parse().ok()?, jwt)).then_some(name)
+            && self.logouts().any(|(_, time)| covers(time, jwt))
+    }
+
+    /// Returns the name and time of each logout cookie in the request.
+    fn logouts(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.request.cookies().filter_map(|(name, value)| {
+            let (base, rest) = name.rsplit_once(SUFFIX)?;
+            let is_ours = (rest.is_empty() || rest.strip_prefix('-') == Some(value))
+                && self.cookies.is_own_name(&self.request, base);
+            is_ours.then_some((name, value.parse().ok()?))
         })
     }
 

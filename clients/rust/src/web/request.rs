@@ -28,7 +28,7 @@ pub(crate) struct Request {
     pub(crate) is_http_10: bool,
     /// Whether other sites may post a login to this path.
     pub(crate) is_callback: bool,
-    /// The path and query, if a missing login should redirect this request.
+    /// The path and query, if this request can lead to the login page.
     pub(crate) page: Option<String>,
     pub(crate) peer: Option<IpAddr>,
     pub(crate) headers: Vec<(&'static str, String)>,

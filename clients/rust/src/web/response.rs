@@ -25,7 +25,12 @@ pub(crate) trait Headers {
 impl Session {
     /// Updates the headers, and returns the user for whom the response was produced.
     /// `own_clones` is the number of clones of the session that the middleware accounts for.
-    pub(crate) fn finish(&self, headers: &mut impl Headers, own_clones: usize) -> Option<User> {
+    pub(crate) fn finish(
+        &self,
+        headers: &mut impl Headers,
+        is_success: bool,
+        own_clones: usize,
+    ) -> Option<User> {
         let context = &self.0;
         let mut state = lock(&context.state);
         state.has_responded = true;
@@ -59,14 +64,20 @@ impl Session {
         let cookies = [
             state.set_cookie.take().or(deletion),
             state.anonymous_cookie.take(),
-            state.logout_cookie.take(),
         ];
-        if cookies.iter().any(Option::is_some) {
+        // In actix-web, `Option<User>` also requires a login, but then discards the error.
+        if !is_success {
+            context.record_rejection(&mut state);
+        }
+        if cookies.iter().any(Option::is_some) || !state.logout_cookies.is_empty() {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));
             headers.delete("cache-control");
             headers.add("cache-control", "no-store".into());
             for cookie in cookies.into_iter().flatten() {
                 headers.add("set-cookie", cookie.into());
+            }
+            for (name, time_ms) in std::mem::take(&mut state.logout_cookies) {
+                headers.add("set-cookie", context.format_logout(&name, time_ms).into());
             }
         } else if is_personal && directives.is_empty() {
             headers.add("cache-control", "private".into());

@@ -12,6 +12,7 @@ use crate::identity::jwt::{Jwt, Successors};
 use crate::{Error, ErrorKind, User, lock};
 use curfew_verifier::timeout;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -53,11 +54,11 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Whether a request with this method and `Accept` header is redirected if it needs a login.
+    /// Whether a request with this method and `Accept` header can lead to the login page.
     pub(crate) fn redirects(&self, method: &str, accept: Option<&[u8]>) -> bool {
         let accept = accept.and_then(|value| str::from_utf8(value).ok());
         self.login_url.is_some()
-            && method == "GET"
+            && matches!(method, "GET" | "POST")
             && accept.is_some_and(|types| types.contains("text/html"))
     }
 }
@@ -84,9 +85,9 @@ pub(super) struct State {
     pub(super) has_responded: bool,
     pub(super) anonymous_cookie: Option<String>,
     pub(super) has_anonymous_data: bool,
-    /// The cluster time at which this request logged out.
-    pub(super) logged_out_ms: Option<u64>,
-    pub(super) logout_cookie: Option<String>,
+    /// The logout cookies to set, by name. `None` deletes one.
+    pub(super) logout_cookies: BTreeMap<String, Option<u64>>,
+    pub(super) was_login_required: bool,
     is_long_lived: bool,
 }
 
@@ -152,12 +153,15 @@ impl Session {
     }
 
     pub(crate) async fn require_user(&self) -> Result<User, Error> {
-        match self.identify_once().await {
-            Err(error) if error.location.is_some() && error.code() == "session_not_found" => {
-                Err(Box::pin(self.0.check_redirect(error)).await)
-            }
-            result => result,
+        let error = match self.identify_once().await {
+            Ok(user) => return Ok(user),
+            Err(error) => error,
+        };
+        lock(&self.0.state).was_login_required = true;
+        if error.code() == "session_not_found" && self.0.login_location().is_some() {
+            return Err(Box::pin(self.0.check_redirect(error)).await);
         }
+        Err(error)
     }
 
     async fn identify_once(&self) -> Result<User, Error> {
@@ -224,13 +228,18 @@ impl Context {
     }
 
     fn add_redirect(&self, mut error: Error) -> Error {
-        if error.requires_login()
-            && let Some(page) = &self.request.page
-            && let Some(url) = self.site.as_ref().and_then(|site| site.login_url.as_ref())
-        {
-            error.location = url.location(page).map(Into::into);
+        if error.requires_login() && self.request.is_safe {
+            error.location = self.login_location();
         }
         error
+    }
+
+    fn login_location(&self) -> Option<Box<str>> {
+        let url = self.site.as_ref()?.login_url.as_ref()?;
+        let page = self.request.page.as_ref()?;
+        // A browser can't return to a form's target after the login.
+        url.location(if self.request.is_safe { page } else { "" })
+            .map(Into::into)
     }
 
     /// Reports a session that is active although a step-up has replaced its cookie. The login page
@@ -249,7 +258,9 @@ impl Context {
                 .await
             {
                 Ok(result) if result.revoked > 0 => {
-                    return self.add_redirect(Error::cookie_replaced());
+                    let mut warning = Error::cookie_replaced();
+                    warning.location = self.login_location();
+                    return warning;
                 }
                 Err(error) if error.code() != "insufficient_scope" => return error,
                 _ => {}
@@ -302,7 +313,7 @@ impl Context {
         let mut rejection = None;
         for (_, token) in self.cookies.find(&self.request) {
             match self.checker.check(token).await {
-                Ok(Some(jwt)) if self.find_covering_logout(&jwt).is_some() => {
+                Ok(Some(jwt)) if self.is_late_login(&jwt) => {
                     rejection = Some(Box::pin(self.reject_late_login(&jwt)).await?);
                 }
                 Ok(Some(jwt)) => return Ok(self.new_user(token, jwt, true)),

@@ -1,6 +1,6 @@
 //! Login redirects, proxies, and response headers.
 
-use actix_web::http::header::HeaderMap;
+use actix_web::http::{Method, header::HeaderMap};
 use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, HttpResponse, web};
 use curfew_sessions::testing::Fake;
@@ -64,6 +64,10 @@ async fn replaced_cookie_is_redirected_only_after_its_session_has_ended() {
         headers.get("refresh").unwrap(),
         "10; url=/login?next=%2Flogout"
     );
+    let (status, headers) = send(&curfew, logout().method(Method::POST)).await;
+    assert_eq!(status, 401);
+    assert_eq!(headers.get("content-type").unwrap(), "text/plain");
+    assert_eq!(headers.get("refresh").unwrap(), "10; url=/login?next=%2F");
     assert_eq!(client.revoke(Revoke::session(id)).await.unwrap().revoked, 1);
     assert_eq!(send(&curfew, logout()).await.0, 303);
 }

@@ -12,10 +12,12 @@ const MAX_AGE_SECONDS = 400 * 86_400;
 /** A session that is older than this at logout has no login response in transit. */
 const WINDOW_MS = 600_000;
 const CLOCK_TIMEOUT_MS = 1000;
+/** Proxies limit the size of a response's headers. */
+const DELETIONS_MAX = 8;
 
 /** Stores the time of a browser's last logout, so that a delayed login response can't undo it. */
 export class LogoutCookie {
-  change: Cookie | null = null;
+  changes: readonly Cookie[] = [];
   readonly #services: Services;
   readonly #request: WebRequest;
   readonly #response: WebResponse;
@@ -45,18 +47,21 @@ export class LogoutCookie {
     const { header } = this.#request;
     // Another site's request may lack a login cookie that the browser does have.
     if (header("sec-fetch-dest") === null || (token === undefined && header("sec-fetch-site") !== "same-origin")) return null;
-    const value = String(Math.floor(await this.#clusterTimeMs(token)));
-    const cookie = this.#services.logoutCookie.createWithMaxAge(this.#request, value, MAX_AGE_SECONDS);
+    const timeMs = await this.#clusterTimeMs(token);
     return () => {
-      this.#change(cookie);
-      this.#found = [...this.#cookies, { name: cookie.name, token: value }];
+      for (const cookie of this.#create(timeMs, true)) this.#change(cookie);
     };
   }
 
-  /** Deletes the cookie only if it would reject this new login, because a delayed deletion could erase a later logout. */
+  /** Records a rejected request while its response is finalized. Scripts share one name, because they can send many at once. */
+  recordRejection(): void {
+    const destination = this.#request.header("sec-fetch-dest");
+    if (destination !== null && this.changes.length === 0) this.changes = this.#create(this.#services.verifier.core.nowMs(), destination === "document");
+  }
+
+  /** Deletes only the cookies that would reject this new login, because the others may still block an earlier one. */
   allowLogin({ started_at }: SessionShape): void {
-    const cookie = this.#findCovering(Date.parse(started_at));
-    if (cookie !== undefined) this.#change(this.#services.logoutCookie.remove(this.#request, cookie.name));
+    for (const { name } of this.#findCovering(Date.parse(started_at))) this.#change(this.#services.logoutCookie.remove(this.#request, name));
   }
 
   /** Whether the user last authenticated before the logout. If not, `rejectLateLogin` is unnecessary. */
@@ -66,7 +71,7 @@ export class LogoutCookie {
 
   /** Revokes a cookie's session and throws `LoginRequired` if the logout should have ended that session. */
   async rejectLateLogin(token: string, sessionId: string, startedAtMs: number): Promise<void> {
-    if (this.#findCovering(startedAtMs) === undefined) return;
+    if (this.#findCovering(startedAtMs).length === 0) return;
     const { checker, client } = this.#services;
     try {
       await checker.breaker.runWrite((options) => client.revoke({ session_id: sessionId, reason: "logout" }, options));
@@ -77,8 +82,18 @@ export class LogoutCookie {
     throw new LoginRequired("the session was revoked", { code: "session_revoked", status: 401 });
   }
 
-  #findCovering(startedAtMs: number): FoundCookie | undefined {
-    return this.#cookies.find(({ token }) => startedAtMs <= Number(token) && Number(token) <= startedAtMs + WINDOW_MS);
+  /** A delayed response can't overwrite or delete a newer cookie that has its time in its name. */
+  #create(timeMs: number, hasTimeInName: boolean): Cookie[] {
+    const { logoutCookie } = this.#services;
+    const value = String(Math.floor(timeMs));
+    const cookie = logoutCookie.createWithMaxAge(this.#request, value, MAX_AGE_SECONDS, hasTimeInName ? `-${value}` : "");
+    const previous = this.#cookies.filter(({ name }) => hasTimeInName && name !== cookie.name && !name.endsWith(LOGOUT_SUFFIX));
+    this.#found = [...this.#cookies, { name: cookie.name, token: value }];
+    return [cookie, ...previous.slice(0, DELETIONS_MAX).map(({ name }) => logoutCookie.remove(this.#request, name))];
+  }
+
+  #findCovering(startedAtMs: number): FoundCookie[] {
+    return this.#cookies.filter(({ token }) => startedAtMs <= Number(token) && Number(token) <= startedAtMs + WINDOW_MS);
   }
 
   /** Falls back to the verifier's estimate, because the logout itself has succeeded. */
@@ -90,7 +105,7 @@ export class LogoutCookie {
   }
 
   #change(cookie: Cookie): void {
-    this.change = cookie;
+    this.changes = [...this.changes.filter(({ name }) => name !== cookie.name), cookie];
     this.#response.setCookie?.(cookie);
   }
 }

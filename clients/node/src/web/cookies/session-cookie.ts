@@ -71,7 +71,11 @@ export class SessionCookie {
   /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
     const names = new Set([this.name, this.#partitioned(this.name), ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
-    return findByNames([...names], request, this.#isToken);
+    if (this.#suffix !== LOGOUT_SUFFIX) return findByNames([...names], request, this.#isToken);
+    return (request.header("cookie") ?? "").split(";").flatMap((pair) => {
+      const [name = "", token = ""] = pair.trim().split("=");
+      return this.#isToken(token) && [...names].some((own) => name === own || name === `${own}-${token}`) ? { name, token } : [];
+    });
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */
@@ -83,7 +87,8 @@ export class SessionCookie {
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
   isSetBy(header: string | null): boolean {
-    return header?.split(",").some((line) => [this.name, this.#partitioned(this.name), this.#plainName].some((name) => line.trimStart().startsWith(`${name}=`))) === true;
+    const end = this.#suffix === LOGOUT_SUFFIX ? "" : "=";
+    return header?.split(",").some((line) => [this.name, this.#partitioned(this.name), this.#plainName].some((name) => line.trimStart().startsWith(name + end))) === true;
   }
 
   create(request: WebRequest, token: string, session: SessionShape): Cookie {

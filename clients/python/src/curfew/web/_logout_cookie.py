@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
+import re
 from typing import TYPE_CHECKING
 
 from ..errors import CurfewError
@@ -14,6 +15,8 @@ from .identity import TokenRefused
 from .memory import Refusal, key_of
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from ..types import Session
     from .cookie import SessionCookie
     from .identity import Identifier, Identity
@@ -24,6 +27,9 @@ MAX_AGE_SECONDS = 400 * 86400
 """The longest lifetime that browsers allow, so that no login cookie outlasts this one."""
 WINDOW_MS = 600_000
 """A session that is older than this at logout has no login response in transit."""
+DELETIONS_MAX = 8
+"""Proxies limit the size of a response's headers."""
+_TIMESTAMP = re.compile(r"[0-9]{1,15}")
 
 
 @functools.lru_cache
@@ -39,10 +45,13 @@ class LogoutCookie:
         self._identifier = identifier
         self._state = state
         self._nodes = nodes
-        self._names = {int(value): name for value, name in self._cookie.found(state.request).items()}
-        """Maps each logout time to the name of its cookie."""
-        if state.logged_out_ms is not None:
-            self._names[state.logged_out_ms] = self._cookie.name(state.request)
+        self._times: dict[str, int] = {}
+        """Maps each cookie's name to its logout time, including cookies that this response sets."""
+        self._base_names = self._cookie.accepted_names(state.request)
+        for pair in ";".join([state.request.header("cookie") or "", *state.logout_cookies.values()]).split(";"):
+            name, _, value = pair.strip().partition("=")
+            if _TIMESTAMP.fullmatch(value) and name.removesuffix(f"-{value}") in self._base_names:
+                self._times[name] = int(value)
 
     async def record(self, token: str | None, estimated_now: float) -> None:
         """Sets the cookie if a browser sent the request, which must not be forged. ``token`` is its login cookie."""
@@ -57,21 +66,25 @@ class LogoutCookie:
                 path = "/v1/sessions/explain?consistency=strict"
                 explanation = await self._nodes.client.request("POST", path, {"session_token": token})
                 now_ms = epoch_ms(explanation["clock"]["now"])
-        self._state.logged_out_ms = now_ms
-        self._state.logout_cookie = self._cookie.set(request, str(now_ms), MAX_AGE_SECONDS)
+        self._set(now_ms, has_time_in_name=True)
+
+    def record_rejection(self, now: Callable[[], float]) -> None:
+        """Records a request that may be a logout. Scripts share one name, because they can send many at once."""
+        state = self._state
+        if (destination := state.request.header("sec-fetch-dest")) and not state.logout_cookies:
+            self._set(int(now() * 1000), has_time_in_name=destination == "document")
 
     def allow_login(self, session: Session) -> None:
-        """Deletes the cookie only if it would reject this login, since a late deletion could erase a newer logout."""
-        if name := self._find_covering(epoch_ms(session["started_at"])):
-            self._state.logout_cookie = self._cookie.delete(self._state.request, name)
+        """Deletes only the cookies that would reject this login, because the others may still block an earlier one."""
+        self._delete(self._find_covering(epoch_ms(session["started_at"])))
 
     async def reject_late_login(self, token: str, identity: Identity, session: Session | None = None) -> None:
         """Revokes a cookie's session and raises ``TokenRefused`` if the logout should have ended that session."""
-        if all(peek_claims(identity.session).get("auth_time", 0) * 1000 > time_ms for time_ms in self._names):
+        if all(peek_claims(identity.session).get("auth_time", 0) * 1000 > time_ms for time_ms in self._times.values()):
             return
         identifier, nodes = self._identifier, self._nodes
         started_ms = epoch_ms(session["started_at"]) if session else await identifier.started_ms(nodes, token)
-        if self._find_covering(started_ms) is None:
+        if not self._find_covering(started_ms):
             return
         session_id = self._state.late_session_id = identity.session.session_id
         try:
@@ -85,5 +98,18 @@ class LogoutCookie:
         identifier.memory.refuse(key_of(token), rejection)
         raise TokenRefused(rejection)
 
-    def _find_covering(self, started_ms: int) -> str | None:
-        return next((name for time_ms, name in self._names.items() if 0 <= time_ms - started_ms <= WINDOW_MS), None)
+    def _set(self, time_ms: int, *, has_time_in_name: bool) -> None:
+        """A delayed response can't overwrite or delete a newer cookie that has its time in its name."""
+        header = self._cookie.set(self._state.request, str(time_ms), MAX_AGE_SECONDS)
+        if has_time_in_name:
+            header = header.replace("=", f"-{time_ms}=", 1)
+            self._delete([name for name in self._times if name not in self._base_names][:DELETIONS_MAX])
+        self._state.logout_cookies[header.partition("=")[0]] = header
+
+    def _delete(self, names: list[str]) -> None:
+        for name in names:
+            base = name.removesuffix(f"-{self._times[name]}")
+            self._state.logout_cookies[name] = self._cookie.delete(self._state.request, base).replace(base, name, 1)
+
+    def _find_covering(self, started_ms: int) -> list[str]:
+        return [name for name, time_ms in self._times.items() if 0 <= time_ms - started_ms <= WINDOW_MS]

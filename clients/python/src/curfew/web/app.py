@@ -206,6 +206,13 @@ class Web(WebSettings):
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer
             await self._authenticate_bearer(state, bearer, nodes)
+        elif (
+            state.refused is not None
+            and state.refused.code in ("session_revoked", "session_expired")
+            and not (request.is_safe or self._is_forgeable(request))
+        ):
+            logout_cookie = LogoutCookie(self.cookie, identifier, state, nodes)
+            state.record_rejection = functools.partial(logout_cookie.record_rejection, self.request_verifier.now)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
             state.identity = None  # This path accepts logins from any site.

@@ -18,7 +18,6 @@ _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
 _CANONICAL_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{42}[AEIMQUYcgkosw048]")
 """Exactly 32 bytes of Base64. A node rejects a login whose ``visitor_token`` is malformed."""
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
-_TIMESTAMP = re.compile(r"[0-9]{1,15}")
 LOGOUT_SUFFIX = "-logout"
 _PREFIXES = ("__Host-", "__Secure-")
 _PARTITIONED_SUFFIX = "-partitioned-refresh"
@@ -87,12 +86,16 @@ class SessionCookie:
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """Maps each of the request's tokens to its cookie name."""
+        return self._read_tokens(self.accepted_names(request), request)
+
+    def accepted_names(self, request: WebRequest) -> list[str]:
+        """The names that the cookie can have in this request."""
         names = [STAND_IN_COOKIE] if _process.fake_cluster and not (self.is_anonymous or self.is_logout) else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # A proxied request can look local, and applications on localhost share their cookies.
             names += [name + self._suffix for name in (self._secure_name, self.local_name, "session")]
-        return self._read_tokens(names, request)
+        return names
 
     def retired(self, request: WebRequest) -> list[str]:
         """The session tokens under the name that the cookie had before ``domain`` was set or removed."""
@@ -163,8 +166,7 @@ class SessionCookie:
         return self.secure is False or self._is_local(request)
 
     def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
-        pattern = _REFRESH_TOKEN if self.is_refresh else _CANONICAL_TOKEN if self.is_anonymous else _TOKEN
-        is_token = (_TIMESTAMP if self.is_logout else pattern).fullmatch
+        is_token = (_REFRESH_TOKEN if self.is_refresh else _CANONICAL_TOKEN if self.is_anonymous else _TOKEN).fullmatch
         names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]

@@ -103,10 +103,11 @@ class LoginState:
     """The Curfew credential in ``Authorization``, if it was rejected."""
     data: DataState | None = None
     """Created on first use, because most requests don't need it."""
-    logged_out_ms: int | None = None
-    """The cluster time at which this request logged out."""
-    logout_cookie: str | None = None
-    """The ``Set-Cookie`` value for the logout cookie."""
+    logout_cookies: dict[str, str] = field(default_factory=dict)
+    """The ``Set-Cookie`` headers for the logout cookies, by cookie name."""
+    was_login_required: bool = False
+    record_rejection: Callable[[], None] | None = field(default=None, repr=False)
+    """Sets the logout cookie. It is present if the request may be a logout with an ended session's cookie."""
     late_session_id: str | None = None
     """The session that was rejected because its cookie arrived after a logout."""
 
@@ -164,8 +165,9 @@ class LoginState:
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
         if self.data is not None and self.data.set_cookie is not None:
             cookies.append(self.data.set_cookie)
-        if self.logout_cookie is not None:
-            cookies.append(self.logout_cookie)
+        if self.record_rejection is not None and self.was_login_required and self.identity is None:
+            self.record_rejection()
+        cookies += self.logout_cookies.values()
         if not cookies and not self.has_issued_tokens:
             return changes, []
         return {**changes, **caching.NEVER_STORED}, cookies
@@ -182,6 +184,7 @@ class LoginState:
         """Returns the user, or raises :class:`~curfew.LoginRequired`."""
         if (identity := self.read()) is not None:
             return identity
+        self.was_login_required = True
         self.error = self.outage or self.refused or LoginRequired("log in first", code="token_missing", status=401)
         raise self.error
 
