@@ -15,7 +15,7 @@ import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
 import { type Answer, graphqlExtensions, reportProblem } from "./problem.js";
-import { delayedRedirect, type GuardOptions, makeGuard, preventUseAsNestGuard, redirect } from "./web/guard.js";
+import { delayedRedirect, type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
@@ -104,18 +104,13 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
       const rejection = guard(sessionOf(request), request.headers.accept);
       if (rejection === null) return true;
       // A custom guard that calls this one could mistake a promise for permission, so the exception filter awaits it.
-      const error = "then" in rejection ? new GuardRejection(fallbackRedirect(sessionOf(request), options.loginPage), rejection) : new GuardRejection(rejection);
+      const error = "then" in rejection ? new GuardRejection(delayedRedirect(options.loginPage ?? "/", UNKNOWN_TOKEN_MESSAGE), rejection) : new GuardRejection(rejection);
       if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), error.answer);
       throw error;
     },
   };
 }
 preventUseAsNestGuard(requireLogin);
-
-/** The response for a custom exception filter, which doesn't await the guard's result. */
-function fallbackRedirect(session: RequestSession, loginPage = "/"): Answer {
-  return session.hasUnknownToken ? delayedRedirect(loginPage, UNKNOWN_TOKEN_MESSAGE) : redirect(loginPage);
-}
 
 /** Injects the {@link RequestSession} into a handler parameter. */
 export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) => sessionOf(requestOf(context)));

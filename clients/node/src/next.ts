@@ -101,10 +101,7 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   const isAction = requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
   // While the session is active, a redirect would make a failed logout look successful.
-  if (isAction && !sessions().isInFetch && !(await session.hasReplacedCookie().catch(() => true))) {
-    const recordLogout = await session.prepareRejectedLogout();
-    session.adaptErrors((error) => owner().redirectIfUncaught(error, recordLogout));
-  }
+  if (isAction && !sessions().isInFetch && !(await session.hasReplacedCookie().catch(() => true))) session.adaptErrors(owner().redirectIfUncaught);
   after(() => {
     shared[SHARED]?.requests?.delete(store);
     session.endHandler();
@@ -150,11 +147,10 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
         const leavesPage = isAction || (request.headers.get("sec-fetch-mode") ?? "navigate") === "navigate";
         if (mayBeLogout && leavesPage) {
           if (await session.hasReplacedCookie()) {
-            const warning = activeSessionWarning(options.loginPage ?? "/");
+            const warning = activeSessionWarning(options.loginPage ?? "/", session.newerLoginWarning);
             return new Response(warning.body, warning);
           }
           await session.revokeRejectedTokens();
-          await session.recordRejectedLogout();
         }
         // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
         const rejection = await owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
@@ -193,13 +189,8 @@ function redirectAction(request: NextRequest, location: string): Response {
 }
 
 /** Adds the digest by which Next.js recognizes `redirect("/")`. It copies the error, which other requests may share. */
-function redirectIfUncaught(error: CurfewError, recordLogout: (() => void) | null): CurfewError {
+function redirectIfUncaught(error: CurfewError): CurfewError {
   if (!(error instanceof LoginRequired) || error instanceof StepUpRequired) return error;
-  try {
-    recordLogout?.();
-  } catch {
-    // Cookies are read-only in the render that follows an action, which can't be a logout.
-  }
   const copy = new LoginRequired(error.message, { code: error.code, status: error.status, cause: error });
   return Object.assign(copy, { digest: "NEXT_REDIRECT;replace;/;303;" });
 }

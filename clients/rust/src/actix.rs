@@ -101,8 +101,7 @@ where
         Box::pin(async move {
             let mut response = session.run(pin!(response)).await?;
             // The response contains the request, which has the second clone.
-            let is_success = response.status().is_success();
-            let user = session.finish(response.headers_mut(), is_success, 2);
+            let user = session.finish(response.headers_mut(), 2);
             let kind = match response.response().body().size() {
                 BodySize::Stream => {
                     BodyKind::of_stream(|name| response.headers().get(name).map(AsRef::as_ref))

@@ -91,8 +91,7 @@ where
         let response = self.1.call(request);
         Box::pin(async move {
             let mut response = session.run(pin!(response)).await?.into_response();
-            let is_success = response.status().is_success();
-            let user = session.finish(response.headers_mut(), is_success, 1);
+            let user = session.finish(response.headers_mut(), 1);
             let kind = match response.body().size_hint().exact() {
                 None => BodyKind::of_stream(|name| response.headers().get(name).map(AsRef::as_ref)),
                 Some(_) => BodyKind::Document,

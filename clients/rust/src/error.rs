@@ -147,10 +147,14 @@ impl Error {
     pub(crate) fn cookie_replaced() -> Self {
         let message = "This request failed, and you are not logged out. Your session is active, but \
             its cookie was replaced. Try again, or log in again to end that session.";
-        Self {
-            delays_redirect: true,
-            ..Self::new(ErrorKind::LoginRequired, "session_not_found", message)
-        }
+        Self::new(ErrorKind::LoginRequired, "session_not_found", message)
+    }
+
+    /// Shows the message as plain text before the browser goes to the login page, if there is one.
+    pub(crate) fn with_delayed_redirect(mut self, location: Option<Box<str>>) -> Self {
+        self.delays_redirect = location.is_some();
+        self.location = location;
+        self
     }
 
     pub(crate) fn cross_site() -> Self {

@@ -16,6 +16,7 @@ LOGOUT = "__Host-session-logout"
 PAGE = {**NAVIGATION, "sec-fetch-dest": "document"}
 FETCH = {**SCRIPT, "sec-fetch-dest": "empty"}
 WINDOW_MS = 600_000
+WARNING = "you are not logged out. A newer login replaced this session"
 
 
 def delayed_login(shop: Shop, browser: Browser) -> Response:
@@ -37,8 +38,12 @@ def logout_times(browser: Browser) -> list[int]:
     return [int(value) for name, value in browser.cookies.items() if name.startswith(LOGOUT)]
 
 
+def logout_at(time_ms: int | str) -> dict[str, str]:
+    return {f"{LOGOUT}-{time_ms}": str(time_ms)}
+
+
 def logout_time(offset_seconds: int) -> dict[str, str]:
-    return {LOGOUT: str(int((time.time() + offset_seconds) * 1000))}
+    return logout_at(int((time.time() + offset_seconds) * 1000))
 
 
 @row("sessions")
@@ -48,7 +53,8 @@ def second_tab_cannot_undo_a_logout(shop: Shop) -> None:
             browser = Browser(shop, earlier_logout, {**PAGE, "host": host})
             late = delayed_login(shop, browser)
             browser.run(("login", shop.user))
-            deletion, marker = browser.ask("POST /logout").expect(200).cookies
+            cookies = browser.ask("POST /logout").expect(200).cookies
+            deletion, marker = (cookie for cookie in cookies if cookie.name not in earlier_logout)
             assert not deletion.value and marker.name == f"{deletion.name}-logout-{marker.value}", marker
             assert marker.attributes == {**deletion.attributes, "max-age": str(400 * 86400)}, marker
             browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
@@ -65,15 +71,34 @@ def logout_with_an_old_cookie_or_none_ends_the_missed_login(shop: Shop) -> None:
 
 
 @row("sessions")
-def rejected_logout_ends_the_missed_login(shop: Shop) -> None:
-    for request in ("POST /me", "POST /logout-everywhere"):
-        for headers in (PAGE, FETCH):
-            browser = Browser(shop, {LOGIN: shop.start().token}, headers)
-            late = delayed_login(shop, browser)
-            browser.ask(request).expect(401)
-            # Concurrent scripts must not fill the cookie jar.
-            assert (LOGOUT in browser.cookies) == (headers is FETCH)
-            expect_no_login(shop, browser, late)
+def guarded_post_that_overlaps_a_login_keeps_the_new_session(shop: Shop) -> None:
+    for headers in (PAGE, FETCH):
+        browser = Browser(shop, with_cart(shop, shop.user).cookies, headers)
+        cart = browser.run(GET_CART)
+        late = delayed_login(shop, browser)
+        response = browser.ask("POST /me").expect(401, "session_revoked")
+        assert WARNING in response.text and not response.cookies, response
+        # Some frameworks render their own page for an error that a handler throws.
+        assert not browser.ask("POST /logout-everywhere").expect(401).cookies
+        browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+        browser.ask("POST /me").expect(200)
+        assert browser.run(GET_CART) == cart
+
+
+@row("sessions")
+def login_in_another_process_causes_the_warning(shop: Shop) -> None:
+    browser = Browser(shop, {LOGIN: shop.start().token}, FETCH)
+    shop.call("POST", "/v1/sessions", {"user_id": shop.user, "replaces_token": browser.cookies[LOGIN]})
+    assert WARNING in browser.ask("POST /me").expect(401, "session_revoked").text
+    assert WARNING not in browser.ask("GET /me").expect(401, "session_revoked").text
+
+
+@row("sessions")
+def ordinary_revocation_causes_no_warning_or_logout(shop: Shop) -> None:
+    browser = Browser(shop, {LOGIN: shop.start().token}, FETCH)
+    shop.revoke()
+    response = browser.ask("POST /me").expect(401, "session_revoked")
+    assert "This request failed" not in response.text and not response.cookies, response
 
 
 @row("sessions")
@@ -125,7 +150,7 @@ def next_users_login_does_not_erase_the_logout(shop: Shop) -> None:
 def only_a_session_from_just_before_the_logout_is_rejected(shop: Shop) -> None:
     for age_ms, status in ((-1, 200), (0, 401), (WINDOW_MS, 401), (WINDOW_MS + 1, 200)):
         session = shop.start()
-        browser = Browser(shop, {LOGIN: session.token, LOGOUT: str(started_ms(shop, session.token) + age_ms)})
+        browser = Browser(shop, {LOGIN: session.token, **logout_at(started_ms(shop, session.token) + age_ms)})
         # A gateway may derive a bearer JWT from the cookie.
         shop.ask("GET /me", {**browser.headers, **bearer(session.jwt)}).expect(status)
         assert shop.is_active(session.session_id) == (status == 200)
@@ -134,8 +159,7 @@ def only_a_session_from_just_before_the_logout_is_rejected(shop: Shop) -> None:
 
 @row("sessions")
 def new_login_always_works(shop: Shop) -> None:
-    future = logout_time(60)[LOGOUT]
-    for cookies in ({}, {LOGOUT: future, f"{LOGOUT}-{future}": future}):
+    for cookies in ({}, logout_time(60) | logout_time(90)):
         browser = Browser(shop, cookies, PAGE)
         for steps in ([], [("logout",)], []):
             browser.run(*steps, ("login", shop.user))
@@ -147,7 +171,7 @@ def new_login_always_works(shop: Shop) -> None:
 def malformed_time_is_ignored(shop: Shop) -> None:
     token = shop.start().token
     for value in ("", "soon", "-1", "Infinity", "1e99", "9" * 13, "9" * 5000):
-        Browser(shop, {LOGIN: token, LOGOUT: value}).ask("GET /me").expect(200)
+        Browser(shop, {LOGIN: token, f"{LOGOUT}-{value[:20]}": value}).ask("GET /me").expect(200)
 
 
 @row("sessions")
@@ -183,8 +207,17 @@ def late_refresh_cookie_is_rejected(shop: Shop) -> None:
 def outage_does_not_admit_a_late_login(shop: Shop) -> None:
     token = shop.start().token
     start = started_ms(shop, token)
-    current, late = (Browser(shop, {LOGIN: token, LOGOUT: str(time_ms)}) for time_ms in (start - 1, start))
+    current, late = (Browser(shop, {LOGIN: token, **logout_at(time_ms)}) for time_ms in (start - 1, start))
     current.ask("GET /me").expect(200)
     fail(shop, Fault.DOWN, Fault.DOWN)
     late.ask("GET /me").expect(503)
     assert Browser(shop, logout_time(0)).ask("GET /hello").expect(200).text == "nobody"
+
+
+@row("sessions", "network", alone=True)
+def outage_does_not_make_a_rejection_look_like_a_logout(shop: Shop) -> None:
+    browser = Browser(shop, {LOGIN: shop.start().token}, FETCH)
+    delayed_login(shop, browser)
+    fail(shop, Fault.DOWN, Fault.DOWN)
+    response = browser.ask("POST /me")
+    assert response.status == 503 or "you may still be logged in" in response.expect(401).text, response

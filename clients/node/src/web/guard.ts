@@ -46,12 +46,14 @@ export function preventUseAsNestGuard(guard: object): void {
 
 /**
  * Redirects unless the browser's session is still active. The request may be a logout, which the login page would make
- * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up.
+ * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up
+ * or a new login.
  */
 export function redirectToLogin(session: RequestSession, loginPage: string): Answer | Promise<Answer> {
-  if (!session.hasUnknownToken && !session.mayBeRejectedLogout) return redirect(loginPage);
+  if (session.newerLoginWarning !== undefined) return activeSessionWarning(loginPage, session.newerLoginWarning);
+  if (!session.hasUnknownToken) return redirect(loginPage);
   return session.hasReplacedCookie().then(
-    (isReplaced) => (isReplaced ? activeSessionWarning(loginPage) : session.recordRejectedLogout().then(() => redirect(loginPage))),
+    (isReplaced) => (isReplaced ? activeSessionWarning(loginPage) : redirect(loginPage)),
     (error: unknown) => {
       if (error instanceof CurfewError) return reportProblem(error);
       throw error;
@@ -66,9 +68,9 @@ export function delayedRedirect(loginPage: string, message: string): Answer {
 }
 
 /** The Next.js router passes the message to an action's caller only with this exact content type. */
-export function activeSessionWarning(loginPage: string): Answer {
-  const { status, headers } = delayedRedirect(loginPage, ACTIVE_SESSION_MESSAGE);
-  return { status, headers: { ...headers, "content-type": "text/plain" }, body: ACTIVE_SESSION_MESSAGE };
+export function activeSessionWarning(loginPage: string, message = ACTIVE_SESSION_MESSAGE): Answer {
+  const { status, headers } = delayedRedirect(loginPage, message);
+  return { status, headers: { ...headers, "content-type": "text/plain" }, body: message };
 }
 
 export function redirect(location: string): Answer {

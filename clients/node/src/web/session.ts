@@ -18,6 +18,7 @@ import type { Identity, PresentedCredential } from "./identity/identify.js";
 import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
+import { isNewerLoginWarning } from "./identity/newer-login.js";
 import { NEW_LOGIN_REASON, STEP_UP_MESSAGE } from "./identity/rejection-cache.js";
 import type { WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
@@ -76,7 +77,6 @@ export class RequestSession {
   /** The last error thrown to the handler, which may explain a 500 response. */
   #error: CurfewError | null = null;
   #wasRead = false;
-  #wasLoginRequired = false;
   /** Whether the response body may contain a rotating session's JWT or refresh token. */
   #hasIssuedTokens = false;
   /** Whether the response may be specific to a user or to an anonymous session. */
@@ -324,7 +324,6 @@ export class RequestSession {
 
   /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    if (this.#wasLoginRequired && this.mayBeRejectedLogout && this.#hasEndedCookie) this.#cookies.logout.recordRejection();
     return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
   }
 
@@ -365,20 +364,15 @@ export class RequestSession {
     return !this.hasUser && (this.#rejection?.code === "session_not_found" || this.#rejection?.message === STEP_UP_MESSAGE);
   }
 
-  /** @internal Whether the cookie was rejected although its session is active. */
+  /** @internal Whether the cookie was rejected although the browser may still be logged in. */
   async hasReplacedCookie(): Promise<boolean> {
+    if (this.newerLoginWarning !== undefined) return true;
     return this.hasUnknownToken && includesReplacedCookie(this.#services, this.#presented);
   }
 
-  /** @internal Call this before redirecting a request that may be a logout, so that a delayed login can't follow it. */
-  async recordRejectedLogout(): Promise<void> {
-    (await this.prepareRejectedLogout())?.();
-  }
-
-  /** @internal Like `recordRejectedLogout`, for an adapter that can't wait once it knows about the redirect. */
-  async prepareRejectedLogout(): Promise<(() => void) | null> {
-    const { found, logout } = this.#cookies;
-    return this.mayBeRejectedLogout && logout.changes.length === 0 ? logout.prepare(found[0]?.token) : null;
+  /** @internal The message for a state-changing request that may have overlapped a new login. */
+  get newerLoginWarning(): string | undefined {
+    return !this.hasUser && this.#rejection !== null && isNewerLoginWarning(this.#rejection) ? this.#rejection.message : undefined;
   }
 
   /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */
@@ -491,10 +485,6 @@ export class RequestSession {
     this.#setLogin(null, session);
   }
 
-  get #hasEndedCookie(): boolean {
-    return ["session_revoked", "session_expired"].includes(this.#rejection?.code ?? "") && !this.hasUnknownToken && this.#presented.every(({ isCookie }) => isCookie);
-  }
-
   get #dataStore(): DataStore {
     return (this.#store ??= new DataStore(this.#services, this.#request, this.#cookies, this.#rejection, () => this.#login?.credential ?? null));
   }
@@ -584,7 +574,6 @@ export class RequestSession {
   }
 
   #requireLogin(): Login {
-    this.#wasLoginRequired = true;
     const login = this.#readLogin();
     if (this.#isLongLived) this.#ended?.signal.throwIfAborted();
     if (login === null) throw this.#rejection ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });

@@ -185,17 +185,14 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     });
   }
 
-  test("a delayed login can't undo a logout action, even if the guard redirected it", async () => {
+  test("a delayed login can't undo a logout action", async () => {
     await submitForm("/");
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
-    // The first logout has an active cookie, and the others have a revoked one.
-    for (const path of ["/account", "/account", "/guard"]) {
-      const { session_token } = await cluster.client.start({ user_id: "ada" });
-      await browser.post(path, { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
-      browser.cookies.set("sid", session_token);
-      assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
-      for (const name of browser.cookies.keys()) if (name.startsWith("sid-logout")) browser.cookies.delete(name);
-    }
+    const { session_token } = await cluster.client.start({ user_id: "ada" });
+    await browser.post("/account", { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
+    browser.cookies.set("sid", session_token);
+    assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
+    for (const name of browser.cookies.keys()) if (name.startsWith("sid-logout")) browser.cookies.delete(name);
   });
 
   test("an unguarded action can set a flash message at logout, and redirects after a revocation", async () => {
@@ -208,15 +205,18 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     assert.equal(headers["x-action-redirect"], "/;replace");
   });
 
-  test("a delayed login can't undo an unguarded logout action that redirected", async () => {
-    await submitForm("/");
+  test("an action that overlaps a new login fails without a redirect and keeps the new session", async () => {
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/leave")).text)?.[1] ?? "";
-    await cluster.revoke({ user_id: "ada" });
-    const { session_token } = await cluster.client.start({ user_id: "ada" });
-    await browser.post("/leave", { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
-    browser.cookies.set("sid", session_token);
-    assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
-    for (const name of browser.cookies.keys()) if (name.startsWith("sid-logout")) browser.cookies.delete(name);
+    const previous = await cluster.client.start({ user_id: "ada" });
+    const current = await cluster.client.start({ user_id: "ada", replaces_token: previous.session_token });
+    browser.cookies.set("sid", previous.session_token);
+    for (const [path, expected] of [["/account", 401], ["/guard", 401], ["/leave", 500]] as const) {
+      const { status, headers, text } = await browser.post(path, { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
+      assert.deepEqual([status, headers["x-action-redirect"], headers["set-cookie"]], [expected, undefined, undefined]);
+      if (expected === 401) assert.match(text, /you are not logged out. A newer login/);
+    }
+    browser.cookies.set("sid", current.session_token);
+    assert.equal((await browser.get("/api/me")).status, 200);
   });
 
   test("an unguarded action that fails with a replaced cookie doesn't redirect", async () => {

@@ -69,7 +69,6 @@ class CurfewAuthentication(BaseAuthentication):
     def authenticate_header(self, request: Request) -> str:
         """Returns the ``WWW-Authenticate`` value, without which the status would be 403."""
         session_of(request).state.require_checked_credentials()  # A 401 would log the user out.
-        session_of(request).state.was_login_required = True
         rejection = session_of(request).state.refused
         return "Bearer" if rejection is None else challenge_for(rejection)
 

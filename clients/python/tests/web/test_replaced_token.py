@@ -58,8 +58,8 @@ def test_replaced_token_logs_out_of_the_fake(header: str, prefix: str) -> None:
         assert [session["status"] for session in client.list("ada", status="all")] == ["revoked"]
 
 
-def guard_response(web: Web, method: str, token: str) -> Answer:
-    headers = {"cookie": f"__Host-session={token}", "accept": "text/html"}
+def guard_response(web: Web, method: str, token: str, **extra: str) -> Answer:
+    headers = {"cookie": f"__Host-session={token}", "accept": "text/html", **extra}
     request = WebRequest(method, "https", "shop.example", "/logout", None, headers.get)
     with pytest.raises(LoginRequired) as rejection:
         run(AsyncSession(web, run(web.enter(request, web.nodes)), web.nodes).require())
@@ -83,3 +83,18 @@ def test_guard_redirects_only_after_the_session_has_ended(cluster: Cluster, is_f
                 assert b"you are not logged out" in response.body
             assert run(web.nodes.client.revoke(session_token=token))["revoked"] == 1
             assert guard_response(web, "GET", token).status == 303
+
+
+def test_form_is_warned_only_about_a_recent_login(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    web = Web(nodes=cluster.urls, api_key=cluster.key, login_url="/login")
+    origin = "https://shop.example"
+    with web.verifier, closing(web.nodes):
+        token = cluster.start_session("overlap")["session_token"]
+        run(open_session(web, cookie=f"__Host-session={token}").login("overlap"))
+        for accept, content_type in (("text/html", "text/plain"), ("*/*", "application/problem+json")):
+            response = guard_response(web, "POST", token, origin=origin, accept=accept)
+            assert (response.status, response.headers["Content-Type"]) == (401, content_type)
+            assert b"A newer login" in response.body
+        assert guard_response(web, "GET", token, origin=origin).status == 303
+        monkeypatch.setattr("curfew.web._replaced_cookie.WINDOW_MS", -1000)
+        assert b"the session has ended" in guard_response(web, "POST", token, origin=origin).body

@@ -1,6 +1,6 @@
 //! Stores the time of a browser's last logout, so that a delayed login response can't undo it.
 
-use super::session::{Context, State};
+use super::session::Context;
 use crate::client::{new_request, transport::Access};
 use crate::identity::{jwt::Jwt, schedule::epoch_ms};
 use crate::{Error, Revoke, lock};
@@ -12,8 +12,8 @@ const SUFFIX: &str = "-logout";
 /// The longest lifetime that browsers allow, so that no login cookie outlasts this one.
 const MAX_AGE_SECONDS: i64 = 400 * 86_400;
 /// A session that is older than this at logout has no login response in transit.
-const WINDOW_MS: u64 = 600_000;
-const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const WINDOW_MS: u64 = 600_000;
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Proxies limit the size of a response's headers.
 const DELETIONS_MAX: usize = 8;
 
@@ -33,35 +33,13 @@ impl Context {
         };
         // Fall back to the verifier's estimate, because the logout itself has succeeded.
         let now_ms = cluster_ms.unwrap_or_else(|| self.checker.verifier.core().now_ms());
-        self.set_logout(&mut lock(&self.state), now_ms, true);
-    }
-
-    /// Records a request that was rejected for an ended session's cookie, because it may be a
-    /// logout. Scripts share one cookie name, because they can send many requests at once.
-    pub(super) fn record_rejection(&self, state: &mut State) {
-        let request = &self.request;
-        if state.was_login_required
-            && matches!(&state.user, Some(Err(error)) if error.has_session_ended())
-            && !(request.is_safe || request.bearer().is_some() || self.cookies.is_forged(request))
-            && state.logout_cookies.is_empty()
-            && let Some(destination) = request.header("sec-fetch-dest")
-        {
-            let now_ms = self.checker.verifier.core().now_ms();
-            self.set_logout(state, now_ms, destination == "document");
+        let changes = &mut lock(&self.state).logout_cookies;
+        for (name, _) in self.logouts().take(DELETIONS_MAX) {
+            changes.insert(name.to_owned(), None);
         }
-    }
-
-    /// A delayed response can't overwrite or delete a newer cookie that has its time in its name.
-    fn set_logout(&self, state: &mut State, time_ms: u64, has_time_in_name: bool) {
-        let mut name = self.cookies.name_with_suffix(&self.request, SUFFIX);
-        if has_time_in_name {
-            name = format!("{name}-{time_ms}");
-            let previous = self.logouts().filter(|(name, _)| !name.ends_with(SUFFIX));
-            for (name, _) in previous.take(DELETIONS_MAX) {
-                state.logout_cookies.insert(name.to_owned(), None);
-            }
-        }
-        state.logout_cookies.insert(name, Some(time_ms));
+        // A delayed response can't overwrite or delete a newer cookie that has its time in its name.
+        let name = self.cookies.name_with_suffix(request, SUFFIX);
+        changes.insert(format!("{name}-{now_ms}"), Some(now_ms));
     }
 
     /// Deletes only the cookies that would reject this new login, because the others may still
@@ -95,7 +73,7 @@ impl Context {
     fn logouts(&self) -> impl Iterator<Item = (&str, u64)> {
         self.request.cookies().filter_map(|(name, value)| {
             let (base, rest) = name.rsplit_once(SUFFIX)?;
-            let is_ours = (rest.is_empty() || rest.strip_prefix('-') == Some(value))
+            let is_ours = rest.strip_prefix('-') == Some(value)
                 && self.cookies.is_own_name(&self.request, base);
             is_ours.then_some((name, value.parse().ok()?))
         })
@@ -115,12 +93,17 @@ impl Context {
     }
 
     async fn read_cluster_time(&self, token: &str) -> Option<u64> {
+        let explanation = self.explain(token).await?.ok()?;
+        epoch_ms(explanation["clock"]["now"].as_str()?)
+    }
+
+    /// Looks up a token with a quorum read. Returns `None` after a timeout.
+    pub(super) async fn explain(&self, token: &str) -> Option<Result<Value, Error>> {
         let body = json!({"session_token": token});
         let mut request = new_request("POST", "/v1/sessions/explain", body);
         request.query = &[("consistency", "strict")];
         let call = self.checker.client.send::<Value>(request, Access::Read);
-        let explanation = timeout(CLOCK_TIMEOUT, call).await?.ok()?;
-        epoch_ms(explanation["clock"]["now"].as_str()?)
+        timeout(EXPLAIN_TIMEOUT, call).await
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod data;
 mod devices;
 mod login;
 mod logout_cookie;
+mod newer_login;
 pub(crate) mod proxies;
 pub(crate) mod redirect;
 pub(crate) mod request;

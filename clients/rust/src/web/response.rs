@@ -25,12 +25,7 @@ pub(crate) trait Headers {
 impl Session {
     /// Updates the headers, and returns the user for whom the response was produced.
     /// `own_clones` is the number of clones of the session that the middleware accounts for.
-    pub(crate) fn finish(
-        &self,
-        headers: &mut impl Headers,
-        is_success: bool,
-        own_clones: usize,
-    ) -> Option<User> {
+    pub(crate) fn finish(&self, headers: &mut impl Headers, own_clones: usize) -> Option<User> {
         let context = &self.0;
         let mut state = lock(&context.state);
         state.has_responded = true;
@@ -65,10 +60,6 @@ impl Session {
             state.set_cookie.take().or(deletion),
             state.anonymous_cookie.take(),
         ];
-        // In actix-web, `Option<User>` also requires a login, but then discards the error.
-        if !is_success {
-            context.record_rejection(&mut state);
-        }
         if cookies.iter().any(Option::is_some) || !state.logout_cookies.is_empty() {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));
             headers.delete("cache-control");

@@ -87,7 +87,6 @@ pub(super) struct State {
     pub(super) has_anonymous_data: bool,
     /// The logout cookies to set, by name. `None` deletes one.
     pub(super) logout_cookies: BTreeMap<String, Option<u64>>,
-    pub(super) was_login_required: bool,
     is_long_lived: bool,
 }
 
@@ -157,7 +156,9 @@ impl Session {
             Ok(user) => return Ok(user),
             Err(error) => error,
         };
-        lock(&self.0.state).was_login_required = true;
+        if error.code() == "session_revoked" {
+            return Err(Box::pin(self.0.check_newer_login()).await.unwrap_or(error));
+        }
         if error.code() == "session_not_found" && self.0.login_location().is_some() {
             return Err(Box::pin(self.0.check_redirect(error)).await);
         }
@@ -234,7 +235,7 @@ impl Context {
         error
     }
 
-    fn login_location(&self) -> Option<Box<str>> {
+    pub(super) fn login_location(&self) -> Option<Box<str>> {
         let url = self.site.as_ref()?.login_url.as_ref()?;
         let page = self.request.page.as_ref()?;
         // A browser can't return to a form's target after the login.
@@ -258,9 +259,7 @@ impl Context {
                 .await
             {
                 Ok(result) if result.revoked > 0 => {
-                    let mut warning = Error::cookie_replaced();
-                    warning.location = self.login_location();
-                    return warning;
+                    return Error::cookie_replaced().with_delayed_redirect(self.login_location());
                 }
                 Err(error) if error.code() != "insufficient_scope" => return error,
                 _ => {}

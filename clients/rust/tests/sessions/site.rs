@@ -129,3 +129,22 @@ async fn first_vary_header_is_complete() {
         "Accept, Cookie, Authorization"
     );
 }
+
+#[actix_web::test]
+async fn form_that_overlaps_a_new_login_gets_a_warning() {
+    let curfew = Fake::new().curfew().with_login_url("/login").unwrap();
+    let started = curfew.client().start(Login::new("ada")).await.unwrap();
+    let token = started.session_token.unwrap();
+    let form = || {
+        TestRequest::post()
+            .insert_header(("accept", "text/html"))
+            .insert_header(("sec-fetch-dest", "document"))
+            .insert_header(("cookie", format!("__Host-session={}", token.expose())))
+    };
+    assert_eq!(send(&curfew, form().uri("/login")).await.0, 200);
+    let (status, headers) = send(&curfew, form()).await;
+    assert_eq!(status, 401);
+    assert_eq!(headers.get("content-type").unwrap(), "text/plain");
+    assert!(!headers.contains_key("set-cookie"));
+    assert_eq!(send(&curfew, form().method(Method::GET)).await.0, 303);
+}

@@ -10,7 +10,7 @@ import { type FoundCookie, LOGOUT_SUFFIX } from "./session-cookie.js";
 /** The longest lifetime that browsers allow, so that no login cookie outlasts this one. */
 const MAX_AGE_SECONDS = 400 * 86_400;
 /** A session that is older than this at logout has no login response in transit. */
-const WINDOW_MS = 600_000;
+export const WINDOW_MS = 600_000;
 const CLOCK_TIMEOUT_MS = 1000;
 /** Proxies limit the size of a response's headers. */
 const DELETIONS_MAX = 8;
@@ -39,24 +39,10 @@ export class LogoutCookie {
 
   /** Sets the cookie if a browser sent the request. `token` is from its login cookie, and the request must not be forged. */
   async record(token: string | undefined): Promise<void> {
-    (await this.prepare(token))?.();
-  }
-
-  /** Like `record`, but sets the cookie only when the returned function is called. */
-  async prepare(token: string | undefined): Promise<(() => void) | null> {
     const { header } = this.#request;
     // Another site's request may lack a login cookie that the browser does have.
-    if (header("sec-fetch-dest") === null || (token === undefined && header("sec-fetch-site") !== "same-origin")) return null;
-    const timeMs = await this.#clusterTimeMs(token);
-    return () => {
-      for (const cookie of this.#create(timeMs, true)) this.#change(cookie);
-    };
-  }
-
-  /** Records a rejected request while its response is finalized. Scripts share one name, because they can send many at once. */
-  recordRejection(): void {
-    const destination = this.#request.header("sec-fetch-dest");
-    if (destination !== null && this.changes.length === 0) this.changes = this.#create(this.#services.verifier.core.nowMs(), destination === "document");
+    if (header("sec-fetch-dest") === null || (token === undefined && header("sec-fetch-site") !== "same-origin")) return;
+    for (const cookie of this.#create(await this.#clusterTimeMs(token))) this.#change(cookie);
   }
 
   /** Deletes only the cookies that would reject this new login, because the others may still block an earlier one. */
@@ -83,11 +69,11 @@ export class LogoutCookie {
   }
 
   /** A delayed response can't overwrite or delete a newer cookie that has its time in its name. */
-  #create(timeMs: number, hasTimeInName: boolean): Cookie[] {
+  #create(timeMs: number): Cookie[] {
     const { logoutCookie } = this.#services;
     const value = String(Math.floor(timeMs));
-    const cookie = logoutCookie.createWithMaxAge(this.#request, value, MAX_AGE_SECONDS, hasTimeInName ? `-${value}` : "");
-    const previous = this.#cookies.filter(({ name }) => hasTimeInName && name !== cookie.name && !name.endsWith(LOGOUT_SUFFIX));
+    const cookie = logoutCookie.createWithMaxAge(this.#request, value, MAX_AGE_SECONDS, `-${value}`);
+    const previous = this.#cookies.filter(({ name }) => name !== cookie.name);
     this.#found = [...this.#cookies, { name: cookie.name, token: value }];
     return [cookie, ...previous.slice(0, DELETIONS_MAX).map(({ name }) => logoutCookie.remove(this.#request, name))];
   }

@@ -74,7 +74,7 @@ export class SessionCookie {
     if (this.#suffix !== LOGOUT_SUFFIX) return findByNames([...names], request, this.#isToken);
     return (request.header("cookie") ?? "").split(";").flatMap((pair) => {
       const [name = "", token = ""] = pair.trim().split("=");
-      return this.#isToken(token) && [...names].some((own) => name === own || name === `${own}-${token}`) ? { name, token } : [];
+      return this.#isToken(token) && [...names].some((own) => name === `${own}-${token}`) ? { name, token } : [];
     });
   }
 

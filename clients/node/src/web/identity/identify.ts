@@ -5,6 +5,8 @@ import type { Credential, Login, SessionChecker } from "./checker.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { LogoutCookie } from "../cookies/logout-cookie.js";
 import { peekClaims } from "./jwt.js";
+import { checkNewerLogin } from "./newer-login.js";
+import { STEP_UP_MESSAGE } from "./rejection-cache.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { isSessionToken } from "../cookies/session-cookie.js";
@@ -36,7 +38,8 @@ interface CheckResult extends Identity {
 const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
 
 /** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can check it. */
-export async function identify({ checker, crossSite }: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
+export async function identify(services: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
+  const { checker, crossSite } = services;
   const isForged = crossSite.isForged(request);
   const cookieCheck = checkCookies(checker, cookies);
   // That check may revoke a session from which a gateway derived the bearer credential.
@@ -48,6 +51,10 @@ export async function identify({ checker, crossSite }: Services, request: WebReq
   if (isForged && crossSite.isExempt(request)) return { ...ANONYMOUS, presented };
   if (!isForged && cookies.found.length > 0 && crossSite.violatesLax(request)) return ANONYMOUS;
   if (cookie.login !== null && isForged) throw new CrossSiteRequest();
+  if (!isForged && cookie.rejection?.code === "session_revoked" && cookie.rejection.message !== STEP_UP_MESSAGE) {
+    const rejection = await checkNewerLogin(services, request, cookies.found);
+    if (rejection !== null) return { login: null, rejection, presented };
+  }
   if (cookie.rejection !== null && cookies.isNavigation) {
     const deletable = await Promise.all(cookies.found.map(({ token }) => checker.canDeleteCookie(token)));
     if (deletable.every(Boolean)) cookies.markSessionEnded();

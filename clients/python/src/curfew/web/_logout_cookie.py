@@ -15,8 +15,6 @@ from .identity import TokenRefused
 from .memory import Refusal, key_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from ..types import Session
     from .cookie import SessionCookie
     from .identity import Identifier, Identity
@@ -47,10 +45,10 @@ class LogoutCookie:
         self._nodes = nodes
         self._times: dict[str, int] = {}
         """Maps each cookie's name to its logout time, including cookies that this response sets."""
-        self._base_names = self._cookie.accepted_names(state.request)
+        base_names = self._cookie.accepted_names(state.request)
         for pair in ";".join([state.request.header("cookie") or "", *state.logout_cookies.values()]).split(";"):
             name, _, value = pair.strip().partition("=")
-            if _TIMESTAMP.fullmatch(value) and name.removesuffix(f"-{value}") in self._base_names:
+            if _TIMESTAMP.fullmatch(value) and any(name == f"{base}-{value}" for base in base_names):
                 self._times[name] = int(value)
 
     async def record(self, token: str | None, estimated_now: float) -> None:
@@ -66,13 +64,7 @@ class LogoutCookie:
                 path = "/v1/sessions/explain?consistency=strict"
                 explanation = await self._nodes.client.request("POST", path, {"session_token": token})
                 now_ms = epoch_ms(explanation["clock"]["now"])
-        self._set(now_ms, has_time_in_name=True)
-
-    def record_rejection(self, now: Callable[[], float]) -> None:
-        """Records a request that may be a logout. Scripts share one name, because they can send many at once."""
-        state = self._state
-        if (destination := state.request.header("sec-fetch-dest")) and not state.logout_cookies:
-            self._set(int(now() * 1000), has_time_in_name=destination == "document")
+        self._set(now_ms)
 
     def allow_login(self, session: Session) -> None:
         """Deletes only the cookies that would reject this login, because the others may still block an earlier one."""
@@ -98,12 +90,11 @@ class LogoutCookie:
         identifier.memory.refuse(key_of(token), rejection)
         raise TokenRefused(rejection)
 
-    def _set(self, time_ms: int, *, has_time_in_name: bool) -> None:
+    def _set(self, time_ms: int) -> None:
         """A delayed response can't overwrite or delete a newer cookie that has its time in its name."""
         header = self._cookie.set(self._state.request, str(time_ms), MAX_AGE_SECONDS)
-        if has_time_in_name:
-            header = header.replace("=", f"-{time_ms}=", 1)
-            self._delete([name for name in self._times if name not in self._base_names][:DELETIONS_MAX])
+        header = header.replace("=", f"-{time_ms}=", 1)
+        self._delete(list(self._times)[:DELETIONS_MAX])
         self._state.logout_cookies[header.partition("=")[0]] = header
 
     def _delete(self, names: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""Recognizes a cookie that a step-up has replaced, whose session is still active."""
+"""Recognizes a cookie that a step-up or a new login has replaced, whose browser is still logged in."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from ..errors import CurfewError, LoginRequired
+from ._logout_cookie import WINDOW_MS
+from .cookie_ends import epoch_ms
+from .identity import REPLACED
 from .memory import key_of
 
 if TYPE_CHECKING:
@@ -14,18 +17,16 @@ if TYPE_CHECKING:
     from .state import LoginState
 
 ENDED_TOKENS_MAX = 1024
+STEP_UP_MESSAGE = (
+    "This request failed, and you are not logged out. Your session is active, but its cookie was replaced. "
+    "Try again, or log in again to end that session."
+)
+NEW_LOGIN_MESSAGE = "This request failed, and you are not logged out. A newer login replaced this session. Try again."
+UNCHECKED_MESSAGE = "This request failed, and you may still be logged in. Try again."
 
 
 class CookieReplaced(LoginRequired):
     """Never results in a redirect, because the login page would make a rejected logout look successful."""
-
-    def __init__(self) -> None:
-        super().__init__(
-            "This request failed, and you are not logged out. Your session is active, but its cookie was replaced. "
-            "Try again, or log in again to end that session.",
-            code="session_not_found",
-            status=401,
-        )
 
 
 class ReplacedCookies:
@@ -49,6 +50,30 @@ class ReplacedCookies:
                     return
                 raise
             if result["revoked"]:
-                state.refused = CookieReplaced()
+                state.refused = CookieReplaced(STEP_UP_MESSAGE, code="session_not_found", status=401)
                 return
             self._ended.append(key_of(token))
+
+
+async def check_newer_login(state: LoginState, identifier: Identifier, nodes: Nodes) -> None:
+    """Updates the rejection of a browser's state-changing request if a recent login may have revoked its session."""
+    is_browser = state.request.header("origin") or state.request.header("sec-fetch-dest")
+    if not is_browser or state.refused is None or state.refused.code != "session_revoked":
+        return
+    for token in state.tokens:
+        if message := await _find_warning(token, identifier, nodes):
+            state.refused = CookieReplaced(message, code="session_revoked", status=401)
+            return
+
+
+async def _find_warning(token: str, identifier: Identifier, nodes: Nodes) -> str | None:
+    try:
+        async with identifier.breaker.guard(nodes.sleep):
+            path = "/v1/sessions/explain?consistency=strict"
+            explanation = await nodes.client.request("POST", path, {"session_token": token})
+    except CurfewError as error:
+        return None if error.code in ("insufficient_scope", "session_not_found") else UNCHECKED_MESSAGE
+    revoked, clock = explanation.get("revoked"), explanation.get("clock")
+    if not revoked or revoked.get("reason") != REPLACED:
+        return None
+    return None if clock and epoch_ms(clock["now"]) - epoch_ms(revoked["at"]) > WINDOW_MS else NEW_LOGIN_MESSAGE

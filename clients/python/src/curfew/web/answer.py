@@ -35,7 +35,7 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
     if isinstance(error, LoginRequired) or (isinstance(error, Refused) and error.status == 401):
         status = 401
         is_page = request.method == "GET" and request.wants_html
-        if login_url is not None and isinstance(error, CookieReplaced):
+        if login_url is not None and request.wants_html and isinstance(error, CookieReplaced):
             headers["Refresh"] = f"{LOGIN_PAGE_DELAY_SECONDS}; url={login_url}"
             headers |= {"Content-Type": "text/plain", "WWW-Authenticate": challenge_for(error)}
             return Answer(status, str(error).encode(), headers)

@@ -21,7 +21,7 @@ from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import FeedlessVerifier, LazyVerifier
 from ._in_flight import InFlightRequests
 from ._logout_cookie import LogoutCookie
-from ._replaced_cookie import ReplacedCookies
+from ._replaced_cookie import ReplacedCookies, check_newer_login
 from .connection import CutWarning
 from .cookie import LOGOUT_SUFFIX, SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
@@ -206,13 +206,8 @@ class Web(WebSettings):
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer
             await self._authenticate_bearer(state, bearer, nodes)
-        elif (
-            state.refused is not None
-            and state.refused.code in ("session_revoked", "session_expired")
-            and not (request.is_safe or self._is_forgeable(request))
-        ):
-            logout_cookie = LogoutCookie(self.cookie, identifier, state, nodes)
-            state.record_rejection = functools.partial(logout_cookie.record_rejection, self.request_verifier.now)
+        elif state.refused is not None and not (request.is_safe or self._is_forgeable(request)):
+            await check_newer_login(state, identifier, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
             state.identity = None  # This path accepts logins from any site.

@@ -105,9 +105,6 @@ class LoginState:
     """Created on first use, because most requests don't need it."""
     logout_cookies: dict[str, str] = field(default_factory=dict)
     """The ``Set-Cookie`` headers for the logout cookies, by cookie name."""
-    was_login_required: bool = False
-    record_rejection: Callable[[], None] | None = field(default=None, repr=False)
-    """Sets the logout cookie. It is present if the request may be a logout with an ended session's cookie."""
     late_session_id: str | None = None
     """The session that was rejected because its cookie arrived after a logout."""
 
@@ -165,8 +162,6 @@ class LoginState:
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
         if self.data is not None and self.data.set_cookie is not None:
             cookies.append(self.data.set_cookie)
-        if self.record_rejection is not None and self.was_login_required and self.identity is None:
-            self.record_rejection()
         cookies += self.logout_cookies.values()
         if not cookies and not self.has_issued_tokens:
             return changes, []
@@ -184,7 +179,6 @@ class LoginState:
         """Returns the user, or raises :class:`~curfew.LoginRequired`."""
         if (identity := self.read()) is not None:
             return identity
-        self.was_login_required = True
         self.error = self.outage or self.refused or LoginRequired("log in first", code="token_missing", status=401)
         raise self.error
 
