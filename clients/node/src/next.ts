@@ -11,6 +11,7 @@ import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
 import type { Cookie } from "./web/cookies/cookies.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { activeSessionWarning, type GuardOptions, makeGuard } from "./web/guard.js";
+import { isNewerLoginWarning } from "./web/identity/newer-login.js";
 import type { WebRequest } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
@@ -190,7 +191,7 @@ function redirectAction(request: NextRequest, location: string): Response {
 
 /** Adds the digest by which Next.js recognizes `redirect("/")`. It copies the error, which other requests may share. */
 function redirectIfUncaught(error: CurfewError): CurfewError {
-  if (!(error instanceof LoginRequired) || error instanceof StepUpRequired) return error;
+  if (!(error instanceof LoginRequired) || error instanceof StepUpRequired || isNewerLoginWarning(error)) return error;
   const copy = new LoginRequired(error.message, { code: error.code, status: error.status, cause: error });
   return Object.assign(copy, { digest: "NEXT_REDIRECT;replace;/;303;" });
 }

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import time
 from datetime import datetime
 
 from proxy import Fault
 from rows import rotation
-from rows.data import GET_CART, LOGIN, NAVIGATION, SCRIPT, SET_CART, Browser, data_request, stored, with_cart
+from rows.data import ANONYMOUS, GET_CART, LOGIN, NAVIGATION, SCRIPT, SET_CART, Browser, data_request, stored, with_cart
 from rows.trouble import fail
 from shop import FROM_STRANGER, Shop, bearer, row
 from wire import Response, until
@@ -86,6 +88,51 @@ def guarded_post_that_overlaps_a_login_keeps_the_new_session(shop: Shop) -> None
 
 
 @row("sessions")
+def write_fails_until_the_login_arrives(shop: Shop) -> None:
+    for user in (None, shop.user):
+        for headers in (PAGE, FETCH):
+            browser = Browser(shop, with_cart(shop, user).cookies, headers)
+            late = delayed_login(shop, browser)
+            for method in ("POST", "POST", "GET"):
+                response = browser.ask(data_request(("set", "note", 1), method=method)).expect(401)
+                assert not response.cookies, response
+            browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+            assert browser.run(("set", "note", 1), GET_CART) == "tea"
+            shop.revoke()
+
+
+@row("sessions")
+def write_after_a_logout_ignores_a_pending_login(shop: Shop) -> None:
+    for user in (None, shop.user):
+        browser = Browser(shop, with_cart(shop, user).cookies, FETCH)
+        delayed_login(shop, browser)
+        assert browser.run(("logout",), SET_CART, GET_CART) == "tea"
+
+
+@row("sessions")
+def only_a_login_blocks_a_retry(shop: Shop) -> None:
+    for user in (None, shop.user):
+        browser = Browser(shop, with_cart(shop, user).cookies, FETCH)
+        shop.ask("POST /logout", browser.headers).expect(200)
+        browser.retry(SET_CART)
+
+
+@row("sessions")
+def placeholder_blocks_writes_for_a_minute_and_grants_nothing(shop: Shop) -> None:
+    browser = Browser(shop, with_cart(shop).cookies, FETCH)
+    digest = hashlib.sha256(browser.cookies[ANONYMOUS].encode()).digest()
+    token = "pending-login-" + base64.urlsafe_b64encode(digest).decode().rstrip("=")
+    for _ in range(2):
+        delayed_login(shop, browser)
+    placeholder = stored(shop, token)
+    start, end = (datetime.fromisoformat(placeholder["session"][name]) for name in ("started_at", "expires_at"))
+    assert round((end - start).total_seconds()) == 60 and not placeholder.get("data"), placeholder
+    Browser(shop, {LOGIN: token}).ask("GET /me").expect(401)
+    shop.call("POST", "/v1/sessions/revoke", {"session_token": token})
+    browser.retry(SET_CART)
+
+
+@row("sessions")
 def login_in_another_process_causes_the_warning(shop: Shop) -> None:
     browser = Browser(shop, {LOGIN: shop.start().token}, FETCH)
     shop.call("POST", "/v1/sessions", {"user_id": shop.user, "replaces_token": browser.cookies[LOGIN]})
@@ -110,7 +157,7 @@ def other_rejections_are_not_logouts(shop: Shop) -> None:
     delayed_login(shop, browser)
     assert not shop.ask("POST /me", {**browser.headers, **FROM_STRANGER}).cookies
     browser.ask("GET /me").expect(401)
-    browser.retry(SET_CART)
+    browser.ask(data_request(SET_CART)).expect(401)
     assert not logout_times(browser)
 
 
@@ -118,6 +165,11 @@ def other_rejections_are_not_logouts(shop: Shop) -> None:
 def delayed_logout_does_not_replace_a_newer_one(shop: Shop) -> None:
     browser = Browser(shop, headers=PAGE)
     browser.run(("logout",))
+    # Logouts in the same tick of a fake's clock would share a cookie name.
+    until(
+        "the clock advances",
+        lambda: any(it.value and it.name not in browser.cookies for it in shop.ask("POST /logout", PAGE).cookies),
+    )
     delayed = shop.ask("POST /logout", browser.headers).expect(200)
     late = delayed_login(shop, browser)
     browser.run(("logout",))

@@ -43,7 +43,7 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
       return revoke(store, body);
     case "POST /v1/sessions/explain": {
       const { session_id, user_id, status, revoked } = requireFound(store.find(body)).session;
-      return { session_id, user_id, status, revoked };
+      return { session_id, user_id, status, revoked, clock: { now: new Date().toISOString() } };
     }
     case "GET /v1/sessions/{id}":
       return { session: requireFound(store.find({ session_id: id })).session };

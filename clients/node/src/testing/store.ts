@@ -15,7 +15,7 @@ const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation", "data", "visitor_token", "sessions_per_user_max"];
+const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation", "data", "visitor_token", "session_token", "sessions_per_user_max"];
 
 type JsonObject = Record<string, unknown>;
 
@@ -122,12 +122,18 @@ export class Store {
       rotation: request.rotation === true,
       ...(staff ? { actor: { user_id: staff.user_id ?? "", session_id: staff.session_id, reason: request.actor?.reason ?? "" } } : {}),
     };
+    if (request.session_token != null) {
+      if (request.user_id != null) throw unsupportedError("custom session_token for a login");
+      const holder = this.find({ session_token: request.session_token });
+      if (holder?.session.status === "active") throw apiError(409, "session_token_taken", "an active session has this token");
+      if (holder !== undefined) holder.token = newToken();
+    }
     const replaced = request.replaces_token == null ? undefined : this.find({ session_token: request.replaces_token });
     if (replaced !== undefined) this.revoke(replaced, NEW_LOGIN_REASON);
     const anonymous = this.active().find((other) => other.token === request.visitor_token && other.session.user_id === null);
     if (anonymous !== undefined) this.#sessions.delete(anonymous.session.session_id);
     const data = bytes === null ? (anonymous?.data ?? null) : { bytes, version: 1 };
-    const record = { session, data, token: newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
+    const record = { session, data, token: request.session_token ?? newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
     this.#sessions.set(session.session_id, record);
     if (limit != null) {
       const logins = this.active().filter((other) => other.session.user_id === session.user_id && other.session.actor == null);

@@ -219,6 +219,19 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     assert.equal((await browser.get("/api/me")).status, 200);
   });
 
+  test("a write that overlaps a first login fails without a redirect", async () => {
+    browser.cookies.clear();
+    await submitForm("/cart");
+    const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/cart")).text)?.[1] ?? "";
+    const previous = [...browser.cookies];
+    await submitForm("/");
+    browser.cookies.clear();
+    for (const [name, value] of previous) browser.cookies.set(name, value);
+    const { status, headers } = await browser.post("/cart", { origin: browser.origin, "next-action": action }, "[]");
+    browser.cookies.clear();
+    assert.deepEqual([status, headers["x-action-redirect"], headers["set-cookie"]], [500, undefined, undefined]);
+  });
+
   test("an unguarded action that fails with a replaced cookie doesn't redirect", async () => {
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/leave")).text)?.[1] ?? "";
     const { session, session_token } = await cluster.client.start({ user_id: "ada" });

@@ -66,7 +66,11 @@ impl Cluster {
                     .map_err(Error::invalid_field)?;
                 self.revoke(&self.with_current_token(body))
             }
-            ("POST", ["sessions", "explain"]) => self.describe(self.find(body)?),
+            ("POST", ["sessions", "explain"]) => {
+                let mut explanation = self.describe(self.find(body)?);
+                explanation["clock"] = json!({"now": self.issuer.timestamp()});
+                explanation
+            }
             ("GET", ["sessions", id]) => {
                 json!({"session": self.describe(self.find(&json!({"session_id": id}))?)})
             }
@@ -103,6 +107,7 @@ impl Cluster {
     pub(super) fn start(&mut self, body: &Value) -> Result<Value, Error> {
         check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
         let data = self.initial_data(body)?;
+        let token = self.choose_token(body)?;
         self.revoke_predecessors(body);
         let now = self.issuer.now_seconds();
         let index = self.sessions.len();
@@ -115,7 +120,7 @@ impl Cluster {
         let object = |name: &str| body[name].as_object().cloned().unwrap_or_default();
         let mut record = Record {
             id: SessionId((index as u128).to_be_bytes()),
-            token: format!("cft_{}", nonce()),
+            token,
             replaced_tokens: Vec::new(),
             fields: json!({
                 "user_id": body["user_id"], "claims": object("claims"), "attributes": object("attributes"),
@@ -138,6 +143,22 @@ impl Cluster {
         let mut response = self.authenticate(index, body);
         response["session_token"] = json!(self.sessions[index].token);
         Ok(response)
+    }
+
+    /// Only an anonymous session can have a custom token here.
+    fn choose_token(&mut self, body: &Value) -> Result<String, Error> {
+        let generated = format!("cft_{}", nonce());
+        let (Some(custom), None) = (body["session_token"].as_str(), body["user_id"].as_str())
+        else {
+            return Ok(generated);
+        };
+        if let Ok(index) = self.find(&json!({"session_token": custom})) {
+            if self.status(index) == "active" {
+                return Err(problem(409, "session_token_taken", "the token is in use"));
+            }
+            self.sessions[index].token = generated;
+        }
+        Ok(custom.to_owned())
     }
 
     fn start_once(&mut self, request: &NodeRequest<'_>) -> Result<Value, Error> {
@@ -281,7 +302,8 @@ impl Cluster {
         let core = self.issuer.verifier.core();
         for &index in &selected {
             let record = &mut self.sessions[index];
-            record.fields["revoked"] = json!({"reason": body["reason"]});
+            let at = self.issuer.timestamp();
+            record.fields["revoked"] = json!({"at": at, "reason": body["reason"]});
             let revocation = Revocation {
                 scope: Scope::Session(record.id),
                 reason: None,

@@ -66,6 +66,12 @@ impl Issuer {
         self.clock.wall_ms() / 1000
     }
 
+    /// Formats the time with a node's precision.
+    pub(super) fn timestamp(&self) -> String {
+        let time = jiff::Timestamp::from_millisecond(self.clock.wall_ms() as i64);
+        time.unwrap_or(jiff::Timestamp::MAX).to_string()
+    }
+
     /// Advances the clock, and renews the verifier's lease unless there is an outage.
     pub(super) fn advance(&self, duration: Duration) {
         self.clock

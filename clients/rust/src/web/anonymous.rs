@@ -2,9 +2,11 @@
 //! late response cannot overwrite the cookie of a login.
 
 use super::cookie::CookieKind;
-use super::session::{Context, DataState};
+use super::newer_login::was_replaced_within;
+use super::session::{Context, DataState, NEW_LOGIN_REASON};
 use crate::client::Secret;
 use crate::client::data::{Entries, Snapshot, encode};
+use crate::error::warn;
 use crate::{Error, ErrorKind, Login, Revoke, lock};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
@@ -14,6 +16,9 @@ use serde_json::{Value, json};
 /// The attribute that records which login cookie the browser had when the session started.
 const LOGIN_ATTRIBUTE: &str = "login_cookie_hash";
 const PROMPT_NAVIGATION_MS: u64 = 500;
+/// How long a login prevents its previous cookies from starting an anonymous session.
+const TRANSIT_SECONDS: u64 = 60;
+const UNSAVED_MESSAGE: &str = "The data was not saved, because a login is in progress. Try again.";
 
 impl Context {
     /// Returns `None` unless the request has an active anonymous session of this application.
@@ -105,12 +110,55 @@ impl Context {
         ))
     }
 
+    /// Whether a login's response may be in transit. Its cookie would hide a new anonymous session.
+    async fn has_pending_login(&self, data: &DataState) -> Result<bool, Error> {
+        if data.ignores_request || !self.is_browser() {
+            return Ok(false);
+        }
+        let is_revoked = matches!(&lock(&self.state).user, Some(Err(error)) if error.code() == "session_revoked");
+        if let Some(token) = self.login_token(data).filter(|_| is_revoked)
+            && was_replaced_within(&self.explain_if_known(token).await?, TRANSIT_SECONDS * 1000)
+        {
+            return Ok(true);
+        }
+        let Some(token) = self.placeholder_token() else {
+            return Ok(false);
+        };
+        Ok(self.explain_if_known(&token).await?["status"] == "active")
+    }
+
+    fn placeholder_token(&self) -> Option<String> {
+        let (_, token) = self.cookies.find_anonymous(&self.request)?;
+        Some(format!("pending-login-{}", hash(token)))
+    }
+
+    /// Nodes keep no record of an ended anonymous session, so a login leaves a short-lived, empty
+    /// one in its place.
+    async fn leave_placeholder(&self) {
+        let Some(token) = self.placeholder_token() else {
+            return;
+        };
+        let mut body = json!({"session_token": token, "ttl_seconds": TRANSIT_SECONDS});
+        self.add_audience(&mut body);
+        // Failing the login would lose the data that it has already moved.
+        if let Err(error) = self.checker.client.start(Login(body)).await
+            && error.code() != "session_token_taken"
+        {
+            warn(format_args!(
+                "cannot record a login, so an overlapping write may be lost: {error}"
+            ));
+        }
+    }
+
     pub(super) async fn start_anonymous(
         &self,
         state: &mut DataState,
         entries: &Entries,
     ) -> Result<(), Error> {
         self.ensure_cookie_is_writable()?;
+        if self.has_pending_login(state).await? {
+            return Err(self.overlap_error(UNSAVED_MESSAGE));
+        }
         self.ensure_cookies_are_current(state)?;
         let mut body = json!({"data": encode(entries)});
         if let Some(login) = self.login_token(state) {
@@ -156,6 +204,9 @@ impl Context {
                 .client
                 .revoke(Revoke::token(token).reason(reason))
                 .await?;
+        }
+        if reason == NEW_LOGIN_REASON && self.is_browser() {
+            self.leave_placeholder().await;
         }
         *state = DataState {
             ignores_request: true,

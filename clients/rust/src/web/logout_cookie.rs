@@ -13,7 +13,7 @@ const SUFFIX: &str = "-logout";
 const MAX_AGE_SECONDS: i64 = 400 * 86_400;
 /// A session that is older than this at logout has no login response in transit.
 pub(super) const WINDOW_MS: u64 = 600_000;
-const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Proxies limit the size of a response's headers.
 const DELETIONS_MAX: usize = 8;
 
@@ -93,17 +93,16 @@ impl Context {
     }
 
     async fn read_cluster_time(&self, token: &str) -> Option<u64> {
-        let explanation = self.explain(token).await?.ok()?;
+        let explanation = timeout(EXPLAIN_TIMEOUT, self.explain(token)).await?.ok()?;
         epoch_ms(explanation["clock"]["now"].as_str()?)
     }
 
-    /// Looks up a token with a quorum read. Returns `None` after a timeout.
-    pub(super) async fn explain(&self, token: &str) -> Option<Result<Value, Error>> {
+    /// Looks up a token with a quorum read.
+    pub(super) async fn explain(&self, token: &str) -> Result<Value, Error> {
         let body = json!({"session_token": token});
         let mut request = new_request("POST", "/v1/sessions/explain", body);
         request.query = &[("consistency", "strict")];
-        let call = self.checker.client.send::<Value>(request, Access::Read);
-        timeout(EXPLAIN_TIMEOUT, call).await
+        self.checker.client.send(request, Access::Read).await
     }
 }
 

@@ -1,10 +1,11 @@
 //! Recognizes a request that overlapped a new login. An ordinary rejection would make a failed
 //! logout look successful.
 
-use super::logout_cookie::WINDOW_MS;
+use super::logout_cookie::{EXPLAIN_TIMEOUT, WINDOW_MS};
 use super::session::{Context, NEW_LOGIN_REASON};
 use crate::identity::schedule::epoch_ms;
 use crate::{Error, ErrorKind};
+use curfew_verifier::timeout;
 use serde_json::Value;
 
 const REPLACED_MESSAGE: &str = "This request failed, and you are not logged out. A newer login \
@@ -16,9 +17,7 @@ impl Context {
     /// revoked its session.
     pub(super) async fn check_newer_login(&self) -> Option<Error> {
         let request = &self.request;
-        let is_browser =
-            request.header("origin").is_some() || request.header("sec-fetch-dest").is_some();
-        if !is_browser
+        if !self.is_browser()
             || request.is_safe
             || request.bearer().is_some()
             || self.cookies.is_forged(request)
@@ -26,28 +25,43 @@ impl Context {
             return None;
         }
         for (_, token) in self.cookies.find(request) {
-            let message = match self.explain(token).await {
-                Some(Ok(explanation)) if is_recently_replaced(&explanation) => REPLACED_MESSAGE,
-                Some(Ok(_)) => continue,
-                Some(Err(error))
-                    if matches!(error.code(), "insufficient_scope" | "session_not_found") =>
-                {
-                    continue;
+            let message = match timeout(EXPLAIN_TIMEOUT, self.explain_if_known(token)).await {
+                Some(Ok(explanation)) if was_replaced_within(&explanation, WINDOW_MS) => {
+                    REPLACED_MESSAGE
                 }
+                Some(Ok(_)) => continue,
                 _ => UNCHECKED_MESSAGE,
             };
-            let warning = Error::new(ErrorKind::LoginRequired, "session_revoked", message);
-            return Some(warning.with_delayed_redirect(self.login_location()));
+            return Some(self.overlap_error(message));
         }
         None
     }
+
+    pub(super) fn is_browser(&self) -> bool {
+        self.request.header("origin").is_some() || self.request.header("sec-fetch-dest").is_some()
+    }
+
+    pub(super) fn overlap_error(&self, message: &str) -> Error {
+        Error::new(ErrorKind::LoginRequired, "session_revoked", message)
+            .with_delayed_redirect(self.login_location())
+    }
+
+    /// Returns `Null` if this application can't see such a session.
+    pub(super) async fn explain_if_known(&self, token: &str) -> Result<Value, Error> {
+        match self.explain(token).await {
+            Err(error) if matches!(error.code(), "insufficient_scope" | "session_not_found") => {
+                Ok(Value::Null)
+            }
+            result => result,
+        }
+    }
 }
 
-fn is_recently_replaced(explanation: &Value) -> bool {
+pub(super) fn was_replaced_within(explanation: &Value, window_ms: u64) -> bool {
     let time_ms = |value: &Value| epoch_ms(value.as_str()?);
     let revoked = &explanation["revoked"];
     revoked["reason"] == NEW_LOGIN_REASON
         && time_ms(&explanation["clock"]["now"])
             .zip(time_ms(&revoked["at"]))
-            .is_none_or(|(now_ms, revoked_ms)| now_ms <= revoked_ms + WINDOW_MS)
+            .is_none_or(|(now_ms, revoked_ms)| now_ms <= revoked_ms + window_ms)
 }

@@ -5,9 +5,11 @@ use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, HttpResponse, web};
 use curfew_sessions::testing::Fake;
 use curfew_sessions::{Change, CookieSettings, Curfew, Login, Revoke, Session, User};
+use std::time::Duration;
 
 async fn send(curfew: &Curfew, request: TestRequest) -> (u16, HeaderMap) {
     let login = async |session: Session| session.login(Login::new("ada")).await.map(|_| "");
+    let write = async |session: Session| session.data().set("cart", &1).await.map(|()| "");
     let page = async |_: User| {
         HttpResponse::Ok()
             .insert_header(("vary", "Accept"))
@@ -16,6 +18,7 @@ async fn send(curfew: &Curfew, request: TestRequest) -> (u16, HeaderMap) {
     let app = App::new()
         .wrap(curfew.actix())
         .route("/login", web::to(login))
+        .route("/cart", web::to(write))
         .default_service(web::to(page));
     let response = call_service(&init_service(app).await, request.to_request()).await;
     (response.status().as_u16(), response.headers().clone())
@@ -147,4 +150,29 @@ async fn form_that_overlaps_a_new_login_gets_a_warning() {
     assert_eq!(headers.get("content-type").unwrap(), "text/plain");
     assert!(!headers.contains_key("set-cookie"));
     assert_eq!(send(&curfew, form().method(Method::GET)).await.0, 303);
+}
+
+#[actix_web::test]
+async fn login_blocks_writes_with_the_previous_cookie_for_a_minute() {
+    for first_path in ["/cart", "/login"] {
+        let fake = Fake::new();
+        let curfew = fake.curfew();
+        let (_, headers) = send(&curfew, TestRequest::post().uri(first_path)).await;
+        let set_cookie = headers.get("set-cookie").unwrap().to_str().unwrap();
+        let page = |path| {
+            TestRequest::get()
+                .uri(path)
+                .insert_header(("sec-fetch-dest", "document"))
+                .insert_header(("sec-fetch-mode", "navigate"))
+                .insert_header(("cookie", set_cookie.split(';').next().unwrap()))
+        };
+        assert_eq!(
+            send(&curfew, page("/login").method(Method::POST)).await.0,
+            200
+        );
+        for (seconds, status) in [(59, 401), (2, 200)] {
+            fake.advance(Duration::from_secs(seconds));
+            assert_eq!(send(&curfew, page("/cart")).await.0, status);
+        }
+    }
 }

@@ -5,6 +5,8 @@ import { CrossSiteRequest } from "../../problem.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { Credential } from "../identity/checker.js";
 import { cacheKey } from "../identity/jwt-cache.js";
+import { leavePlaceholder, requireNoPendingLogin } from "../identity/newer-login.js";
+import { NEW_LOGIN_REASON } from "../identity/rejection-cache.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
@@ -119,6 +121,7 @@ export class DataStore {
       this.#loginToken = undefined;
       if (token === undefined) return;
       if (token !== consumedToken) await this.#services.client.revoke({ session_token: token, reason });
+      if (reason === NEW_LOGIN_REASON) await leavePlaceholder(this.#services, this.#request, token);
       this.#cookies.anonymous.remove();
     });
   }
@@ -195,6 +198,8 @@ export class DataStore {
     if (this.#cookies.hasBegun) {
       throw new CurfewError("the response has already started, so the cookie cannot be set; store session data before you send anything", { code: "response_begun", status: 500 });
     }
+    const revokedToken = this.#rejection?.code === "session_revoked" ? this.#loginToken : undefined;
+    await requireNoPendingLogin(this.#services, this.#request, revokedToken, this.#anonymousToken);
     this.#requireCurrentCookies();
     const attributes = this.#loginToken === undefined ? {} : { [LOGIN_ATTRIBUTE]: cacheKey(this.#loginToken) };
     const request = { ...loginDefaults, attributes, data: Buffer.from(JSON.stringify(data)).toString("base64") };

@@ -104,6 +104,7 @@ class Routes:
             raise _problem(400, "invalid_field", "data exceeds session_data_max_bytes")
         if "user_id" not in members:
             ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
+            self._release_token(members.get("session_token"))
         now = moment()
         session = {
             "session_id": f"ses_{encode(secrets.token_bytes(16))}",
@@ -246,9 +247,17 @@ class Routes:
             return {**self.store.end([], None), "revoked": sum(record.is_active for record in records), "dry_run": True}
         return self.store.end(records, fields.get("reason"))
 
+    def _release_token(self, custom_token: str | None) -> None:
+        """Makes an ended session's token available again."""
+        if holder := self.store.find({"session_token": custom_token}):
+            if holder.is_active:
+                raise _problem(409, "session_token_taken", "an active session has this token")
+            holder.issue_token()
+
     def _explain(self, request: Asked) -> Any:
         session = self._find_session(request.members).shown()
-        return {name: session[name] for name in ("session_id", "user_id", "status", "revoked") if name in session}
+        fields = {name: session[name] for name in ("session_id", "user_id", "status", "revoked") if name in session}
+        return {**fields, "clock": {"now": moment()}}
 
     def _devices(self, request: Asked) -> Any:
         current, others = self._current_and_other_sessions(request)

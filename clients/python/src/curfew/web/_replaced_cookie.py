@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..errors import CurfewError, LoginRequired
 from ._logout_cookie import WINDOW_MS
@@ -57,8 +57,7 @@ class ReplacedCookies:
 
 async def check_newer_login(state: LoginState, identifier: Identifier, nodes: Nodes) -> None:
     """Updates the rejection of a browser's state-changing request if a recent login may have revoked its session."""
-    is_browser = state.request.header("origin") or state.request.header("sec-fetch-dest")
-    if not is_browser or state.refused is None or state.refused.code != "session_revoked":
+    if not is_browser(state) or state.refused is None or state.refused.code != "session_revoked":
         return
     for token in state.tokens:
         if message := await _find_warning(token, identifier, nodes):
@@ -68,12 +67,30 @@ async def check_newer_login(state: LoginState, identifier: Identifier, nodes: No
 
 async def _find_warning(token: str, identifier: Identifier, nodes: Nodes) -> str | None:
     try:
+        explanation = await explain(token, identifier, nodes)
+    except CurfewError:
+        return UNCHECKED_MESSAGE
+    return NEW_LOGIN_MESSAGE if was_replaced_within(explanation, WINDOW_MS) else None
+
+
+def is_browser(state: LoginState) -> bool:
+    return bool(state.request.header("origin") or state.request.header("sec-fetch-dest"))
+
+
+async def explain(token: str, identifier: Identifier, nodes: Nodes) -> dict[str, Any]:
+    """Looks up a token with a quorum read. The result is empty if this application can't see such a session."""
+    try:
         async with identifier.breaker.guard(nodes.sleep):
             path = "/v1/sessions/explain?consistency=strict"
-            explanation = await nodes.client.request("POST", path, {"session_token": token})
+            return dict(await nodes.client.request("POST", path, {"session_token": token}))
     except CurfewError as error:
-        return None if error.code in ("insufficient_scope", "session_not_found") else UNCHECKED_MESSAGE
+        if error.code in ("insufficient_scope", "session_not_found"):
+            return {}
+        raise
+
+
+def was_replaced_within(explanation: dict[str, Any], window_ms: int) -> bool:
     revoked, clock = explanation.get("revoked"), explanation.get("clock")
     if not revoked or revoked.get("reason") != REPLACED:
-        return None
-    return None if clock and epoch_ms(clock["now"]) - epoch_ms(revoked["at"]) > WINDOW_MS else NEW_LOGIN_MESSAGE
+        return False
+    return not clock or epoch_ms(clock["now"]) - epoch_ms(revoked["at"]) <= window_ms

@@ -6,14 +6,17 @@ import base64
 import contextlib
 import dataclasses
 import hashlib
+import logging
 import random
 import time
 from typing import TYPE_CHECKING, Any
 
 from ... import _calls as calls
 from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
+from .._replaced_cookie import CookieReplaced, explain, is_browser, was_replaced_within
 from ..app import cross_site_error
 from ..cookie_ends import max_age_of
+from ..identity import REPLACED
 from ..state import DataState
 from ._entries import decode_entries, encode_value
 
@@ -31,6 +34,9 @@ BACKOFF_MIN_SECONDS = 0.005
 BACKOFF_MAX_SECONDS = 0.25
 PROMPT_NAVIGATION_SECONDS = 0.5
 RETRY_MAX_AGE_SECONDS = 3600
+TRANSIT_SECONDS = 60
+"""How long a login prevents its previous cookies from starting an anonymous session."""
+UNSAVED_MESSAGE = "The data was not saved, because a login is in progress. Try again."
 LOGIN_ATTRIBUTE = "login_cookie_hash"
 """The attribute that records which login cookie the browser had when an anonymous session started."""
 
@@ -116,6 +122,8 @@ class DataStore:
                 return
             if token != consumed_token:
                 await self._nodes.client.revoke(session_token=token, reason=reason)
+            if reason == REPLACED and is_browser(self.state):
+                await self._leave_placeholder(token)
             self._data.anonymous_token = None
             self._data.was_active = False
             self._data.set_cookie = self._cookie.delete(self.state.request, self._data.cookie_name)
@@ -197,6 +205,34 @@ class DataStore:
             raise
         return True
 
+    async def _leave_placeholder(self, token: str) -> None:
+        """Nodes keep no record of an ended anonymous session, so a login leaves a short-lived, empty one instead."""
+        fields = {
+            "audience": [self._web.audience],
+            "session_token": _placeholder_token(token),
+            "ttl_seconds": TRANSIT_SECONDS,
+        }
+        try:
+            await self._nodes.send(calls.start(None, fields))
+        except CurfewError as error:
+            # Failing the login would lose the data that it has already moved.
+            if error.code != "session_token_taken":
+                logging.getLogger("curfew").warning(
+                    "cannot record a login, so an overlapping write may be lost: %s", error
+                )
+
+    async def _has_pending_login(self) -> bool:
+        """Whether a login's response may be in transit. Its cookie would hide a new anonymous session."""
+        data, rejection = self._data, self.state.refused
+        if data.login_token and rejection and rejection.code == "session_revoked":
+            explanation = await explain(data.login_token, self._web.identifier, self._nodes)
+            if was_replaced_within(explanation, TRANSIT_SECONDS * 1000):
+                return True
+        if data.anonymous_token is None:
+            return False
+        placeholder = await explain(_placeholder_token(data.anonymous_token), self._web.identifier, self._nodes)
+        return placeholder.get("status") == "active"
+
     def _require_current_cookies(self) -> None:
         """Raises if a login, logout, or step-up may have overtaken this request.
 
@@ -223,6 +259,8 @@ class DataStore:
         # The response to a WebSocket handshake sets no cookies.
         if self.state.has_begun or (request.header("upgrade") or "").lower() == "websocket":
             raise RuntimeError("this response can no longer set a cookie; store session data earlier")
+        if is_browser(self.state) and await self._has_pending_login():
+            raise CookieReplaced(UNSAVED_MESSAGE, code="session_revoked", status=401)
         self._require_current_cookies()
         fields = {
             "audience": [self._web.audience],
@@ -236,6 +274,10 @@ class DataStore:
         data.was_active = True
         # Keep the name of an ended session's cookie, which would otherwise hide the new one.
         data.set_cookie = self._cookie.set(request, token, max_age_of(started["session"]), data.cookie_name)
+
+
+def _placeholder_token(anonymous_token: str) -> str:
+    return f"pending-login-{_hash(anonymous_token)}"
 
 
 def _hash(text: str) -> str:
