@@ -204,6 +204,7 @@ export class RequestSession {
       const previous = [...this.#presented, ...refresh.revocable.map(fromRefreshToken)];
       const marked = actor === undefined ? possiblyMarked(this.#services, previous).filter(({ state }) => state !== "rejected") : [];
       const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
+      await this.#dataStore.announceLogin();
       const carried = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : null;
       const request = { ...loginDefaults, ...fields, ...carried?.fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
       const started = await this.#withoutWatch(() =>

@@ -3,7 +3,7 @@
 
 use super::cookie::CookieKind;
 use super::newer_login::was_replaced_within;
-use super::session::{Context, DataState, NEW_LOGIN_REASON};
+use super::session::{Context, DataState};
 use crate::client::Secret;
 use crate::client::data::{Entries, Snapshot, encode};
 use crate::error::warn;
@@ -134,13 +134,13 @@ impl Context {
 
     /// Nodes keep no record of an ended anonymous session, so a login leaves a short-lived, empty
     /// one in its place.
-    async fn leave_placeholder(&self) {
-        let Some(token) = self.placeholder_token() else {
+    pub(super) async fn leave_placeholder(&self) {
+        let Some(token) = self.placeholder_token().filter(|_| self.is_browser()) else {
             return;
         };
         let mut body = json!({"session_token": token, "ttl_seconds": TRANSIT_SECONDS});
         self.add_audience(&mut body);
-        // Failing the login would lose the data that it has already moved.
+        // Users must be able to log in even at the limit on anonymous sessions.
         if let Err(error) = self.checker.client.start(Login(body)).await
             && error.code() != "session_token_taken"
         {
@@ -204,9 +204,6 @@ impl Context {
                 .client
                 .revoke(Revoke::token(token).reason(reason))
                 .await?;
-        }
-        if reason == NEW_LOGIN_REASON && self.is_browser() {
-            self.leave_placeholder().await;
         }
         *state = DataState {
             ignores_request: true,

@@ -52,6 +52,7 @@ impl Session {
         if let Some(old) = &replaced {
             login.0["replaces_token"] = json!(old.credential);
         }
+        context.leave_placeholder().await;
         let mark = context.inherit_data(&mut login, current, &mut data).await?;
         let ends_anonymous = login.0.get("visitor_token").is_some();
         let response = context.checker.client.start_with_data(login, mark).await?;

@@ -6,7 +6,6 @@ import type { CookieState } from "../cookies/cookie-state.js";
 import type { Credential } from "../identity/checker.js";
 import { cacheKey } from "../identity/jwt-cache.js";
 import { leavePlaceholder, requireNoPendingLogin } from "../identity/newer-login.js";
-import { NEW_LOGIN_REASON } from "../identity/rejection-cache.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
@@ -93,6 +92,12 @@ export class DataStore {
     });
   }
 
+  /** Call this before a login ends the anonymous session, so that every overlapping write finds the placeholder. */
+  async announceLogin(): Promise<void> {
+    const token = this.#anonymousToken;
+    if (token !== undefined) await leavePlaceholder(this.#services, this.#request, token);
+  }
+
   /** Returns the login fields that pass the current data on to the new session, or `null` if there is none. */
   carryOver(replacesSession: boolean): Promise<CarryOver | null> {
     return this.#enqueue(async (login) => {
@@ -121,7 +126,6 @@ export class DataStore {
       this.#loginToken = undefined;
       if (token === undefined) return;
       if (token !== consumedToken) await this.#services.client.revoke({ session_token: token, reason });
-      if (reason === NEW_LOGIN_REASON) await leavePlaceholder(this.#services, this.#request, token);
       this.#cookies.anonymous.remove();
     });
   }

@@ -48,7 +48,7 @@ export async function leavePlaceholder({ client, loginDefaults }: Services, requ
     await client.start({ ...loginDefaults, session_token: placeholderToken(anonymousToken), ttl_seconds: TRANSIT_SECONDS });
   } catch (error) {
     if (!(error instanceof CurfewError)) throw error;
-    // Failing the login would lose the data that it has already moved.
+    // Users must be able to log in even at the limit on anonymous sessions.
     if (error.code !== "session_token_taken") process.emitWarning(`Curfew cannot record a login, so an overlapping write may be lost: ${error.message}`);
   }
 }

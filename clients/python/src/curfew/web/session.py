@@ -117,6 +117,7 @@ class AsyncSession(Visitor):
         has_other_user = self.user_id not in (None, user_id) or self.actor is not None
         is_rejected = self.state.identity is None and self.state.refused is not None
         marked = self._possibly_marked(None if is_rejected else previous_token) if previous_token else []
+        await self._data_store.leave_placeholder()
         mark = None
         if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
             carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)

@@ -16,7 +16,6 @@ from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from .._replaced_cookie import CookieReplaced, explain, is_browser, was_replaced_within
 from ..app import cross_site_error
 from ..cookie_ends import max_age_of
-from ..identity import REPLACED
 from ..state import DataState
 from ._entries import decode_entries, encode_value
 
@@ -122,8 +121,6 @@ class DataStore:
                 return
             if token != consumed_token:
                 await self._nodes.client.revoke(session_token=token, reason=reason)
-            if reason == REPLACED and is_browser(self.state):
-                await self._leave_placeholder(token)
             self._data.anonymous_token = None
             self._data.was_active = False
             self._data.set_cookie = self._cookie.delete(self.state.request, self._data.cookie_name)
@@ -205,8 +202,10 @@ class DataStore:
             raise
         return True
 
-    async def _leave_placeholder(self, token: str) -> None:
+    async def leave_placeholder(self) -> None:
         """Nodes keep no record of an ended anonymous session, so a login leaves a short-lived, empty one instead."""
+        if (token := self._anonymous_token) is None or not is_browser(self.state):
+            return
         fields = {
             "audience": [self._web.audience],
             "session_token": _placeholder_token(token),
@@ -215,7 +214,7 @@ class DataStore:
         try:
             await self._nodes.send(calls.start(None, fields))
         except CurfewError as error:
-            # Failing the login would lose the data that it has already moved.
+            # Users must be able to log in even at the limit on anonymous sessions.
             if error.code != "session_token_taken":
                 logging.getLogger("curfew").warning(
                     "cannot record a login, so an overlapping write may be lost: %s", error
