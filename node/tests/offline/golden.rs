@@ -841,6 +841,7 @@ fn level_21_commands() -> Vec<Command> {
             previous_login: Some(curfew_model::command::PreviousLogin {
                 token: TokenHash([3; 32]),
                 allow_any_application: true,
+                inherit_data: false,
             }),
             ..start(1, "user-123")
         })])

@@ -282,6 +282,7 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         previous_login: params.replaces.map(|earlier| PreviousLogin {
             token: token_hash(earlier),
             allow_any_application: true,
+            inherit_data: false,
         }),
         link,
         rotation: params.user >= Some(FIRST_ROTATING_USER),

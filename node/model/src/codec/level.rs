@@ -128,6 +128,9 @@ pub const COPY_CHECK_LEVEL: u32 = 25;
 pub const DECLARATIONS_LEVEL: u32 = 25;
 /// From this level on, a login can lower the per-user session limit.
 pub const LOGIN_LIMIT_LEVEL: u32 = 25;
+/// From this level on, a login can inherit the data of the login that it replaces, and can end an
+/// anonymous session too.
+pub const INHERITED_DATA_LEVEL: u32 = 25;
 /// From this level on, each member reports the peers whose handshakes were rejected.
 pub const REJECTED_PEERS_LEVEL: u32 = 25;
 /// The level of the oldest releases that a cluster may still contain.

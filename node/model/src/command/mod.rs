@@ -351,6 +351,9 @@ pub struct PreviousLogin {
     pub token: TokenHash,
     /// Whether the caller may also revoke other applications' sessions.
     pub allow_any_application: bool,
+    /// Whether the latest data of a session that this login ends takes precedence over `data`.
+    #[serde(with = "Since::<25>")]
+    pub inherit_data: bool,
 }
 
 /// Identifies who is starting an impersonation session, and why.

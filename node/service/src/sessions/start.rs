@@ -14,7 +14,9 @@ use crate::scope::ApiScope;
 use crate::service::Service;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{MintParams, MintedJwt, hash_session_secret};
-use curfew_model::codec::{APPLICATIONS_LEVEL, LOGIN_LIMIT_LEVEL, ROTATION_LEVEL};
+use curfew_model::codec::{
+    APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL, LOGIN_LIMIT_LEVEL, ROTATION_LEVEL,
+};
 use curfew_model::command::{
     Command, ImpersonationRequest, Outcome, PreviousLogin, Rejection, Start,
 };
@@ -37,6 +39,8 @@ pub struct NewSession {
     pub anonymous_token: Option<TokenHash>,
     /// The token of the session that this login replaces.
     pub replaced_token: Option<TokenHash>,
+    /// Whether the latest data of a session that this login ends takes precedence over `data`.
+    pub inherit_data: bool,
     /// The ID token of the user's login at an identity provider.
     pub id_token: Option<String>,
     pub data: Option<Blob>,
@@ -82,6 +86,10 @@ impl ServiceCall<'_> {
         }
         if request.sessions_per_user_max.is_some() {
             self.require_format_level(LOGIN_LIMIT_LEVEL, "sessions_per_user_max")
+                .await?;
+        }
+        if request.inherit_data {
+            self.require_format_level(INHERITED_DATA_LEVEL, "inherit_data")
                 .await?;
         }
         if let Some(token) = &request.replaced_token {
@@ -269,6 +277,7 @@ fn build_start_command(
         previous_login: request.replaced_token.map(|token| PreviousLogin {
             token,
             allow_any_application: caller.can_access_all_sessions(),
+            inherit_data: request.inherit_data,
         }),
         data: request.data,
         link: None,

@@ -1,7 +1,7 @@
 //! Anonymous sessions, and logging in from one.
 
 use crate::client::send;
-use crate::node::{ROOT_KEY, node};
+use crate::node::{HttpNode, ROOT_KEY, node, start_node};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -144,4 +144,93 @@ fn anonymous_session_ttl_is_capped_by_the_policy() {
         .authenticate(&json!({"session_token": token, "extend_seconds": 2_592_000}))
         .expect(200, "");
     assert_eq!(ttl_seconds(&extension.body["session"]), FOURTEEN_DAYS);
+}
+
+/// Logs in with `inherit_data` and the fallback data `BBBB`, and returns the new session's data.
+fn inherited_data(
+    node: &HttpNode,
+    user_id: &str,
+    replaces_token: &str,
+    visitor_token: Option<&str>,
+) -> Value {
+    let session = node.create_session_with(&json!({
+        "user_id": user_id, "replaces_token": replaces_token, "visitor_token": visitor_token,
+        "inherit_data": true, "data": "BBBB",
+    }));
+    let credential = json!({"session_token": session.token, "with_data": true});
+    node.authenticate(&credential).expect(200, "").body["data"].clone()
+}
+
+#[test]
+fn login_inherits_data_only_from_the_same_users_current_token() {
+    let (node, handle) = start_node("inherited-data");
+    let log_in = || node.create_session_with(&json!({"user_id": "heir-1", "data": "AAAA"}));
+    let previous = log_in();
+    assert_eq!(
+        inherited_data(&node, "heir-1", &previous.token, None),
+        "AAAA"
+    );
+    // That login has revoked the session.
+    assert_eq!(
+        inherited_data(&node, "heir-1", &previous.token, None),
+        "BBBB"
+    );
+    assert_eq!(
+        inherited_data(&node, "heir-2", &log_in().token, None),
+        "BBBB"
+    );
+
+    let previous = log_in();
+    let step_up = json!({"add_factor": {"method": "otp"}});
+    node.request(
+        "PATCH",
+        &format!("/v1/sessions/{}", previous.id),
+        Some(&step_up),
+    )
+    .expect(200, "");
+    assert_eq!(
+        inherited_data(&node, "heir-1", &previous.token, None),
+        "BBBB"
+    );
+
+    let actor = json!({"session_token": log_in().token, "reason": "support"});
+    let impersonation =
+        node.create_session_with(&json!({"user_id": "heir-2", "actor": actor, "data": "AAAA"}));
+    assert_eq!(
+        inherited_data(&node, "heir-2", &impersonation.token, None),
+        "BBBB"
+    );
+    handle.stop().unwrap();
+}
+
+#[test]
+fn login_ends_both_an_anonymous_session_and_the_previous_login() {
+    let (node, handle) = start_node("ends-both");
+    let token = "heir-3.k7Qm2xZp9LwR4tYv8BnC";
+    for keeps_token in [false, true] {
+        node.post(
+            "/v1/sessions",
+            &json!({"session_token": token, "data": "CCCC"}),
+        )
+        .expect(201, "");
+        let previous = node.create_session_with(&json!({"user_id": "heir-3", "data": "AAAA"}));
+        let credential = json!({"session_token": token, "with_data": true});
+        if keeps_token {
+            let body = json!({"user_id": "heir-3", "session_token": token, "replaces_token": previous.token});
+            node.post("/v1/sessions", &body).expect(201, "");
+            let response = node.authenticate(&credential).expect(200, "");
+            assert_eq!(response.body["session"]["user_id"], "heir-3");
+            assert_eq!(response.body["data"], "CCCC");
+        } else {
+            assert_eq!(
+                inherited_data(&node, "heir-3", &previous.token, Some(token)),
+                "CCCC"
+            );
+            node.authenticate(&credential)
+                .expect(401, "session_not_found");
+        }
+        node.authenticate(&json!({"session_token": previous.token}))
+            .expect(401, "session_revoked");
+    }
+    handle.stop().unwrap();
 }

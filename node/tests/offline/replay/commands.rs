@@ -244,6 +244,7 @@ impl Generator<'_> {
             previous_login: pick_token().map(|token| PreviousLogin {
                 token,
                 allow_any_application: self.one_in(2),
+                inherit_data: self.one_in(2),
             }),
             link: self.link(&client_id),
             client_id,

@@ -31,6 +31,7 @@ pub(crate) fn validate_create_request(
     policy: &Policy,
     now: Timestamp,
 ) -> Result<NewSession, Problem> {
+    validate_replacement(&request)?;
     let factors = request.factors.unwrap_or_default();
     json::check_count("factors", factors.len(), FACTORS_MAX)?;
     let factors = factors
@@ -43,13 +44,6 @@ pub(crate) fn validate_create_request(
     }
     if request.user_id.is_none() {
         validate_anonymous(&factors, request.visitor_token.is_some())?;
-    }
-    let is_regular_login =
-        request.user_id.is_some() && request.visitor_token.is_none() && request.actor.is_none();
-    if request.replaces_token.is_some() && !is_regular_login {
-        return Err(Problem::invalid_field(
-            "replaces_token applies only to a login; send it with user_id and without visitor_token or actor",
-        ));
     }
     if request.id_token.is_some() && request.user_id.is_none() {
         return Err(Problem::invalid_field(
@@ -75,6 +69,7 @@ pub(crate) fn validate_create_request(
     }
     let session = NewSession {
         sessions_per_user_max: request.sessions_per_user_max,
+        inherit_data: request.inherit_data == Some(true),
         rotation,
         id_token: request.id_token,
         user_id: request.user_id.map(validate_user_id).transpose()?,
@@ -115,6 +110,21 @@ pub(crate) fn validate_create_request(
     request.rounding_error.map_or(Ok(session), Err)
 }
 
+fn validate_replacement(request: &StartRequest) -> Result<(), Problem> {
+    let inherits_data = request.inherit_data == Some(true);
+    let message = match request.replaces_token {
+        None if inherits_data => "inherit_data requires replaces_token",
+        Some(_) if request.user_id.is_none() || request.actor.is_some() => {
+            "replaces_token applies only to a login; send it with user_id and without actor"
+        }
+        Some(_) if request.visitor_token.is_some() && !inherits_data => {
+            "replaces_token and visitor_token can be combined only with inherit_data"
+        }
+        _ => return Ok(()),
+    };
+    Err(Problem::invalid_field(message))
+}
+
 /// The session to create.
 // `Object` is generic so that a client can pass raw JSON without rounding large numbers.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -150,6 +160,13 @@ pub struct StartRequest<Object = Map<String, Value>> {
     // Older releases reject this field even if it is `null`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces_token: Option<String>,
+    /// If `true`, the new session inherits the latest data of the session in `replaces_token`, so
+    /// that no concurrent write is lost. That session must be an active login of the same user and
+    /// application, and the token must not predate a step-up. You can also send `visitor_token`,
+    /// whose session takes precedence. If neither session qualifies, `data` applies. While any
+    /// member runs an earlier release, the node returns 400.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherit_data: Option<bool>,
     /// The ID token from the login at your identity provider, which your application must have
     /// verified. A logout at the provider then revokes the session. The node does not store the
     /// token.
@@ -418,6 +435,10 @@ mod tests {
             (json!({"factors": [{"method": "pwd"}]}), "factors"),
             (json!({"visitor_token": token}), "user_id"),
             (json!({"replaces_token": token}), "user_id"),
+            (
+                json!({"user_id": "u", "inherit_data": true}),
+                "replaces_token",
+            ),
             (
                 json!({"user_id": "u", "replaces_token": "short"}),
                 "replaces_token",

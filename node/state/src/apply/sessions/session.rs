@@ -10,12 +10,12 @@ use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
 use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::StoredOutcome;
 use crate::{EVICTIONS_MAX, FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
-use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL};
+use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
-    CONSOLE_CLIENT_ID, ChangeScope, EndCause, EvictionDetails, LimitMode, LogIndex, Revocation,
-    RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit,
-    StoredSessionKey, Timestamp,
+    Blob, CONSOLE_CLIENT_ID, ChangeScope, EndCause, EvictionDetails, LimitMode, LogIndex,
+    Revocation, RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope,
+    StateLimit, StoredSessionKey, Timestamp,
 };
 use curfew_model::paging::page_size;
 use std::sync::Arc;
@@ -35,10 +35,11 @@ impl State {
         }
         let anonymous = self.find_replaced_anonymous_session(entry, &start)?;
         self.check_lifetimes(&start)?;
-        let data = start.data.clone().or_else(|| {
-            let inherited = self.session_data(anonymous.as_ref()?.rev)?;
-            Some(inherited.data)
-        });
+        let ends_both = self.has_level(INHERITED_DATA_LEVEL);
+        let previous = ends_both
+            .then(|| self.find_previous_login(entry, &start))
+            .flatten();
+        let data = self.initial_data(&start, anonymous.as_deref(), previous.as_deref());
         let added = AddedData {
             bytes: data.as_ref().map_or(0, |data| data.0.len()),
             owner: anonymous.as_ref().map(|anonymous| anonymous.rev),
@@ -54,9 +55,15 @@ impl State {
                 anonymous.token == start.token && self.has_level(APPLICATIONS_LEVEL)
             })
             .and_then(|anonymous| anonymous.stored_key);
-        let replaced = anonymous.or_else(|| self.find_previous_login(entry, &start));
+        let also_ended = anonymous.clone().filter(|_| previous.is_some());
+        let replaced = previous
+            .or(anonymous)
+            .or_else(|| self.find_previous_login(entry, &start));
         let session =
             self.create_session(entry, start, replaced.as_ref(), stored_key, added, true)?;
+        if let Some(anonymous) = also_ended {
+            self.remove_anonymous_session(entry, &anonymous);
+        }
         self.activity.record_start(&session);
         if let Some(data) = data {
             self.add_data(&session, data);
@@ -67,6 +74,33 @@ impl State {
             return Ok(self.session_by_rev(session.rev).unwrap_or(session));
         }
         Ok(session)
+    }
+
+    /// Returns the data of a new session, given the active sessions that its login ends.
+    fn initial_data(
+        &self,
+        start: &Start,
+        anonymous: Option<&Session>,
+        previous: Option<&Session>,
+    ) -> Option<Blob> {
+        let data_of = |session: &Session| Some(self.session_data(session.rev)?.data);
+        let Some(request) = start
+            .previous_login
+            .as_ref()
+            .filter(|request| request.inherit_data)
+        else {
+            return start.data.clone().or_else(|| data_of(anonymous?));
+        };
+        // A token from before a step-up may revoke its session, but must not reveal the data.
+        let previous = previous.filter(|session| {
+            session.token == request.token
+                && session.user_id == start.user_id
+                && session.client_id == start.client_id
+                && session.actor.is_none()
+        });
+        anonymous
+            .or(previous)
+            .map_or_else(|| start.data.clone(), data_of)
     }
 
     /// Creates a session and ends the one that it replaces. The per-user limit applies only if

@@ -183,6 +183,7 @@ fn login_after(previous: u8, user: &str, n: u8) -> Start {
         previous_login: Some(PreviousLogin {
             token: token(previous),
             allow_any_application: false,
+            inherit_data: false,
         }),
         ..start(user, n)
     }
@@ -228,6 +229,7 @@ fn login_revokes_other_applications_session_only_if_allowed() {
             previous_login: Some(PreviousLogin {
                 token: token(1),
                 allow_any_application,
+                inherit_data: false,
             }),
             ..start("ann", n)
         }));
