@@ -175,6 +175,17 @@ def data(client: Client) -> None:
 
 
 @contract
+def inherited_data(client: Client) -> None:
+    client.call("POST", "", user_id=client.user, inherit_data=True)
+    for user_id in (client.user, f"{client.user}-other"):
+        for fields in ({}, {"visitor_token": client.start(user_id=None, data="CCCC")[1]}):
+            _, old = client.start(user_id=user_id, data="AAAA")
+            for _ in range(2):
+                _, token = client.start(replaces_token=old, inherit_data=True, data="BBBB", **fields)
+                client.authenticate(token, with_data=True)
+
+
+@contract
 def session_limit(client: Client) -> None:
     tokens = [client.start()[1] for _ in range(3)]
     client.call("POST", "", user_id=client.user, sessions_per_user_max=0)

@@ -44,7 +44,9 @@ class Browser:
         return {**self._headers, **({"cookie": cookie} if cookie else {})}
 
     def ask(self, request: str) -> Response:
-        response = self._shop.ask(request, self.headers)
+        return self.receive(self._shop.ask(request, self.headers))
+
+    def receive(self, response: Response) -> Response:
         self.cookies |= {cookie.name: cookie.value for cookie in response.cookies}
         self.cookies = {name: value for name, value in self.cookies.items() if value}
         return response

@@ -11,10 +11,11 @@ from proxy import Fault
 from rows import rotation
 from rows.data import ANONYMOUS, GET_CART, LOGIN, NAVIGATION, SCRIPT, SET_CART, Browser, data_request, stored, with_cart
 from rows.trouble import fail
-from shop import FROM_STRANGER, Shop, bearer, row
-from wire import Response, until
+from shop import FROM_STRANGER, Session, Shop, bearer, row
+from wire import Response
 
 LOGOUT = "__Host-session-logout"
+LOGIN_TIME = "__Host-session-login-time"
 PAGE = {**NAVIGATION, "sec-fetch-dest": "document"}
 FETCH = {**SCRIPT, "sec-fetch-dest": "empty"}
 WINDOW_MS = 600_000
@@ -26,14 +27,14 @@ def delayed_login(shop: Shop, browser: Browser) -> Response:
 
 
 def expect_no_login(shop: Shop, browser: Browser, late: Response) -> None:
-    browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+    browser.receive(late)
     session_id = stored(shop, browser.cookies[LOGIN])["session"]["session_id"]
     browser.ask("GET /me").expect(401, "session_revoked")
     assert not shop.is_active(session_id)
 
 
-def started_ms(shop: Shop, token: str) -> int:
-    return round(datetime.fromisoformat(stored(shop, token)["session"]["started_at"]).timestamp() * 1000)
+def login_at(session: Session, time_ms: int | str) -> dict[str, str]:
+    return {LOGIN: session.token, LOGIN_TIME: f"{time_ms}.{session.session_id}"}
 
 
 def logout_times(browser: Browser) -> list[int]:
@@ -56,10 +57,11 @@ def second_tab_cannot_undo_a_logout(shop: Shop) -> None:
             late = delayed_login(shop, browser)
             browser.run(("login", shop.user))
             cookies = browser.ask("POST /logout").expect(200).cookies
-            deletion, marker = (cookie for cookie in cookies if cookie.name not in earlier_logout)
+            deletion, [marker] = cookies[0], (cookie for cookie in cookies if cookie.value)
+            assert marker.name in browser.cookies and browser.cookies.keys() <= {marker.name, *earlier_logout}
             assert not deletion.value and marker.name == f"{deletion.name}-logout-{marker.value}", marker
             assert marker.attributes == {**deletion.attributes, "max-age": str(400 * 86400)}, marker
-            browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+            browser.receive(late)
             browser.ask("GET /me").expect(401, "session_revoked")
 
 
@@ -73,6 +75,49 @@ def logout_with_an_old_cookie_or_none_ends_the_missed_login(shop: Shop) -> None:
 
 
 @row("sessions")
+def login_sent_before_a_logout_is_rejected_even_if_it_runs_later(shop: Shop) -> None:
+    browser = Browser(shop, headers=PAGE)
+    for _ in range(2):
+        other_tab = Browser(shop, browser.cookies, PAGE)
+        browser.run(("logout",))
+        late = other_tab.ask(data_request(("wait", 50), ("login", shop.user))).expect(200)
+        expect_no_login(shop, browser, late)
+
+
+@row("sessions", "network")
+def login_from_another_site_works_without_the_logout_cookie(shop: Shop) -> None:
+    browser = Browser(shop, logout_time(-10), PAGE)
+    link = {**PAGE, "sec-fetch-site": "cross-site"}
+    browser.receive(shop.ask(data_request(("login", shop.user), method="GET"), link)).expect(200)
+    browser.ask("GET /me").expect(200)
+
+
+@row("sessions")
+def application_can_restore_a_saved_token_after_a_logout(shop: Shop) -> None:
+    for kept in (0, 1):
+        browser, tokens = Browser(shop, headers=PAGE), []
+        for user in (shop.user, f"{shop.user}-second"):
+            browser.run(("login", user))
+            tokens.append(browser.cookies.pop(LOGIN))
+        browser.cookies[LOGIN] = tokens[1 - kept]
+        browser.run(("logout",))
+        browser.cookies[LOGIN] = tokens[kept]
+        browser.ask("GET /me").expect(200)
+
+
+@row("sessions")
+def late_login_hides_no_data_from_after_the_logout(shop: Shop) -> None:
+    for headers in (PAGE, FETCH):
+        browser = Browser(shop, headers=headers)
+        late = delayed_login(shop, browser)
+        browser.run(("logout",))
+        browser.run(SET_CART)
+        expect_no_login(shop, browser, late)
+        assert browser.run(("set", "note", 1), GET_CART) == "tea"
+        assert browser.run(("login", f"{shop.user}-next"), GET_CART) == "tea"
+
+
+@row("sessions")
 def guarded_post_that_overlaps_a_login_keeps_the_new_session(shop: Shop) -> None:
     for headers in (PAGE, FETCH):
         browser = Browser(shop, with_cart(shop, shop.user).cookies, headers)
@@ -82,7 +127,7 @@ def guarded_post_that_overlaps_a_login_keeps_the_new_session(shop: Shop) -> None
         assert WARNING in response.text and not response.cookies, response
         # Some frameworks render their own page for an error that a handler throws.
         assert not browser.ask("POST /logout-everywhere").expect(401).cookies
-        browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+        browser.receive(late)
         browser.ask("POST /me").expect(200)
         assert browser.run(GET_CART) == cart
 
@@ -96,7 +141,7 @@ def write_fails_until_the_login_arrives(shop: Shop) -> None:
             for method in ("POST", "POST", "GET"):
                 response = browser.ask(data_request(("set", "note", 1), method=method)).expect(401)
                 assert not response.cookies, response
-            browser.cookies |= {cookie.name: cookie.value for cookie in late.cookies}
+            browser.receive(late)
             assert browser.run(("set", "note", 1), GET_CART) == "tea"
             shop.revoke()
 
@@ -138,6 +183,7 @@ def login_in_another_process_causes_the_warning(shop: Shop) -> None:
     shop.call("POST", "/v1/sessions", {"user_id": shop.user, "replaces_token": browser.cookies[LOGIN]})
     assert WARNING in browser.ask("POST /me").expect(401, "session_revoked").text
     assert WARNING not in browser.ask("GET /me").expect(401, "session_revoked").text
+    assert WARNING in shop.ask("GET /me", {**browser.headers, **PAGE, "sec-fetch-user": "?1"}).expect(401).text
 
 
 @row("sessions")
@@ -165,15 +211,10 @@ def other_rejections_are_not_logouts(shop: Shop) -> None:
 def delayed_logout_does_not_replace_a_newer_one(shop: Shop) -> None:
     browser = Browser(shop, headers=PAGE)
     browser.run(("logout",))
-    # Logouts in the same tick of a fake's clock would share a cookie name.
-    until(
-        "the clock advances",
-        lambda: any(it.value and it.name not in browser.cookies for it in shop.ask("POST /logout", PAGE).cookies),
-    )
     delayed = shop.ask("POST /logout", browser.headers).expect(200)
     late = delayed_login(shop, browser)
     browser.run(("logout",))
-    browser.cookies |= {cookie.name: cookie.value for cookie in delayed.cookies}
+    browser.receive(delayed)
     expect_no_login(shop, browser, late)
     browser.run(("logout",))
     assert len(logout_times(browser)) == 1, browser.cookies
@@ -188,12 +229,11 @@ def logout_everywhere_ends_another_users_late_login(shop: Shop) -> None:
     expect_no_login(shop, browser, late)
 
 
-@row("sessions", "network")
+@row("sessions")
 def next_users_login_does_not_erase_the_logout(shop: Shop) -> None:
     browser = Browser(shop, headers=PAGE)
     late = delayed_login(shop, browser)
     browser.run(("logout",))
-    until("the logout is in the past", lambda: time.time() * 1000 > max(logout_times(browser)) + 500)
     browser.run(("login", f"{shop.user}-next"))
     expect_no_login(shop, browser, late)
 
@@ -202,7 +242,7 @@ def next_users_login_does_not_erase_the_logout(shop: Shop) -> None:
 def only_a_session_from_just_before_the_logout_is_rejected(shop: Shop) -> None:
     for age_ms, status in ((-1, 200), (0, 401), (WINDOW_MS, 401), (WINDOW_MS + 1, 200)):
         session = shop.start()
-        browser = Browser(shop, {LOGIN: session.token, **logout_at(started_ms(shop, session.token) + age_ms)})
+        browser = Browser(shop, login_at(session, 1000) | logout_at(1000 + age_ms))
         # A gateway may derive a bearer JWT from the cookie.
         shop.ask("GET /me", {**browser.headers, **bearer(session.jwt)}).expect(status)
         assert shop.is_active(session.session_id) == (status == 200)
@@ -221,9 +261,13 @@ def new_login_always_works(shop: Shop) -> None:
 
 @row("sessions")
 def malformed_time_is_ignored(shop: Shop) -> None:
-    token = shop.start().token
-    for value in ("", "soon", "-1", "Infinity", "1e99", "9" * 13, "9" * 5000):
-        Browser(shop, {LOGIN: token, f"{LOGOUT}-{value[:20]}": value}).ask("GET /me").expect(200)
+    session = shop.start()
+    for value in ("", "soon", "-1", "Infinity", "1e99", "9" * 13, str(2**64 - 1), "9" * 5000):
+        for cookies in (
+            login_at(session, 0) | {f"{LOGOUT}-{value[:20]}": value},
+            login_at(session, value) | logout_at(1),
+        ):
+            Browser(shop, cookies).ask("GET /me").expect(200)
 
 
 @row("sessions")
@@ -238,28 +282,30 @@ def only_the_browsers_own_logout_is_recorded(shop: Shop) -> None:
 
 @row("sessions")
 def late_login_passes_on_no_data(shop: Shop) -> None:
-    browser = Browser(shop, with_cart(shop, shop.user).cookies | logout_time(1), PAGE)
+    browser = Browser(shop, headers=PAGE)
+    late = shop.ask(data_request(("login", shop.user), SET_CART), PAGE).expect(200)
+    browser.run(("logout",))
+    browser.receive(late)
     assert browser.run(("login", shop.user), GET_CART) is None
 
 
 @row("sessions", "rotation")
 def late_refresh_cookie_is_rejected(shop: Shop) -> None:
-    late, current = (rotation.Device(shop, "cookie", PAGE) for _ in range(2))
-    _, marker = rotation.post(shop, "logout", {**PAGE, **rotation.cookie(current.token)}).expect(200).cookies
-    browser = Browser(shop, {marker.name: marker.value, rotation.COOKIE: late.token}, PAGE)
+    browser = Browser(shop, headers=PAGE)
+    late, current = (rotation.post(shop, "login", PAGE, mode="cookie").expect(200) for _ in range(2))
+    browser.receive(current)
+    browser.receive(rotation.post(shop, "logout", browser.headers)).expect(200)
+    browser.receive(late)
     rotation.expect_rejection(rotation.post(shop, "refresh", browser.headers), "session_revoked")
-    assert not shop.is_active(late.session_id)
-    browser.cookies |= {
-        it.name: it.value for it in rotation.post(shop, "login", browser.headers, mode="cookie").cookies
-    }
+    assert not shop.is_active(browser.cookies[LOGIN_TIME].partition(".")[2])
+    browser.receive(rotation.post(shop, "login", browser.headers, mode="cookie"))
     rotation.post(shop, "refresh", browser.headers).expect(200)
 
 
 @row("sessions", "network", alone=True)
 def outage_does_not_admit_a_late_login(shop: Shop) -> None:
-    token = shop.start().token
-    start = started_ms(shop, token)
-    current, late = (Browser(shop, {LOGIN: token, **logout_at(time_ms)}) for time_ms in (start - 1, start))
+    session = shop.start()
+    current, late = (Browser(shop, login_at(session, 1000) | logout_at(time_ms)) for time_ms in (999, 1000))
     current.ask("GET /me").expect(200)
     fail(shop, Fault.DOWN, Fault.DOWN)
     late.ask("GET /me").expect(503)

@@ -377,6 +377,8 @@ export interface components {
              * @description The idle timeout. The policy sets the default and the maximum.
              */
             idle_timeout_seconds?: number | null;
+            /** @description If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no concurrent write is lost. That session must be an active login of the same user and application, and the token must not predate a step-up. You can also send `visitor_token`, whose session takes precedence. If neither session qualifies, `data` applies. While any member runs an earlier release, the node returns 400. */
+            inherit_data?: boolean | null;
             /**
              * @description The session token or refresh token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
              *

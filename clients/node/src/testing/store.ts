@@ -15,7 +15,7 @@ const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "id_token", "rotation", "data", "visitor_token", "session_token", "sessions_per_user_max"];
+const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "inherit_data", "id_token", "rotation", "data", "visitor_token", "session_token", "sessions_per_user_max"];
 
 type JsonObject = Record<string, unknown>;
 
@@ -97,9 +97,10 @@ export class Store {
     if (this.#sessions.size >= SESSIONS_MAX) throw unsupportedError(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw apiError(400, "invalid_field", "ttl_seconds is out of range");
-    if (request.visitor_token != null && (request.user_id == null || request.replaces_token != null)) {
+    if (request.visitor_token != null && (request.user_id == null || (request.replaces_token != null && !request.inherit_data))) {
       throw apiError(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token");
     }
+    if (request.inherit_data && request.replaces_token == null) throw apiError(400, "invalid_field", "inherit_data requires replaces_token");
     const limit = request.sessions_per_user_max;
     if (limit != null && (!Number.isInteger(limit) || limit < 1 || request.user_id == null || request.actor)) {
       throw apiError(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor");
@@ -129,10 +130,13 @@ export class Store {
       if (holder !== undefined) holder.token = newToken();
     }
     const replaced = request.replaces_token == null ? undefined : this.find({ session_token: request.replaces_token });
+    const mayInherit = replaced?.session.status === "active" && replaced.session.user_id === session.user_id && replaced.session.actor == null;
+    const previous = mayInherit ? { data: replaced.data } : undefined;
     if (replaced !== undefined) this.revoke(replaced, NEW_LOGIN_REASON);
     const anonymous = this.active().find((other) => other.token === request.visitor_token && other.session.user_id === null);
     if (anonymous !== undefined) this.#sessions.delete(anonymous.session.session_id);
-    const data = bytes === null ? (anonymous?.data ?? null) : { bytes, version: 1 };
+    const supplied = bytes === null ? anonymous : { data: { bytes, version: 1 } };
+    const data = (request.inherit_data ? (anonymous ?? previous ?? supplied) : supplied)?.data ?? null;
     const record = { session, data, token: request.session_token ?? newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
     this.#sessions.set(session.session_id, record);
     if (limit != null) {

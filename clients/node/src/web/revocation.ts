@@ -89,18 +89,22 @@ export async function replaceSession(services: Services, presented: readonly Pre
   const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
   const previous = cookies.length > 0 ? cookies : presented.filter(({ state }) => state === "active");
   const [first, ...others] = previous;
+  // Without `inherit_data`, the session starts with the copy in `data`.
+  const { inherit_data, visitor_token, ...fields } = request;
+  const plain = inherit_data || visitor_token === undefined ? fields : request;
   let started: StartedSession | null = null;
   if (first?.credential.kind === "token") {
-    const replacing = { ...request, replaces_token: first.credential.value };
-    started = await start(replacing).catch((error: unknown) => {
-      // Nodes from earlier releases reject `replaces_token`.
-      if (error instanceof RequestRefused && error.status === 400) return null;
-      throw error;
-    });
+    for (const body of inherit_data ? [request, plain] : [plain]) {
+      started ??= await start({ ...body, replaces_token: first.credential.value }).catch((error: unknown) => {
+        // Nodes from earlier releases reject `inherit_data` or `replaces_token`.
+        if (error instanceof RequestRefused && error.status === 400) return null;
+        throw error;
+      });
+    }
     if (started !== null) recordRevocation(services, first, "replaced");
   }
   const remaining = started === null ? previous : others;
-  started ??= await start(request);
+  started ??= await start(plain);
   await revokePresented(services, remaining, NEW_LOGIN_REASON);
   // Prevent in-flight requests that carry the rejected cookie from deleting the new one.
   for (const entry of presented) if (entry.isCookie && entry.state === "rejected") recordRevocation(services, entry, "replaced");

@@ -13,6 +13,7 @@ export interface Services {
   readonly refreshCookie: SessionCookie;
   readonly anonymousCookie: SessionCookie;
   readonly logoutCookie: SessionCookie;
+  readonly loginTimeCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
   /** Sets the audience of new sessions if the application uses a custom one. */
   readonly loginDefaults: { readonly audience?: string[] };

@@ -27,7 +27,7 @@ import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
 import { SessionWatch } from "./identity/watch.js";
 
 /** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
-export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "id_token" | "rotation"> {
+export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "inherit_data" | "id_token" | "rotation"> {
   /**
    * Enables refresh token rotation. Return `jwt` to the client. With `cookie`, the refresh token is stored in an
    * `HttpOnly` cookie. With `body`, you must also return `refreshToken`.
@@ -207,6 +207,7 @@ export class RequestSession {
       await this.#dataStore.announceLogin();
       const carried = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : null;
       const request = { ...loginDefaults, ...fields, ...carried?.fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
+      const { ageMs } = this.#cookies;
       const started = await this.#withoutWatch(() =>
         actor === undefined
           ? startWithData(client, request, carried?.source, (body, key) => replaceSession(this.#services, previous, body, key))
@@ -215,7 +216,7 @@ export class RequestSession {
       if (fields.audience == null) checker.checkAudience(started.session.audience);
       if (this.hasUnknownToken) await revokeRejected(this.#services, previous.filter(({ isCookie }) => isCookie), NEW_LOGIN_REASON).catch(ignoreMissingScope);
       await revokeRetired(this.#services, this.#cookies.retired, NEW_LOGIN_REASON);
-      await this.#dataStore.endAnonymousSession(NEW_LOGIN_REASON, request.visitor_token);
+      await this.#dataStore.endAnonymousSession(NEW_LOGIN_REASON, request.inherit_data ? null : request.visitor_token);
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
         this.#cookies.remove();
@@ -227,7 +228,7 @@ export class RequestSession {
         this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
         this.#setCookie(started.session_token, started.session);
       }
-      if (rotation !== "body") this.#cookies.logout.allowLogin(started.session);
+      if (rotation !== "body") this.#cookies.logout.recordLogin(started.session, ageMs);
       await revokeDuplicates(this.#services, marked, NEW_LOGIN_REASON, markOf(started.session));
     });
   }
@@ -454,7 +455,7 @@ export class RequestSession {
     for (const { name, token } of this.#cookies.refresh.found) {
       try {
         const { active, session, successor } = await this.#services.checker.refresh(token);
-        await this.#cookies.logout.rejectLateLogin(token, active.sessionId, Date.parse(session.started_at));
+        await this.#cookies.logout.rejectLateLogin(token, active.sessionId);
         if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
         this.#setRotatingLogin(active);
         return;

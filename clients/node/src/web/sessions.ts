@@ -61,11 +61,12 @@ export class Sessions {
     const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
     const anonymousCookie = new SessionCookie(settings, crossSite, "anonymous");
     const logoutCookie = new SessionCookie(settings, crossSite, "logout");
+    const loginTimeCookie = new SessionCookie(settings, crossSite, "loginTime");
     const client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
-    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, loginTimeCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
     activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }

@@ -30,8 +30,8 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
   after(() => cluster.stop());
 
   /** Simulates a newly started application process. */
-  function startShop(t: TestContext, domain?: string): SendRequest {
-    const sessions = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, domain });
+  function startShop(t: TestContext, domain?: string, secure?: boolean): SendRequest {
+    const sessions = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, domain, secure });
     t.after(() => {
       sessions.close();
     });
@@ -41,6 +41,15 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
         return result instanceof Response ? result : new Response();
       });
   }
+
+  test("a delayed login can't undo a logout over plain HTTP", async (t) => {
+    const send = startShop(t, undefined, false);
+    const browser = { origin: "http://shop.example", "user-agent": "Mozilla/5.0" };
+    const login = (await send("login", "", browser)).headers.getSetCookie().map((line) => line.split(";")[0]).join("; ");
+    const logout = cookieOf(await send("logout", "", browser));
+    assert.equal(await (await send("me", login)).text(), "bob undefined");
+    assert.equal(await (await send("me", `${logout}; ${login}`)).text(), "null undefined");
+  });
 
   test("a session under the old cookie name is revocable but never authenticates", async (t) => {
     for (const [domain, oldName] of [["shop.example", "__Host-session"], [undefined, "__Secure-session"]] as const) {

@@ -188,11 +188,12 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   test("a delayed login can't undo a logout action", async () => {
     await submitForm("/");
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
-    const { session_token } = await cluster.client.start({ user_id: "ada" });
+    const { session, session_token } = await cluster.client.start({ user_id: "ada" });
     await browser.post("/account", { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
+    browser.cookies.set("sid-login-time", `${Date.parse(session.started_at)}.${session.session_id}`);
     browser.cookies.set("sid", session_token);
     assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
-    for (const name of browser.cookies.keys()) if (name.startsWith("sid-logout")) browser.cookies.delete(name);
+    for (const name of browser.cookies.keys()) if (name.startsWith("sid-log")) browser.cookies.delete(name);
   });
 
   test("an unguarded action can set a flash message at logout, and redirects after a revocation", async () => {

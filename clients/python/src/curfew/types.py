@@ -71,6 +71,12 @@ class StartRequest(TypedDict):
     more than an hour old. It returns 409 `logged_out_at_provider` if the logout has already arrived."""
     idle_timeout_seconds: NotRequired[int | None]
     """The idle timeout. The policy sets the default and the maximum."""
+    inherit_data: NotRequired[bool | None]
+    """If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no
+    concurrent write is lost. That session must be an active login of the same user and application, and
+    the token must not predate a step-up. You can also send `visitor_token`, whose session takes
+    precedence. If neither session qualifies, `data` applies. While any member runs an earlier release,
+    the node returns 400."""
     replaces_token: NotRequired[str | None]
     """The session token or refresh token from the browser's previous login. That session is revoked in the
     same write and does not count toward the session limit. If the node rejects the request, that

@@ -13,6 +13,7 @@ from curfew import Client, LoginRequired, RequestRefused
 from curfew.django import DjangoSession
 from curfew.web import LoginState, Web, WebRequest, return_path
 from curfew.web.data import _repeated_login
+from curfew.web.nodes import run
 
 if TYPE_CHECKING:
     from cluster import Cluster
@@ -115,3 +116,16 @@ def test_repeated_login_copies_data_only_within_the_window(curfew: StandIn, monk
     assert [log_in(), log_in()] == [1, 1]
     monkeypatch.setattr(_repeated_login, "WINDOW_SECONDS", -1)
     assert log_in() is None
+
+
+def test_delayed_login_cannot_undo_a_logout_over_plain_http(curfew: StandIn) -> None:
+    web = Web(secure=False)
+    headers = {"origin": "http://shop.example", "user-agent": "Mozilla/5.0"}
+    login, logout = open_session(web, **headers), open_session(web, **headers)
+    login.login("ada")
+    logout.logout()
+    cookies: list[str] = []
+    for session, is_logged_in in ((login, True), (logout, False)):
+        cookies += [line.partition(";")[0] for line in session.state.finish(lambda _: None)[1]]
+        request = open_session(web, cookie="; ".join(cookies)).state.request
+        assert (run(web.enter(request, web.nodes)).identity is not None) == is_logged_in

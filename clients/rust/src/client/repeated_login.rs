@@ -30,6 +30,23 @@ impl Client {
     /// All submissions of a login have the same `mark`, or none if no data carries over.
     pub(crate) async fn start_with_data(
         &self,
+        Login(mut body): Login,
+        mark: Option<String>,
+    ) -> Result<SessionResponse, Error> {
+        if body["inherit_data"] == true {
+            match self.start_marked(Login(body.clone()), mark.clone()).await {
+                // Nodes from earlier releases reject the field.
+                Err(error) if matches!(error.code(), "unknown_field" | "invalid_field") => {}
+                result => return result,
+            }
+            body.as_object_mut()
+                .and_then(|fields| fields.remove("inherit_data"));
+        }
+        self.start_marked(Login(body), mark).await
+    }
+
+    async fn start_marked(
+        &self,
         login: Login,
         mark: Option<String>,
     ) -> Result<SessionResponse, Error> {

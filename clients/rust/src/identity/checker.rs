@@ -428,9 +428,6 @@ impl Checker {
         let jwt = Jwt::decode_unverified(response.session_jwt.as_ref()?.expose(), self.audience())?;
         jwt.is_marked
             .get_or_init(|| response.session.login_mark().is_some());
-        if let Some(started_ms) = schedule::epoch_ms(&response.session.started_at) {
-            jwt.started_ms.get_or_init(|| started_ms);
-        }
         Some(jwt)
     }
 }

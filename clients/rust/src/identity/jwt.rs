@@ -13,8 +13,6 @@ pub(crate) struct Jwt {
     due: [DueTime; 3],
     /// Whether the session has a login mark, if a node returned it with this JWT.
     pub(super) is_marked: OnceLock<bool>,
-    /// When the session started, if a node returned it with this JWT.
-    pub(crate) started_ms: OnceLock<u64>,
 }
 
 /// The JWTs that have replaced a user's expired one. The list only grows, because callers may still
@@ -29,7 +27,6 @@ impl Jwt {
             claims,
             due: Default::default(),
             is_marked: OnceLock::new(),
-            started_ms: OnceLock::new(),
         })
     }
 

@@ -187,13 +187,24 @@ impl Cluster {
     }
 
     fn initial_data(&self, body: &Value) -> Result<Option<Vec<u8>>, Error> {
-        if body["visitor_token"].is_string() && body["replaces_token"].is_string() {
+        let inherits = body["inherit_data"] == true;
+        if inherits && body["replaces_token"].is_null() {
+            return Err(Error::invalid_field("inherit_data requires replaces_token"));
+        }
+        if body["visitor_token"].is_string() && body["replaces_token"].is_string() && !inherits {
             return Err(Error::invalid_field(
                 "visitor_token cannot be combined with replaces_token",
             ));
         }
-        let previous = self.find_anonymous(body);
-        let Some(encoded) = body["data"].as_str() else {
+        let replaced = self
+            .find_active(&json!({"session_token": body["replaces_token"]}))
+            .ok()
+            .filter(|&index| inherits && self.sessions[index].fields["user_id"] == body["user_id"]);
+        let previous = self.find_anonymous(body).or(replaced);
+        let Some(encoded) = body["data"]
+            .as_str()
+            .filter(|_| !inherits || previous.is_none())
+        else {
             return Ok(previous.and_then(|index| Some(self.sessions[index].data.clone()?.0)));
         };
         let data = STANDARD

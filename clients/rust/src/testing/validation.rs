@@ -5,7 +5,7 @@ use crate::client::transport::parse_problem;
 use serde_json::{Value, json};
 
 pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
-    factors audience data replaces_token visitor_token id_token sessions_per_user_max";
+    factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max";
 pub(super) const AUTHENTICATE_FIELDS: &str =
     "session_token session_jwt extend_seconds with_data consistency touch";
 pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm";

@@ -2,6 +2,7 @@
 //! late response cannot overwrite the cookie of a login.
 
 use super::cookie::CookieKind;
+use super::merge::{LOGOUT_ATTRIBUTE, is_sealed};
 use super::newer_login::was_replaced_within;
 use super::session::{Context, DataState};
 use crate::client::Secret;
@@ -37,6 +38,27 @@ impl Context {
         else {
             return Ok(None);
         };
+        let Some(snapshot) = self.load_anonymous(token).await? else {
+            return Ok(None);
+        };
+        let recorded = snapshot
+            .session
+            .attributes
+            .get(LOGIN_ATTRIBUTE)
+            .and_then(Value::as_str);
+        if is_sealed(&snapshot)
+            || self
+                .login_token(state)
+                .is_some_and(|login| recorded != Some(&hash(login)))
+        {
+            state.leftover_token = Some(token.to_owned());
+            return Ok(None);
+        }
+        state.anonymous_token = Some(token.to_owned());
+        Ok(Some(snapshot))
+    }
+
+    pub(super) async fn load_anonymous(&self, token: &str) -> Result<Option<Snapshot>, Error> {
         let snapshot = match self.checker.client.read_data("session_token", token).await {
             Err(error) if error.requires_login() => return Ok(None),
             result => result?,
@@ -45,19 +67,6 @@ impl Context {
         if snapshot.session.user_id.is_some() || !self.checker.audience().is_none_or(has_audience) {
             return Ok(None);
         }
-        let recorded = snapshot
-            .session
-            .attributes
-            .get(LOGIN_ATTRIBUTE)
-            .and_then(Value::as_str);
-        if self
-            .login_token(state)
-            .is_some_and(|login| recorded != Some(&hash(login)))
-        {
-            state.leftover_token = Some(token.to_owned());
-            return Ok(None);
-        }
-        state.anonymous_token = Some(token.to_owned());
         Ok(Some(snapshot))
     }
 
@@ -76,7 +85,8 @@ impl Context {
 
     fn login_token(&self, state: &DataState) -> Option<&str> {
         let &(_, token) = self.cookies.find(&self.request).first()?;
-        (!state.ignores_request).then_some(token)
+        // A login that a logout has overtaken must not hide the data from after that logout.
+        (!state.ignores_request && self.late_session_id().is_none()).then_some(token)
     }
 
     /// Fails if a login, logout, or step-up may have overtaken this request. Nodes can't tell a
@@ -163,6 +173,10 @@ impl Context {
         let mut body = json!({"data": encode(entries)});
         if let Some(login) = self.login_token(state) {
             body["attributes"] = json!({LOGIN_ATTRIBUTE: hash(login)});
+        }
+        // Another site must not add data to an existing login.
+        if self.tracks_logouts() && !self.cookies.may_be_withheld(&self.request) {
+            body["attributes"][LOGOUT_ATTRIBUTE] = self.latest_logout_ms().into();
         }
         self.add_audience(&mut body);
         let response = self

@@ -188,12 +188,6 @@ impl CookiePolicy {
         token: &str,
         session: &SessionInfo,
     ) -> Result<String, Error> {
-        let seconds = |text: &str| {
-            text.parse()
-                .map(jiff::Timestamp::as_second)
-                .map_err(Error::settings)
-        };
-        let max_age = seconds(&session.expires_at)? - seconds(&session.last_seen_at)?;
         if !is_session_token(token) {
             return Err(Error::settings("the node returned no session token"));
         }
@@ -206,14 +200,7 @@ impl CookiePolicy {
             }
             CookieKind::Anonymous => name.push_str(ANONYMOUS_SUFFIX),
         }
-        let lifetime = session.attributes.get(BROWSER_COOKIE.0);
-        let is_persistent = lifetime.is_none_or(|value| value != BROWSER_COOKIE.1);
-        Ok(self.format(
-            request,
-            &name,
-            token,
-            is_persistent.then_some(max_age.max(1)),
-        ))
+        Ok(self.format(request, &name, token, max_age(session)?))
     }
 
     /// Returns a `Set-Cookie` value that lets the browser retry a rejected data write.
@@ -226,6 +213,17 @@ impl CookiePolicy {
     pub(super) fn name_with_suffix(&self, request: &Request, suffix: &str) -> String {
         let name = self.name(self.environment(request) == Environment::Development);
         format!("{name}{suffix}")
+    }
+
+    pub(super) fn allows_plain_http(&self) -> bool {
+        self.settings.secure == Some(false)
+    }
+
+    /// Whether `SameSite` may have kept the browser from sending its cookies.
+    pub(super) fn may_be_withheld(&self, request: &Request) -> bool {
+        self.is_forged(request)
+            || (self.settings.same_site_strict
+                && request.header("sec-fetch-site") == Some("cross-site"))
     }
 
     pub(super) fn issued_count(&self) -> u64 {
@@ -329,6 +327,19 @@ impl CookiePolicy {
             _ => cookie,
         }
     }
+}
+
+/// Returns `None` if the session's cookies end with the browser.
+pub(super) fn max_age(session: &SessionInfo) -> Result<Option<i64>, Error> {
+    let seconds = |text: &str| {
+        text.parse()
+            .map(jiff::Timestamp::as_second)
+            .map_err(Error::settings)
+    };
+    let max_age = seconds(&session.expires_at)? - seconds(&session.last_seen_at)?;
+    let lifetime = session.attributes.get(BROWSER_COOKIE.0);
+    let is_persistent = lifetime.is_none_or(|value| value != BROWSER_COOKIE.1);
+    Ok(is_persistent.then_some(max_age.max(1)))
 }
 
 fn find_tokens(request: &Request, has_name: impl Fn(&str) -> bool) -> Vec<(&str, &str)> {

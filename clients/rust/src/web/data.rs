@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-const CONFLICT_TIMEOUT_MS: u64 = 10_000;
+pub(super) const CONFLICT_TIMEOUT_MS: u64 = 10_000;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
@@ -135,12 +135,7 @@ impl SessionData<'_> {
             sleep(jitter(backoff)).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
-        let message = "other requests keep changing the session's data; try again";
-        Err(Error::new(
-            ErrorKind::Unavailable,
-            "session_data_conflict",
-            message,
-        ))
+        Err(conflict_error())
     }
 
     async fn find_owner(self, state: &DataState) -> Result<Owner, Error> {
@@ -162,11 +157,16 @@ impl SessionData<'_> {
 
     async fn read(self, owner: &Owner, state: &mut DataState) -> Result<Option<Snapshot>, Error> {
         match owner {
-            Owner::User(user) => user.read_data().await.map(Some),
+            Owner::User(user) => self.0.0.read_login(user, state).await.map(Some),
             Owner::Anonymous => self.0.0.read_anonymous(state).await,
             Owner::CrossSite => Ok(None),
         }
     }
+}
+
+pub(super) fn conflict_error() -> Error {
+    let message = "other requests keep changing the session's data; try again";
+    Error::new(ErrorKind::Unavailable, "session_data_conflict", message)
 }
 
 /// The parser's message is discarded, because it can quote the value.

@@ -55,6 +55,7 @@ impl Session {
         context.leave_placeholder().await;
         let mark = context.inherit_data(&mut login, current, &mut data).await?;
         let ends_anonymous = login.0.get("visitor_token").is_some();
+        let age_ms = context.checker.boot_ms().saturating_sub(context.started_ms);
         let response = context.checker.client.start_with_data(login, mark).await?;
         if ends_anonymous {
             data.anonymous_token = None;
@@ -74,7 +75,7 @@ impl Session {
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
-        context.allow_login(&user.jwt);
+        context.record_login(&response.session, age_ms)?;
         context
             .revoke_duplicates(marked, NEW_LOGIN_REASON, response.session.login_mark())
             .await?;
@@ -246,13 +247,19 @@ impl Context {
             Some(user) if body["user_id"] != user.id() || user.actor().is_some() => {
                 return Ok(None);
             }
-            Some(user) => match user.read_data().await {
+            Some(user) => match self.read_login(&user, data).await {
                 Err(error) if error.requires_login() || error.code() == "insufficient_scope" => {
                     None
                 }
-                result => Some(result?),
+                result => {
+                    // The node prefers its latest data to this copy, which a concurrent write can
+                    // outdate.
+                    if body.get("replaces_token").is_some() {
+                        body["inherit_data"] = true.into();
+                    }
+                    Some(result?)
+                }
             },
-            // The node moves the data atomically, but not while it also replaces a session.
             None if anonymous.is_some() && body.get("replaces_token").is_none() => {
                 body["visitor_token"] = json!(data.anonymous_token);
                 None

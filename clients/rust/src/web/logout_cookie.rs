@@ -1,72 +1,134 @@
-//! Stores the time of a browser's last logout, so that a delayed login response can't undo it.
+//! Stores the times of a browser's last login and logout, so that a delayed login can't undo the
+//! logout.
 
+use super::cookie::max_age;
 use super::session::Context;
-use crate::client::{new_request, transport::Access};
+use crate::client::{SessionInfo, new_request, transport::Access};
 use crate::identity::{jwt::Jwt, schedule::epoch_ms};
 use crate::{Error, Revoke, lock};
-use curfew_verifier::{Refused, timeout};
+use curfew_verifier::{Refused, SessionId, timeout};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 const SUFFIX: &str = "-logout";
+const LOGIN_SUFFIX: &str = "-login-time";
 /// The longest lifetime that browsers allow, so that no login cookie outlasts this one.
 const MAX_AGE_SECONDS: i64 = 400 * 86_400;
 /// A session that is older than this at logout has no login response in transit.
 pub(super) const WINDOW_MS: u64 = 600_000;
+/// How long a login may take from the browser to a node.
+const LOGIN_DELAY_MS: u64 = 60_000;
+const TIME_DIGITS_MAX: usize = 15;
 pub(super) const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Proxies limit the size of a response's headers.
 const DELETIONS_MAX: usize = 8;
 
 impl Context {
-    /// Sets the cookie if a browser sent the request, which must not be forged.
-    pub(super) async fn record_logout(&self) {
+    /// Whether the client gets these cookies. Browsers omit `Sec-Fetch-Dest` over plain HTTP.
+    pub(super) fn tracks_logouts(&self) -> bool {
+        let user_agent = self.request.header("user-agent").unwrap_or_default();
+        self.request.header("sec-fetch-dest").is_some()
+            || (self.cookies.allows_plain_http() && user_agent.starts_with("Mozilla/"))
+    }
+
+    /// Another site's request may lack a cookie that the browser does have.
+    fn is_same_origin(&self) -> bool {
         let request = &self.request;
-        if request.header("sec-fetch-dest").is_none() {
-            return;
+        match request.header("sec-fetch-site") {
+            Some(site) => site == "same-origin",
+            None => {
+                request.header("origin").is_some()
+                    && !request.is_safe
+                    && !self.cookies.is_forged(request)
+            }
         }
-        let cluster_ms = match self.cookies.find(request).first() {
-            Some((_, token)) => self.read_cluster_time(token).await,
-            None if request.bearer().is_some() => return,
-            // Another site's request may lack a login cookie that the browser does have.
-            None if request.header("sec-fetch-site") != Some("same-origin") => return,
+    }
+
+    /// Returns the time of the last logout that the request knows about, or 0.
+    pub(super) fn latest_logout_ms(&self) -> u64 {
+        self.logouts()
+            .map(|(_, time)| time)
+            .fold(lock(&self.state).logout_ms, u64::max)
+    }
+
+    /// The request must not be forged.
+    pub(super) async fn record_logout(&self) {
+        let (cookies, request) = (&self.cookies, &self.request);
+        let token = cookies.find(request).first().map(|&(_, token)| token);
+        let cluster_ms = match token {
+            _ if !self.tracks_logouts() => return,
+            Some(token) => self.read_cluster_time(token).await,
+            None if request.bearer().is_some() || !self.is_same_origin() => return,
             None => None,
         };
         // Fall back to the verifier's estimate, because the logout itself has succeeded.
-        let now_ms = cluster_ms.unwrap_or_else(|| self.checker.verifier.core().now_ms());
-        let changes = &mut lock(&self.state).logout_cookies;
-        for (name, _) in self.logouts().take(DELETIONS_MAX) {
-            changes.insert(name.to_owned(), None);
+        let now_ms = cluster_ms
+            .unwrap_or_else(|| self.checker.verifier.core().now_ms())
+            .max(self.latest_logout_ms() + 1);
+        lock(&self.state).logout_ms = now_ms;
+        // A response that doesn't delete the login cookie must not delete its time.
+        let login = token.and(self.login_time()).map(|(name, _)| name);
+        for name in self
+            .logouts()
+            .map(|(name, _)| name)
+            .take(DELETIONS_MAX)
+            .chain(login)
+        {
+            self.set_time_cookie(name.to_owned(), "", Some(0));
         }
         // A delayed response can't overwrite or delete a newer cookie that has its time in its name.
-        let name = self.cookies.name_with_suffix(request, SUFFIX);
-        changes.insert(format!("{name}-{now_ms}"), Some(now_ms));
+        let name = format!("{}-{now_ms}", cookies.name_with_suffix(request, SUFFIX));
+        self.set_time_cookie(name, &now_ms.to_string(), Some(MAX_AGE_SECONDS));
     }
 
-    /// Deletes only the cookies that would reject this new login, because the others may still
-    /// block an earlier one.
-    pub(super) fn allow_login(&self, jwt: &Jwt) {
-        let changes = &mut lock(&self.state).logout_cookies;
-        changes.retain(|_, time| !time.is_some_and(|time| covers(time, jwt)));
-        for (name, _) in self.logouts().filter(|&(_, time)| covers(time, jwt)) {
-            changes.insert(name.to_owned(), None);
+    /// Dates a login after every logout that its request carried. If it carried all cookies, any
+    /// other logout came later.
+    pub(super) fn record_login(
+        &self,
+        session: &SessionInfo,
+        request_age_ms: u64,
+    ) -> Result<(), Error> {
+        if !self.tracks_logouts() {
+            return Ok(());
         }
+        let logout_ms = self.latest_logout_ms();
+        let has_all_cookies = logout_ms > 0 || self.is_same_origin();
+        let delay_ms = request_age_ms + if has_all_cookies { LOGIN_DELAY_MS } else { 0 };
+        let started_ms = epoch_ms(&session.started_at).unwrap_or_default();
+        let time_ms = started_ms.saturating_sub(delay_ms).max(logout_ms + 1);
+        let name = self.cookies.name_with_suffix(&self.request, LOGIN_SUFFIX);
+        self.set_time_cookie(
+            name,
+            &format!("{time_ms}.{}", session.session_id),
+            max_age(session)?,
+        );
+        Ok(())
     }
 
-    /// Returns the `Set-Cookie` value that stores a time, or deletes the cookie if there is none.
-    pub(super) fn format_logout(&self, name: &str, time_ms: Option<u64>) -> String {
-        let (value, max_age) = time_ms.map_or((String::new(), 0), |time| {
-            (time.to_string(), MAX_AGE_SECONDS)
-        });
-        self.cookies
-            .format(&self.request, name, &value, Some(max_age))
+    fn set_time_cookie(&self, name: String, value: &str, max_age: Option<i64>) {
+        let cookie = self.cookies.format(&self.request, &name, value, max_age);
+        lock(&self.state).time_cookies.insert(name, cookie);
     }
 
-    /// Whether a logout should have ended this session.
-    pub(super) fn is_late_login(&self, jwt: &Jwt) -> bool {
+    /// Returns the session of the browser's last login, if that login was still in progress at a
+    /// logout.
+    pub(super) fn late_session_id(&self) -> Option<SessionId> {
         self.request
             .values("cookie")
-            .any(|line| line.contains(SUFFIX))
-            && self.logouts().any(|(_, time)| covers(time, jwt))
+            .find(|line| line.contains(SUFFIX))?;
+        let (time, id) = self.login_time()?.1.split_once('.')?;
+        let login_ms = parse_time(time)?;
+        self.logouts()
+            .find(|(_, time)| (login_ms..=login_ms + WINDOW_MS).contains(time))?;
+        id.parse().ok()
+    }
+
+    /// Returns the name and value of the request's login time cookie.
+    fn login_time(&self) -> Option<(&str, &str)> {
+        self.request.cookies().find(|(name, _)| {
+            name.strip_suffix(LOGIN_SUFFIX)
+                .is_some_and(|base| self.cookies.is_own_name(&self.request, base))
+        })
     }
 
     /// Returns the name and time of each logout cookie in the request.
@@ -75,7 +137,7 @@ impl Context {
             let (base, rest) = name.rsplit_once(SUFFIX)?;
             let is_ours = rest.strip_prefix('-') == Some(value)
                 && self.cookies.is_own_name(&self.request, base);
-            is_ours.then_some((name, value.parse().ok()?))
+            is_ours.then_some((name, parse_time(value)?))
         })
     }
 
@@ -106,8 +168,6 @@ impl Context {
     }
 }
 
-fn covers(logout_ms: u64, jwt: &Jwt) -> bool {
-    jwt.started_ms
-        .get()
-        .is_some_and(|&started_ms| (started_ms..=started_ms + WINDOW_MS).contains(&logout_ms))
+fn parse_time(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|_| text.len() <= TIME_DIGITS_MAX)
 }

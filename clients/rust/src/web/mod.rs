@@ -7,6 +7,7 @@ pub(crate) mod data;
 mod devices;
 mod login;
 mod logout_cookie;
+mod merge;
 mod newer_login;
 pub(crate) mod proxies;
 pub(crate) mod redirect;

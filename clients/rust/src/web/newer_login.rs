@@ -13,12 +13,14 @@ const REPLACED_MESSAGE: &str = "This request failed, and you are not logged out.
 const UNCHECKED_MESSAGE: &str = "This request failed, and you may still be logged in. Try again.";
 
 impl Context {
-    /// Returns the rejection for a browser's state-changing request if a recent login may have
+    /// Returns the rejection for a request that could be a logout if a recent login may have
     /// revoked its session.
     pub(super) async fn check_newer_login(&self) -> Option<Error> {
         let request = &self.request;
+        let is_clicked_link = request.header("sec-fetch-user").is_some()
+            && request.header("sec-fetch-site") == Some("same-origin");
         if !self.is_browser()
-            || request.is_safe
+            || (request.is_safe && !is_clicked_link)
             || request.bearer().is_some()
             || self.cookies.is_forged(request)
         {

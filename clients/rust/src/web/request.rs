@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-const HEADERS: [&str; 15] = [
+const HEADERS: [&str; 16] = [
     "host",
     "cookie",
     "authorization",
@@ -13,6 +13,7 @@ const HEADERS: [&str; 15] = [
     "sec-fetch-site",
     "sec-fetch-mode",
     "sec-fetch-dest",
+    "sec-fetch-user",
     "forwarded",
     "x-forwarded-proto",
     "x-forwarded-host",

@@ -60,15 +60,13 @@ impl Session {
             state.set_cookie.take().or(deletion),
             state.anonymous_cookie.take(),
         ];
-        if cookies.iter().any(Option::is_some) || !state.logout_cookies.is_empty() {
+        if cookies.iter().any(Option::is_some) || !state.time_cookies.is_empty() {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));
             headers.delete("cache-control");
             headers.add("cache-control", "no-store".into());
-            for cookie in cookies.into_iter().flatten() {
+            let times = std::mem::take(&mut state.time_cookies).into_values();
+            for cookie in cookies.into_iter().flatten().chain(times) {
                 headers.add("set-cookie", cookie.into());
-            }
-            for (name, time_ms) in std::mem::take(&mut state.logout_cookies) {
-                headers.add("set-cookie", context.format_logout(&name, time_ms).into());
             }
         } else if is_personal && directives.is_empty() {
             headers.add("cache-control", "private".into());

@@ -73,6 +73,7 @@ pub(super) struct DataState {
     pub(super) leftover_token: Option<String>,
     /// Whether a login or logout has superseded the credentials in the request.
     pub(super) ignores_request: bool,
+    pub(super) has_merged: bool,
 }
 
 #[derive(Default)]
@@ -85,8 +86,10 @@ pub(super) struct State {
     pub(super) has_responded: bool,
     pub(super) anonymous_cookie: Option<String>,
     pub(super) has_anonymous_data: bool,
-    /// The logout cookies to set, by name. `None` deletes one.
-    pub(super) logout_cookies: BTreeMap<String, Option<u64>>,
+    /// The `Set-Cookie` values for the login time and logout cookies, by name.
+    pub(super) time_cookies: BTreeMap<String, String>,
+    /// When this request logged out, or 0.
+    pub(super) logout_ms: u64,
     is_long_lived: bool,
 }
 
@@ -312,7 +315,7 @@ impl Context {
         let mut rejection = None;
         for (_, token) in self.cookies.find(&self.request) {
             match self.checker.check(token).await {
-                Ok(Some(jwt)) if self.is_late_login(&jwt) => {
+                Ok(Some(jwt)) if self.late_session_id() == Some(jwt.claims.session_id) => {
                     rejection = Some(Box::pin(self.reject_late_login(&jwt)).await?);
                 }
                 Ok(Some(jwt)) => return Ok(self.new_user(token, jwt, true)),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 async fn send(curfew: &Curfew, request: TestRequest) -> (u16, HeaderMap) {
     let login = async |session: Session| session.login(Login::new("ada")).await.map(|_| "");
+    let logout = async |session: Session| session.logout().await.map(|()| "");
     let write = async |session: Session| session.data().set("cart", &1).await.map(|()| "");
     let page = async |_: User| {
         HttpResponse::Ok()
@@ -18,6 +19,7 @@ async fn send(curfew: &Curfew, request: TestRequest) -> (u16, HeaderMap) {
     let app = App::new()
         .wrap(curfew.actix())
         .route("/login", web::to(login))
+        .route("/leave", web::to(logout))
         .route("/cart", web::to(write))
         .default_service(web::to(page));
     let response = call_service(&init_service(app).await, request.to_request()).await;
@@ -174,5 +176,26 @@ async fn login_blocks_writes_with_the_previous_cookie_for_a_minute() {
             fake.advance(Duration::from_secs(seconds));
             assert_eq!(send(&curfew, page("/cart")).await.0, status);
         }
+    }
+}
+
+#[actix_web::test]
+async fn delayed_login_cannot_undo_a_logout_over_plain_http() {
+    let curfew = Fake::new()
+        .curfew()
+        .with_cookies(CookieSettings::new().secure(false))
+        .unwrap();
+    let mut cookies = Vec::new();
+    for (path, status) in [("/login", 200), ("/leave", 401)] {
+        let form = TestRequest::post()
+            .uri(path)
+            .insert_header(("host", "intranet"))
+            .insert_header(("origin", "http://intranet"))
+            .insert_header(("user-agent", "Mozilla/5.0"));
+        for line in send(&curfew, form).await.1.get_all("set-cookie") {
+            cookies.extend(line.to_str().unwrap().split(';').next().map(str::to_owned));
+        }
+        let page = TestRequest::get().insert_header(("cookie", cookies.join("; ")));
+        assert_eq!(send(&curfew, page).await.0, status);
     }
 }

@@ -4,7 +4,6 @@ import { markOf } from "../data/repeated-login.js";
 const SESSIONS_MAX = 40_000;
 
 interface Expiry {
-  readonly startedAtMs: number;
   readonly expiresAtMs: number;
   readonly isUnmarked: boolean;
   /** The `Max-Age` that still has to be sent to the browser, in seconds. */
@@ -18,25 +17,20 @@ export class CookieExpiryTracker {
   /** Records the expiration time that a node reported. */
   observe(key: string, session: SessionShape): void {
     const expiresAtMs = Date.parse(session.expires_at);
-    const startedAtMs = Date.parse(session.started_at);
     const entry = this.#expiries.get(key);
     // A login sets a lifetime in whole seconds, so a fractional lifetime indicates an extension.
-    const needsUpdate = entry === undefined ? (expiresAtMs - startedAtMs) % 1000 !== 0 : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
-    this.#put(key, { startedAtMs, expiresAtMs, isUnmarked: markOf(session) === undefined, pendingMaxAge: needsUpdate && !endsWithBrowser(session) ? maxAgeOf(session) : null });
+    const needsUpdate = entry === undefined ? (expiresAtMs - Date.parse(session.started_at)) % 1000 !== 0 : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
+    this.#put(key, { expiresAtMs, isUnmarked: markOf(session) === undefined, pendingMaxAge: needsUpdate && !endsWithBrowser(session) ? maxAgeOf(session) : null });
   }
 
   /** Records that the browser's cookie matches the session's expiration time. */
   markSent(key: string, session: SessionShape): void {
-    this.#put(key, { startedAtMs: Date.parse(session.started_at), expiresAtMs: Date.parse(session.expires_at), isUnmarked: markOf(session) === undefined, pendingMaxAge: null });
+    this.#put(key, { expiresAtMs: Date.parse(session.expires_at), isUnmarked: markOf(session) === undefined, pendingMaxAge: null });
   }
 
   /** Whether the session is known to have no login mark. */
   isUnmarked(key: string): boolean {
     return this.#expiries.get(key)?.isUnmarked === true;
-  }
-
-  startedAtMs(key: string): number | undefined {
-    return this.#expiries.get(key)?.startedAtMs;
   }
 
   takePendingMaxAge(key: string): number | null {

@@ -1,6 +1,5 @@
 import type { SessionShape } from "../../client/api.js";
 import { CurfewError, LoginRequired } from "../../errors.js";
-import type { ActiveSession } from "../identity/checker.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import type { WebResponse } from "./cookie-state.js";
@@ -11,11 +10,13 @@ import { type FoundCookie, LOGOUT_SUFFIX } from "./session-cookie.js";
 const MAX_AGE_SECONDS = 400 * 86_400;
 /** A session that is older than this at logout has no login response in transit. */
 export const WINDOW_MS = 600_000;
+/** How long a login may take from the browser to a node. */
+const LOGIN_DELAY_MS = 60_000;
 const CLOCK_TIMEOUT_MS = 1000;
 /** Proxies limit the size of a response's headers. */
 const DELETIONS_MAX = 8;
 
-/** Stores the time of a browser's last logout, so that a delayed login response can't undo it. */
+/** Stores the times of a browser's last login and logout, so that a delayed login can't undo the logout. */
 export class LogoutCookie {
   changes: readonly Cookie[] = [];
   readonly #services: Services;
@@ -37,27 +38,51 @@ export class LogoutCookie {
     return this.#cookies.length > 0;
   }
 
-  /** Sets the cookie if a browser sent the request. `token` is from its login cookie, and the request must not be forged. */
-  async record(token: string | undefined): Promise<void> {
+  /** The time of the last logout that the request knows about, or 0. */
+  get latestMs(): number {
+    return Math.max(0, ...this.#cookies.map(({ token }) => Number(token)));
+  }
+
+  /** Whether the client gets these cookies. Browsers omit `Sec-Fetch-Dest` over plain HTTP. */
+  get isTracked(): boolean {
     const { header } = this.#request;
-    // Another site's request may lack a login cookie that the browser does have.
-    if (header("sec-fetch-dest") === null || (token === undefined && header("sec-fetch-site") !== "same-origin")) return;
-    for (const cookie of this.#create(await this.#clusterTimeMs(token))) this.#change(cookie);
+    return header("sec-fetch-dest") !== null || (this.#services.cookie.allowsPlainHttp && header("user-agent")?.startsWith("Mozilla/") === true);
   }
 
-  /** Deletes only the cookies that would reject this new login, because the others may still block an earlier one. */
-  allowLogin({ started_at }: SessionShape): void {
-    for (const { name } of this.#findCovering(Date.parse(started_at))) this.#change(this.#services.logoutCookie.remove(this.#request, name));
+  /** Another site's request may lack a cookie that the browser does have. */
+  get #isSameOrigin(): boolean {
+    const site = this.#request.header("sec-fetch-site");
+    return site === null ? this.#request.header("origin") !== null && !this.#services.crossSite.isForged({ ...this.#request, method: "POST" }) : site === "same-origin";
   }
 
-  /** Whether the user last authenticated before the logout. If not, `rejectLateLogin` is unnecessary. */
-  mayCover({ claims }: ActiveSession): boolean {
-    return this.#cookies.some(({ token }) => Number(claims.auth_time ?? 0) * 1000 <= Number(token));
+  /** The session of the browser's last login, if that login was still in progress at a logout. */
+  get lateSessionId(): string | undefined {
+    if (!this.isPresent) return undefined;
+    const [time, sessionId] = this.#services.loginTimeCookie.find(this.#request)[0]?.token.split(".") ?? [];
+    return this.#cookies.some(({ token }) => Number(time) <= Number(token) && Number(token) <= Number(time) + WINDOW_MS) ? sessionId : undefined;
+  }
+
+  /** Records a logout. `token` is from the request's login cookie, and the request must not be forged. */
+  async record(token: string | undefined): Promise<void> {
+    if (!this.isTracked || (token === undefined && !this.#isSameOrigin)) return;
+    for (const cookie of this.#create(Math.max(await this.#clusterTimeMs(token), this.latestMs + 1))) this.#change(cookie);
+    // A response that doesn't delete the login cookie must not delete its time.
+    if (token === undefined) return;
+    const { loginTimeCookie } = this.#services;
+    for (const { name } of loginTimeCookie.find(this.#request)) this.#change(loginTimeCookie.remove(this.#request, name));
+  }
+
+  /** Dates a login after every logout that its request carried. If it carried all cookies, any other logout came later. */
+  recordLogin(session: SessionShape, requestAgeMs: number): void {
+    if (!this.isTracked) return;
+    const delayMs = Math.floor(requestAgeMs) + (this.isPresent || this.#isSameOrigin ? LOGIN_DELAY_MS : 0);
+    const timeMs = Math.max(Date.parse(session.started_at) - delayMs, this.latestMs + 1);
+    this.#change(this.#services.loginTimeCookie.create(this.#request, `${timeMs}.${session.session_id}`, session));
   }
 
   /** Revokes a cookie's session and throws `LoginRequired` if the logout should have ended that session. */
-  async rejectLateLogin(token: string, sessionId: string, startedAtMs: number): Promise<void> {
-    if (this.#findCovering(startedAtMs).length === 0) return;
+  async rejectLateLogin(token: string, sessionId: string): Promise<void> {
+    if (sessionId !== this.lateSessionId) return;
     const { checker, client } = this.#services;
     try {
       await checker.breaker.runWrite((options) => client.revoke({ session_id: sessionId, reason: "logout" }, options));
@@ -76,10 +101,6 @@ export class LogoutCookie {
     const previous = this.#cookies.filter(({ name }) => name !== cookie.name);
     this.#found = [...this.#cookies, { name: cookie.name, token: value }];
     return [cookie, ...previous.slice(0, DELETIONS_MAX).map(({ name }) => logoutCookie.remove(this.#request, name))];
-  }
-
-  #findCovering(startedAtMs: number): FoundCookie[] {
-    return this.#cookies.filter(({ token }) => startedAtMs <= Number(token) && Number(token) <= startedAtMs + WINDOW_MS);
   }
 
   /** Falls back to the verifier's estimate, because the logout itself has succeeded. */

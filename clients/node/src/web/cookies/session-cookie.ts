@@ -33,9 +33,9 @@ export const REFRESH_SUFFIX = "-refresh";
  */
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
 export const LOGOUT_SUFFIX = "-logout";
-const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX };
+const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time" };
 
-/** Determines the name and attributes of a cookie that contains a token or the time of a logout. */
+/** Determines the name and attributes of a cookie that contains a token or the time of a login or logout. */
 export class SessionCookie {
   /** The number of session cookies that this process has issued, used to detect concurrent logins. */
   loginCount = 0;
@@ -65,7 +65,7 @@ export class SessionCookie {
     this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
     this.#suffix = SUFFIXES[kind];
-    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp }[kind];
+    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp, loginTime: isLoginTime }[kind];
   }
 
   /** Returns the request's cookies that contain well-formed tokens. */
@@ -140,6 +140,10 @@ export class SessionCookie {
     return this.#secure === true ? "production" : detectEnvironment(request);
   }
 
+  get allowsPlainHttp(): boolean {
+    return this.#secure === false;
+  }
+
   /** The name that is accepted in every environment. */
   get name(): string {
     if (this.#secure === false) return this.#plainName;
@@ -169,6 +173,10 @@ function isCanonicalToken(text: string): boolean {
 
 function isTimestamp(text: string): boolean {
   return /^\d{1,15}$/.test(text);
+}
+
+function isLoginTime(text: string): boolean {
+  return /^\d{1,15}\.[\w-]+$/.test(text);
 }
 
 /** Whether a value has the format of a refresh token. */

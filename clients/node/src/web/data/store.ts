@@ -1,6 +1,6 @@
 import { sleep } from "../../builtins.js";
 import type { SessionAnswer, StartRequest } from "../../client/api.js";
-import { CurfewError, LoginRequired, Unavailable } from "../../errors.js";
+import { CurfewError, LoginRequired } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { Credential } from "../identity/checker.js";
@@ -9,8 +9,9 @@ import { leavePlaceholder, requireNoPendingLogin } from "../identity/newer-login
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
+import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, sessionEndedError, throwSaveError } from "./errors.js";
+import { isSealed, LOGOUT_ATTRIBUTE, mergeAnonymous } from "./merge.js";
 
-const CONFLICT_TIMEOUT_MS = 10_000;
 const BACKOFF_MS = { min: 5, max: 250 };
 const PROMPT_NAVIGATION_MS = 500;
 /** The attribute that records which login cookie the browser had when an anonymous session started. */
@@ -24,10 +25,10 @@ interface Change {
 
 /** What a login takes from the browser's previous session. */
 interface CarryOver {
-  /** The credential that identifies this browser's submissions of the login. */
-  readonly source: string;
+  /** The credential that identifies this browser's submissions of the login, unless there is no data. */
+  readonly source: string | undefined;
   /** Empty if the session has ended, possibly because of an earlier submission. */
-  readonly fields: Pick<StartRequest, "data" | "visitor_token">;
+  readonly fields: Pick<StartRequest, "data" | "visitor_token" | "inherit_data">;
 }
 
 /** Reads and writes one request's session data, which belongs to its login or otherwise to its anonymous session. */
@@ -43,6 +44,7 @@ export class DataStore {
   #cache: { readonly credential: string | undefined; readonly entries: Entries } | null = null;
   /** The anonymous token that a node has accepted during this request. */
   #activeToken: string | null = null;
+  #hasMerged = false;
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(services: Services, request: WebRequest, cookies: CookieState, rejection: CurfewError | null, currentLogin: () => Credential | null) {
@@ -51,7 +53,8 @@ export class DataStore {
     this.#cookies = cookies;
     this.#request = request;
     this.#rejection = rejection;
-    this.#loginToken = cookies.found[0]?.token;
+    // A login that a logout has overtaken must not hide the data from after that logout.
+    this.#loginToken = rejection !== null && cookies.logout.lateSessionId !== undefined ? undefined : cookies.found[0]?.token;
     this.#currentLogin = currentLogin;
     this.#isCrossSite = crossSite.isForged(request) ? !crossSite.isExempt(request) : crossSite.violatesLax(request);
   }
@@ -88,7 +91,7 @@ export class DataStore {
         }
         await sleep(Math.random() * Math.min(BACKOFF_MS.min * 2 ** attempt, BACKOFF_MS.max));
       }
-      throw new Unavailable("other requests keep changing the session's data; try again", { code: "session_data_conflict", status: 503, retryAfter: 1 });
+      throw conflictError();
     });
   }
 
@@ -105,7 +108,6 @@ export class DataStore {
       const mayHaveData = token !== undefined || login !== null || this.#rejection?.code === "session_revoked";
       const source = token ?? this.#loginToken ?? this.#request.header("authorization") ?? login?.value;
       if (!mayHaveData || source === undefined) return null;
-      // Nodes don't accept `visitor_token` together with `replaces_token`.
       const canMove = login === null && token !== undefined && !replacesSession;
       if (canMove && this.#loginToken === undefined) return { source, fields: { visitor_token: token } };
       const stored = await this.#fetch(login).catch((error: unknown) => {
@@ -115,7 +117,9 @@ export class DataStore {
       });
       if (canMove && stored !== null) return { source, fields: { visitor_token: token } };
       if (stored === null) return { source, fields: {} };
-      return stored.data == null ? null : { source, fields: { data: stored.data } };
+      // The node prefers its latest data to this copy, which a concurrent write can outdate.
+      const fields = { inherit_data: true, ...(login === null && token !== undefined && { visitor_token: token }) };
+      return stored.data == null ? { source: undefined, fields } : { source, fields: { ...fields, data: stored.data } };
     });
   }
 
@@ -144,6 +148,26 @@ export class DataStore {
 
   /** Returns the session with its data, or `null` if there is no active session. */
   async #fetch(login: Credential | null): Promise<SessionAnswer | null> {
+    if (login !== null) {
+      await this.#merge(login);
+      return this.#load(login);
+    }
+    const stored = await this.#load(null);
+    if (stored === null || isSealed(stored)) return null;
+    // A session from before the browser's latest login may contain that user's data.
+    if (this.#loginToken !== undefined && stored.session.attributes[LOGIN_ATTRIBUTE] !== cacheKey(this.#loginToken)) return null;
+    this.#activeToken = this.#anonymousToken ?? null;
+    return stored;
+  }
+
+  /** Moves the data that the browser stored while its login was in progress. */
+  async #merge(login: Credential): Promise<void> {
+    if (this.#hasMerged || this.#anonymousToken === undefined || login.value !== this.#loginToken) return;
+    await mergeAnonymous(this.#services.client, this.#cookies.logout.latestMs, () => this.#load(null), () => this.#load(login));
+    this.#hasMerged = true;
+  }
+
+  async #load(login: Credential | null): Promise<SessionAnswer | null> {
     const { checker, client, loginDefaults } = this.#services;
     const value = login?.value ?? this.#anonymousToken;
     if (value === undefined) return null;
@@ -151,12 +175,8 @@ export class DataStore {
       const credential = login?.kind === "jwt" ? { session_jwt: value } : { session_token: value };
       const stored = await checker.breaker.run((options) => client.authenticate({ ...credential, with_data: true }, options));
       if (login !== null) return stored;
-      const { user_id, audience, attributes } = stored.session;
-      if (user_id !== null || !audience.includes(loginDefaults.audience?.[0] ?? "curfew")) return null;
-      // A session from before the browser's latest login may contain that user's data.
-      if (this.#loginToken !== undefined && attributes[LOGIN_ATTRIBUTE] !== cacheKey(this.#loginToken)) return null;
-      this.#activeToken = value;
-      return stored;
+      const { user_id, audience } = stored.session;
+      return user_id === null && audience.includes(loginDefaults.audience?.[0] ?? "curfew") ? stored : null;
     } catch (error) {
       if (login === null ? error instanceof LoginRequired : hasCode(error, "session_revoked", "session_expired")) return null;
       throw error;
@@ -205,7 +225,12 @@ export class DataStore {
     const revokedToken = this.#rejection?.code === "session_revoked" ? this.#loginToken : undefined;
     await requireNoPendingLogin(this.#services, this.#request, revokedToken, this.#anonymousToken);
     this.#requireCurrentCookies();
-    const attributes = this.#loginToken === undefined ? {} : { [LOGIN_ATTRIBUTE]: cacheKey(this.#loginToken) };
+    const { logout } = this.#cookies;
+    const attributes = {
+      ...(this.#loginToken !== undefined && { [LOGIN_ATTRIBUTE]: cacheKey(this.#loginToken) }),
+      // Another site must not add data to an existing login.
+      ...(logout.isTracked && !this.#services.crossSite.isForged(this.#request) && { [LOGOUT_ATTRIBUTE]: logout.latestMs }),
+    };
     const request = { ...loginDefaults, attributes, data: Buffer.from(JSON.stringify(data)).toString("base64") };
     const { session, session_token } = await checker.breaker.runWrite((options) => client.start(request, options));
     checker.checkAudience(session.audience);
@@ -213,18 +238,4 @@ export class DataStore {
     this.#cookies.warnIfLate();
     this.#cookies.anonymous.set(session_token, session);
   }
-}
-
-function hasCode(error: unknown, ...codes: string[]): boolean {
-  return error instanceof CurfewError && codes.includes(error.code);
-}
-
-function sessionEndedError(): LoginRequired {
-  return new LoginRequired("the session token is no longer valid, so the data was not saved", { code: "session_revoked", status: 401 });
-}
-
-/** Nodes report oversized data differently for new and existing sessions. */
-function throwSaveError(error: unknown): never {
-  if (!(error instanceof CurfewError && (error.code === "body_too_large" || error.message.includes("session_data_max_bytes")))) throw error;
-  throw new CurfewError("the session's data is too large; store less, or raise session_data_max_bytes", { code: "session_data_too_large", status: 500, cause: error });
 }

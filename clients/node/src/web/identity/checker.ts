@@ -192,11 +192,6 @@ export class SessionChecker {
     return readJwt(response.session_jwt);
   }
 
-  /** Returns when a token's session started, which is usually known from the last check. */
-  async startedAtMs(token: string): Promise<number> {
-    return this.cookieExpiries.startedAtMs(cacheKey(token)) ?? Date.parse((await this.#authenticate({ session_token: token }, "request")).session.started_at);
-  }
-
   /** Fetches a new JWT with a quorum read after the session has changed. */
   async reload(token: string): Promise<ActiveSession> {
     return this.cacheJwt(token, await this.#authenticate({ session_token: token, consistency: "strict" }, "request"));

@@ -84,7 +84,7 @@ async function check(checker: SessionChecker, credential: Credential | null, isC
   try {
     const session = await checker.check(credential);
     if (session === null) return ANONYMOUS;
-    if (logout?.mayCover(session) === true) await logout.rejectLateLogin(credential.value, session.sessionId, await checker.startedAtMs(credential.value));
+    if (logout?.isPresent === true) await logout.rejectLateLogin(credential.value, session.sessionId);
     return { login: { credential, session }, rejection: null, presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }] };
   } catch (error) {
     if (!(error instanceof LoginRequired)) throw error;

@@ -20,9 +20,10 @@ interface Explanation {
   readonly clock?: { readonly now: string };
 }
 
-/** Returns the rejection for a browser's state-changing request if a recent login may have revoked its session. */
+/** Returns the rejection for a request that could be a logout if a recent login may have revoked its session. */
 export async function checkNewerLogin(services: Services, request: WebRequest, cookies: readonly FoundCookie[]): Promise<LoginRequired | null> {
-  if (["GET", "HEAD", "OPTIONS"].includes(request.method) || !isBrowser(request)) return null;
+  const isClickedLink = request.header("sec-fetch-user") !== null && request.header("sec-fetch-site") === "same-origin";
+  if ((["GET", "HEAD", "OPTIONS"].includes(request.method) && !isClickedLink) || !isBrowser(request)) return null;
   for (const { token } of cookies) {
     try {
       if (wasReplacedWithin(await explain(services, token, { timeoutMs: TIMEOUT_MS }), WINDOW_MS)) return warning(REPLACED_MESSAGE);

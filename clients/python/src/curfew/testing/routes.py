@@ -92,7 +92,9 @@ class Routes:
             raise _problem(400, "invalid_field", "user_id must be a string")
         if members.get("rotation") and ("user_id" not in members or members.keys() & {"actor", "session_token"}):
             raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
-        if "visitor_token" in members and ("user_id" not in members or "replaces_token" in members):
+        if (inherits := members.get("inherit_data")) and "replaces_token" not in members:
+            raise _problem(400, "invalid_field", "inherit_data requires replaces_token")
+        if "visitor_token" in members and ("user_id" not in members or ("replaces_token" in members and not inherits)):
             raise _problem(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token")
         limit = members.get("sessions_per_user_max")
         if limit is not None and (
@@ -125,7 +127,11 @@ class Routes:
                 "session_id": staff["session_id"],
                 "reason": actor["reason"],
             }
+        inherited = None
         if previous := self.store.find({"session_token": members.get("replaces_token")}):
+            is_same_user = previous.session["user_id"] == session["user_id"] and "actor" not in previous.session
+            if inherits and previous.is_active and is_same_user:
+                inherited = previous.data, previous.data_version
             self.store.end([previous], REPLACED)
         elif "replaces_token" in members:
             self.store.end(self.store.find_by_replaced_token(members["replaces_token"]), REPLACED)
@@ -133,8 +139,10 @@ class Routes:
         anonymous = self.store.find({"session_token": members.get("visitor_token")})
         if anonymous and anonymous.is_active and anonymous.session["user_id"] is None:
             del self.store.records[anonymous.session["session_id"]]
-            record.data, record.data_version = anonymous.data, anonymous.data_version
-        if "data" in members:
+            inherited = anonymous.data, anonymous.data_version
+        if inherited and (inherits or "data" not in members):
+            record.data, record.data_version = inherited
+        elif "data" in members:
             record.data, record.data_version = data, 1
         record.issue_token(members.get("session_token"))
         record.touch()

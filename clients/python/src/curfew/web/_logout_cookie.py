@@ -1,4 +1,4 @@
-"""Stores the time of a browser's last logout, so that a delayed login response can't undo it."""
+"""Stores the times of a browser's last login and logout, so that a delayed login can't undo the logout."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import re
 from typing import TYPE_CHECKING
 
 from ..errors import CurfewError
-from ..verified import peek_claims
-from .cookie_ends import epoch_ms
+from .cookie import LOGOUT_SUFFIX
+from .cookie_ends import cookie_max_age, epoch_ms
 from .identity import TokenRefused
 from .memory import Refusal, key_of
 
@@ -25,37 +25,72 @@ MAX_AGE_SECONDS = 400 * 86400
 """The longest lifetime that browsers allow, so that no login cookie outlasts this one."""
 WINDOW_MS = 600_000
 """A session that is older than this at logout has no login response in transit."""
+LOGIN_DELAY_MS = 60_000
+"""How long a login may take from the browser to a node."""
 DELETIONS_MAX = 8
 """Proxies limit the size of a response's headers."""
 _TIMESTAMP = re.compile(r"[0-9]{1,15}")
+_LOGIN_TIME = re.compile(r"([0-9]{1,15})\.([\w-]+)")
 
 
 @functools.lru_cache
-def _derive_cookie(session_cookie: SessionCookie) -> SessionCookie:
-    return dataclasses.replace(session_cookie, is_logout=True)
+def _derive_cookie(session_cookie: SessionCookie, suffix: str) -> SessionCookie:
+    return dataclasses.replace(session_cookie, time_suffix=suffix)
 
 
 class LogoutCookie:
     """Reads a request's logout cookie, and records changes in its login state."""
 
     def __init__(self, session_cookie: SessionCookie, identifier: Identifier, state: LoginState, nodes: Nodes) -> None:
-        self._cookie = _derive_cookie(session_cookie)
+        self._cookie = _derive_cookie(session_cookie, LOGOUT_SUFFIX)
+        self._login_cookie = _derive_cookie(session_cookie, "-login-time")
         self._identifier = identifier
         self._state = state
         self._nodes = nodes
         self._times: dict[str, int] = {}
         """Maps each cookie's name to its logout time, including cookies that this response sets."""
+        self._logins: dict[str, tuple[int, str]] = {}
+        """Maps each login time cookie's name to its time and session ID."""
         base_names = self._cookie.accepted_names(state.request)
         for pair in ";".join([state.request.header("cookie") or "", *state.logout_cookies.values()]).split(";"):
             name, _, value = pair.strip().partition("=")
             if _TIMESTAMP.fullmatch(value) and any(name == f"{base}-{value}" for base in base_names):
                 self._times[name] = int(value)
+            elif (match := _LOGIN_TIME.fullmatch(value)) and name in self._login_cookie.accepted_names(state.request):
+                self._logins[name] = (int(match[1]), match[2])
+
+    @property
+    def latest_ms(self) -> int:
+        """The time of the last logout that the request knows about, or 0."""
+        return max(self._times.values(), default=0)
+
+    @property
+    def is_tracked(self) -> bool:
+        """Whether the client gets these cookies. Browsers omit ``Sec-Fetch-Dest`` over plain HTTP."""
+        header = self._state.request.header
+        is_plain_browser = self._cookie.secure is False and (header("user-agent") or "").startswith("Mozilla/")
+        return is_plain_browser or bool(header("sec-fetch-dest"))
+
+    @property
+    def late_session_ids(self) -> list[str]:
+        """The sessions whose logins were still in progress at a logout."""
+        return [
+            session_id
+            for login_ms, session_id in self._logins.values()
+            if any(0 <= logout_ms - login_ms <= WINDOW_MS for logout_ms in self._times.values())
+        ]
+
+    @property
+    def _is_same_origin(self) -> bool:
+        """Another site's request may lack a cookie that the browser does have."""
+        request = self._state.request
+        if (site := request.header("sec-fetch-site")) is not None:
+            return site == "same-origin"
+        return bool(request.header("origin")) and not request.is_cross_site(self._cookie.trusted_origins)
 
     async def record(self, token: str | None, estimated_now: float) -> None:
-        """Sets the cookie if a browser sent the request, which must not be forged. ``token`` is its login cookie."""
-        request = self._state.request
-        # Another site's request may lack a login cookie that the browser does have.
-        if not request.header("sec-fetch-dest") or (not token and request.header("sec-fetch-site") != "same-origin"):
+        """Records a logout. ``token`` is from the request's login cookie, and the request must not be forged."""
+        if not self.is_tracked or not (token or self._is_same_origin):
             return
         now_ms = int(estimated_now * 1000)
         if token is not None:
@@ -64,20 +99,25 @@ class LogoutCookie:
                 path = "/v1/sessions/explain?consistency=strict"
                 explanation = await self._nodes.client.request("POST", path, {"session_token": token})
                 now_ms = epoch_ms(explanation["clock"]["now"])
-        self._set(now_ms)
+        self._set(max(now_ms, self.latest_ms + 1))
+        # A response that doesn't delete the login cookie must not delete its time.
+        for name in self._logins if token else ():
+            self._state.logout_cookies[name] = self._login_cookie.delete(self._state.request, name)
 
-    def allow_login(self, session: Session) -> None:
-        """Deletes only the cookies that would reject this login, because the others may still block an earlier one."""
-        self._delete(self._find_covering(epoch_ms(session["started_at"])))
+    def record_login(self, session: Session, request_age_seconds: float) -> None:
+        """Dates a login after every logout that its request carried. If it carried all cookies, others came later."""
+        if not self.is_tracked:
+            return
+        delay_ms = int(request_age_seconds * 1000) + (LOGIN_DELAY_MS if self._times or self._is_same_origin else 0)
+        value = f"{max(epoch_ms(session['started_at']) - delay_ms, self.latest_ms + 1)}.{session['session_id']}"
+        header = self._login_cookie.set(self._state.request, value, cookie_max_age(session))
+        self._state.logout_cookies[header.partition("=")[0]] = header
 
-    async def reject_late_login(self, token: str, identity: Identity, session: Session | None = None) -> None:
+    async def reject_late_login(self, token: str, identity: Identity) -> None:
         """Revokes a cookie's session and raises ``TokenRefused`` if the logout should have ended that session."""
-        if all(peek_claims(identity.session).get("auth_time", 0) * 1000 > time_ms for time_ms in self._times.values()):
+        if identity.session.session_id not in self.late_session_ids:
             return
         identifier, nodes = self._identifier, self._nodes
-        started_ms = epoch_ms(session["started_at"]) if session else await identifier.started_ms(nodes, token)
-        if not self._find_covering(started_ms):
-            return
         session_id = self._state.late_session_id = identity.session.session_id
         try:
             async with identifier.breaker.guard_write(nodes.sleep):
@@ -101,6 +141,3 @@ class LogoutCookie:
         for name in names:
             base = name.removesuffix(f"-{self._times[name]}")
             self._state.logout_cookies[name] = self._cookie.delete(self._state.request, base).replace(base, name, 1)
-
-    def _find_covering(self, started_ms: int) -> list[str]:
-        return [name for name, time_ms in self._times.items() if 0 <= time_ms - started_ms <= WINDOW_MS]

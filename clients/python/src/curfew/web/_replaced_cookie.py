@@ -56,7 +56,11 @@ class ReplacedCookies:
 
 
 async def check_newer_login(state: LoginState, identifier: Identifier, nodes: Nodes) -> None:
-    """Updates the rejection of a browser's state-changing request if a recent login may have revoked its session."""
+    """Updates the rejection of a request that could be a logout if a recent login may have revoked its session."""
+    request = state.request
+    is_clicked_link = request.header("sec-fetch-user") and request.header("sec-fetch-site") == "same-origin"
+    if request.is_safe and not is_clicked_link:
+        return
     if not is_browser(state) or state.refused is None or state.refused.code != "session_revoked":
         return
     for token in state.tokens:

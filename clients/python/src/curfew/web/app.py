@@ -206,7 +206,7 @@ class Web(WebSettings):
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer
             await self._authenticate_bearer(state, bearer, nodes)
-        elif state.refused is not None and not (request.is_safe or self._is_forgeable(request)):
+        elif state.refused is not None and not self._is_forgeable(request):
             await check_newer_login(state, identifier, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)

@@ -19,7 +19,6 @@ class _Expiry(NamedTuple):
     pending_max_age: int | None
     """The ``Max-Age`` that has not been sent to the browser yet."""
     is_unmarked: bool
-    started_ms: int
 
 
 class CookieEnds:
@@ -40,9 +39,7 @@ class CookieEnds:
             else:
                 needs_update = entry.pending_max_age is not None or expires_at > entry.expires_at
             max_age = cookie_max_age(session) if needs_update and not is_sent else None
-            self._expiries[key] = _Expiry(
-                expires_at, max_age, mark_of(session) is None, epoch_ms(session["started_at"])
-            )
+            self._expiries[key] = _Expiry(expires_at, max_age, mark_of(session) is None)
             if len(self._expiries) > SESSIONS_MAX:
                 self._expiries.popitem(last=False)
 
@@ -50,11 +47,6 @@ class CookieEnds:
         """Whether the session is known to have no login mark."""
         with self._lock:
             return key in self._expiries and self._expiries[key].is_unmarked
-
-    def started_ms(self, key: bytes) -> int | None:
-        """Returns when the session started, if that is known."""
-        with self._lock:
-            return self._expiries[key].started_ms if key in self._expiries else None
 
     def take_due(self, key: bytes) -> int | None:
         """Returns the new ``Max-Age`` of a cookie, once."""

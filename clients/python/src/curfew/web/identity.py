@@ -19,7 +19,7 @@ from ..verified import VerifiedSession, peek_claims
 from ._background import BackgroundCalls
 from ._outage_fallback import OutageFallback
 from ._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS, Schedule, is_usable, next_touch, renewal_time
-from .cookie_ends import CookieEnds, epoch_ms
+from .cookie_ends import CookieEnds
 from .memory import Held, JwtMemory, Refusal, key_of
 from .nodes import run
 
@@ -225,17 +225,6 @@ class Identifier:
             return identity.jwt
         cached = self.memory.find(key_of(identity.token))
         return cached.jwt if cached and cached.jwt else identity.jwt
-
-    async def started_ms(self, nodes: Nodes, token: str) -> int:
-        """Returns when a token's session started, which is usually known from the last check."""
-        if (known := self.cookie_ends.started_ms(key_of(token))) is not None:
-            return known
-        try:
-            session = (await self._authenticate(nodes, touch=True, session_token=token))["session"]
-        except LoginRequired as error:
-            raise TokenRefused(Refusal(error.code, is_over=False)) from None
-        self.cookie_ends.note(key_of(token), session)
-        return epoch_ms(session["started_at"])
 
     async def confirm(self, nodes: Nodes, identity: Identity) -> None:
         """Checks a token with a quorum before a write by ID, because the cache may hold a replaced token."""

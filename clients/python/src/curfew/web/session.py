@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import functools
 import re
+import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
 from .. import _calls
@@ -122,6 +123,7 @@ class AsyncSession(Visitor):
         if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
             carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)
             fields |= carried
+        age_seconds = time.monotonic() - self.state.arrived_at
         start = functools.partial(self._start, user_id, previous_token)
         async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
             response = await start_with_data(self._nodes, user_id, fields, mark, start)
@@ -132,7 +134,8 @@ class AsyncSession(Visitor):
                 self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_over=False))
             self._refresh_tokens.clear()
         await self._revoke_retired_tokens(REPLACED)
-        await self._data_store.end_anonymous_session(REPLACED, fields.get("visitor_token"))
+        consumed_token = None if "inherit_data" in fields else fields.get("visitor_token")
+        await self._data_store.end_anonymous_session(REPLACED, consumed_token)
         if "refresh_token" in response:
             if self.state.tokens:
                 self.web.delete_cookie(self.state)
@@ -144,7 +147,7 @@ class AsyncSession(Visitor):
             self.state.end = None
             self._set_cookie(response)
         if options.get("rotation") != "body":
-            self._logout_cookie.allow_login(response["session"])
+            self._logout_cookie.record_login(response["session"], age_seconds)
         await revoke_duplicates(self._nodes, marked, REPLACED, mark_of(response["session"]))
 
     def _possibly_marked(self, *credentials: str | None) -> list[str]:
@@ -187,11 +190,15 @@ class AsyncSession(Visitor):
     ) -> SessionAnswer:
         """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
         client = self._nodes.client
-        if previous_token is not None:
+        attempts = [fields]
+        if "inherit_data" in fields:  # Without it, the session starts with the copy in `data`.
+            fields = {name: value for name, value in fields.items() if name not in ("inherit_data", "visitor_token")}
+            attempts.append(fields)
+        for attempt in attempts if previous_token is not None else ():
             try:
-                return await client.start(user_id, **{**fields, "replaces_token": previous_token})
+                return await client.start(user_id, **{**attempt, "replaces_token": previous_token})
             except RequestRefused as error:
-                if error.status != 400:  # Older nodes reject `replaces_token` with 400.
+                if error.status != 400:  # Older nodes reject `inherit_data` or `replaces_token` with 400.
                     raise
         try:
             response: SessionAnswer = await self._nodes.send(_calls.start(user_id, fields, idempotency_key))
@@ -226,7 +233,7 @@ class AsyncSession(Visitor):
         for token, name in self._refresh_tokens.found.items():
             try:
                 identity, response = await self.web.identifier.refresh(self._nodes, token)
-                await self._logout_cookie.reject_late_login(token, identity, response["session"])
+                await self._logout_cookie.reject_late_login(token, identity)
             except LoginRequired as error:
                 rejection = error
                 continue

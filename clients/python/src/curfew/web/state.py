@@ -41,6 +41,7 @@ class DataState:
     cookie_name: str | None
     was_active: bool = False
     """Whether a node has accepted the anonymous token during this request."""
+    has_merged: bool = False
     login_token: str | None = None
     """The token in the request's login cookie, until this request logs in or out."""
     set_cookie: str | None = None
@@ -104,7 +105,7 @@ class LoginState:
     data: DataState | None = None
     """Created on first use, because most requests don't need it."""
     logout_cookies: dict[str, str] = field(default_factory=dict)
-    """The ``Set-Cookie`` headers for the logout cookies, by cookie name."""
+    """The ``Set-Cookie`` headers for the login time and logout cookies, by cookie name."""
     late_session_id: str | None = None
     """The session that was rejected because its cookie arrived after a logout."""
 

@@ -12,15 +12,18 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from ... import _calls as calls
-from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
+from ...errors import CurfewError, LoginRequired, RequestRefused
+from .._logout_cookie import LogoutCookie
 from .._replaced_cookie import CookieReplaced, explain, is_browser, was_replaced_within
 from ..app import cross_site_error
 from ..cookie_ends import max_age_of
 from ..state import DataState
 from ._entries import decode_entries, encode_value
+from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
+from ._merge import LOGOUT_ATTRIBUTE, is_sealed, merge_anonymous
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import AsyncIterator, Callable
 
     from ...types import SessionAnswer
     from ..app import Web
@@ -28,7 +31,6 @@ if TYPE_CHECKING:
     from ..nodes import Nodes
     from ..state import LoginState
 
-CONFLICT_TIMEOUT_SECONDS = 10.0
 BACKOFF_MIN_SECONDS = 0.005
 BACKOFF_MAX_SECONDS = 0.25
 PROMPT_NAVIGATION_SECONDS = 0.5
@@ -51,7 +53,9 @@ class DataStore:
         self._is_cross_site = web.is_forged(state.request) or web.cookie.is_beyond_lax(state.request)
         if state.data is None:
             state.data = DataState(*next(iter(self._cookie.found(state.request).items()), (None, None)))
-            state.data.login_token = next(iter(state.tokens), None)
+            # A login that a logout has overtaken must not hide the data from after that logout.
+            if state.refused is None or not self._logout_cookie.late_session_ids:
+                state.data.login_token = next(iter(state.tokens), None)
         self._data = state.data
 
     @property
@@ -81,16 +85,16 @@ class DataStore:
                 after = change(before)
                 if after is not None:
                     entries[key] = after
-                with _report_oversized_data():
+                with report_oversized_data():
                     is_saved = after == before or await self._save(identity, stored, entries)
                 if is_saved:
                     self._data.cache = (self._owner(identity), entries)
                     return before, after
                 await self._nodes.sleep(random.uniform(0, backoff))
                 backoff = min(backoff * 2, BACKOFF_MAX_SECONDS)
-        raise _conflict_error()
+        raise conflict_error()
 
-    async def carry_over(self, user_id: str, *, replaces_session: bool) -> tuple[dict[str, str], str | None]:
+    async def carry_over(self, user_id: str, *, replaces_session: bool) -> tuple[dict[str, Any], str | None]:
         """Returns the login fields that pass the current data on to the new session, and the login's mark."""
         identity = self.state.identity
         async with self._exclusive():
@@ -99,7 +103,6 @@ class DataStore:
                 return {}, None
             source = self._anonymous_token or self._data.login_token or self.state.request.header("authorization")
             mark = _hash(f"{source};{user_id}") if source else None
-            # Nodes don't accept `visitor_token` together with `replaces_token`.
             if identity is None and self._anonymous_token is not None and not replaces_session:
                 return {"visitor_token": self._anonymous_token}, mark
             try:
@@ -111,7 +114,9 @@ class DataStore:
                 raise
         if stored is None:  # An earlier submission of this login may have ended the session.
             return {}, mark
-        return ({"data": stored["data"]}, mark) if stored.get("data") else ({}, None)
+        # The node prefers its latest data to this copy, which a concurrent write can outdate.
+        fields = {"inherit_data": True, **({} if identity else {"visitor_token": self._anonymous_token})}
+        return ({**fields, "data": stored["data"]}, mark) if stored.get("data") else (fields, None)
 
     async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
         """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""
@@ -124,6 +129,10 @@ class DataStore:
             self._data.anonymous_token = None
             self._data.was_active = False
             self._data.set_cookie = self._cookie.delete(self.state.request, self._data.cookie_name)
+
+    @property
+    def _logout_cookie(self) -> LogoutCookie:
+        return LogoutCookie(self._web.cookie, self._web.identifier, self.state, self._nodes)
 
     @property
     def _anonymous_token(self) -> str | None:
@@ -151,7 +160,7 @@ class DataStore:
         deadline = time.monotonic() + CONFLICT_TIMEOUT_SECONDS
         while not self._data.lock.acquire(blocking=False):
             if time.monotonic() >= deadline:
-                raise _conflict_error()
+                raise conflict_error()
             await self._nodes.sleep(BACKOFF_MIN_SECONDS)
         try:
             yield
@@ -160,6 +169,27 @@ class DataStore:
 
     async def _fetch(self, identity: Identity | None) -> SessionAnswer | None:
         """Returns the session with its data, or ``None`` if there is no active session."""
+        if identity is not None:
+            await self._merge(identity)
+            return await self._load(identity)
+        stored = await self._load(None)
+        if stored is None or is_sealed(stored):
+            return None
+        # A session from before the browser's latest login may contain that user's data.
+        login_token = self._data.login_token
+        if login_token and stored["session"]["attributes"].get(LOGIN_ATTRIBUTE) != _hash(login_token):
+            return None
+        self._data.was_active = True
+        return stored
+
+    async def _merge(self, identity: Identity) -> None:
+        """Moves the data that the browser stored while its login was in progress."""
+        if self._anonymous_token is not None and self.state.by_cookie and not self._data.has_merged:
+            logout_ms = self._logout_cookie.latest_ms
+            await merge_anonymous(self._nodes, logout_ms, lambda: self._load(None), lambda: self._load(identity))
+            self._data.has_merged = True
+
+    async def _load(self, identity: Identity | None) -> SessionAnswer | None:
         credential: dict[str, Any]
         if identity is not None:
             credential = {"session_token": identity.token} if identity.token else {"session_jwt": identity.jwt}
@@ -174,22 +204,15 @@ class DataStore:
             if identity is None or error.code in ("session_revoked", "session_expired"):
                 return None
             raise
-        if identity is None:
-            if stored["session"]["user_id"] is not None or self._web.audience not in stored["session"]["audience"]:
-                return None
-            # A session from before the browser's latest login may contain that user's data.
-            login_token = self._data.login_token
-            if login_token and stored["session"]["attributes"].get(LOGIN_ATTRIBUTE) != _hash(login_token):
-                return None
-            self._data.was_active = True
-        return stored
+        is_anonymous = stored["session"]["user_id"] is None and self._web.audience in stored["session"]["audience"]
+        return stored if identity is not None or is_anonymous else None
 
     async def _save(self, identity: Identity | None, stored: SessionAnswer | None, entries: dict[str, str]) -> bool:
         """Returns ``False`` if the data has changed since it was read."""
         if stored is None:
             # A new session would hand what this request has read to the browser's next user.
             if identity is not None or self._data.was_active:
-                raise _session_ended_error()
+                raise session_ended_error()
             await self._start_anonymous_session(entries)
             return True
         try:
@@ -198,7 +221,7 @@ class DataStore:
             if error.code == "version_mismatch":
                 return False
             if error.code in ("session_ended", "session_not_found"):
-                raise _session_ended_error() from None
+                raise session_ended_error() from None
             raise
         return True
 
@@ -249,7 +272,7 @@ class DataStore:
         if marker not in (request.header("cookie") or ""):
             # Use a separate cookie, so that a late response replaces no token.
             data.set_cookie = self._cookie.set(request, marker, RETRY_MAX_AGE_SECONDS).replace("=", "-retry=", 1)
-            raise _session_ended_error()
+            raise session_ended_error()
 
     async def _start_anonymous_session(self, entries: dict[str, str]) -> None:
         request = self.state.request
@@ -261,9 +284,13 @@ class DataStore:
         if is_browser(self.state) and await self._has_pending_login():
             raise CookieReplaced(UNSAVED_MESSAGE, code="session_revoked", status=401)
         self._require_current_cookies()
+        attributes: dict[str, Any] = {LOGIN_ATTRIBUTE: _hash(self._data.login_token)} if self._data.login_token else {}
+        # Another site must not add data to an existing login.
+        if (logout := self._logout_cookie).is_tracked and not self._web.is_forged(request, is_login=False):
+            attributes[LOGOUT_ATTRIBUTE] = logout.latest_ms
         fields = {
             "audience": [self._web.audience],
-            "attributes": {LOGIN_ATTRIBUTE: _hash(self._data.login_token)} if self._data.login_token else {},
+            "attributes": attributes,
             "data": base64.b64encode(encode_value(entries).encode()).decode(),
         }
         async with self._web.identifier.breaker.guard_write(self._nodes.sleep):
@@ -281,25 +308,3 @@ def _placeholder_token(anonymous_token: str) -> str:
 
 def _hash(text: str) -> str:
     return base64.urlsafe_b64encode(hashlib.sha256(text.encode()).digest()).decode().rstrip("=")
-
-
-@contextlib.contextmanager
-def _report_oversized_data() -> Iterator[None]:
-    """Nodes report oversized data differently for new and existing sessions."""
-    try:
-        yield
-    except RequestRefused as error:
-        if error.code != "body_too_large" and "session_data_max_bytes" not in str(error):
-            raise
-        message = "the session's data is too large; store less, or raise session_data_max_bytes"
-        raise RequestRefused(message, code="session_data_too_large", status=500) from error
-
-
-def _conflict_error() -> Unavailable:
-    return Unavailable("the session's data keeps changing; try again", code="session_data_conflict", status=503)
-
-
-def _session_ended_error() -> LoginRequired:
-    return LoginRequired(
-        "the session token is no longer valid, so the data was not saved", code="session_revoked", status=401
-    )
