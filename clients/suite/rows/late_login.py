@@ -77,10 +77,10 @@ def logout_with_an_old_cookie_or_none_ends_the_missed_login(shop: Shop) -> None:
 @row("sessions")
 def login_sent_before_a_logout_is_rejected_even_if_it_runs_later(shop: Shop) -> None:
     browser = Browser(shop, headers=PAGE)
-    for _ in range(2):
+    for first_step in (("wait", 50), ("logout",), ("wait", 50)):
         other_tab = Browser(shop, browser.cookies, PAGE)
         browser.run(("logout",))
-        late = other_tab.ask(data_request(("wait", 50), ("login", shop.user))).expect(200)
+        late = other_tab.ask(data_request(first_step, ("login", shop.user))).expect(200)
         expect_no_login(shop, browser, late)
 
 
@@ -107,8 +107,8 @@ def application_can_restore_a_saved_token_after_a_logout(shop: Shop) -> None:
 
 @row("sessions")
 def late_login_hides_no_data_from_after_the_logout(shop: Shop) -> None:
-    for headers in (PAGE, FETCH):
-        browser = Browser(shop, headers=headers)
+    for headers, cookies in ((PAGE, {}), (FETCH, {}), (FETCH, with_cart(shop).cookies)):
+        browser = Browser(shop, cookies, headers)
         late = delayed_login(shop, browser)
         browser.run(("logout",))
         browser.run(SET_CART)
@@ -168,13 +168,15 @@ def placeholder_blocks_writes_for_a_minute_and_grants_nothing(shop: Shop) -> Non
     digest = hashlib.sha256(browser.cookies[ANONYMOUS].encode()).digest()
     token = "pending-login-" + base64.urlsafe_b64encode(digest).decode().rstrip("=")
     for _ in range(2):
-        delayed_login(shop, browser)
+        late = delayed_login(shop, browser)
     placeholder = stored(shop, token)
     start, end = (datetime.fromisoformat(placeholder["session"][name]) for name in ("started_at", "expires_at"))
     assert round((end - start).total_seconds()) == 60 and not placeholder.get("data"), placeholder
     Browser(shop, {LOGIN: token}).ask("GET /me").expect(401)
     shop.call("POST", "/v1/sessions/revoke", {"session_token": token})
-    browser.retry(SET_CART)
+    browser.retry(("set", "note", 1))
+    browser.receive(late)
+    assert (browser.run(GET_CART), browser.run(("get", "note"))) == ("tea", 1)
 
 
 @row("sessions")
@@ -227,6 +229,16 @@ def logout_everywhere_ends_another_users_late_login(shop: Shop) -> None:
     browser.run(("login", f"{shop.user}-next"))
     browser.ask("POST /logout-everywhere").expect(200)
     expect_no_login(shop, browser, late)
+
+
+@row("sessions")
+def logout_and_login_in_one_request_end_a_late_login(shop: Shop) -> None:
+    for cookies in ({}, logout_time(-5)):
+        browser = Browser(shop, cookies, PAGE)
+        late = delayed_login(shop, browser)
+        browser.run(("logout",), ("login", f"{shop.user}-next"))
+        browser.ask("GET /me").expect(200)
+        expect_no_login(shop, browser, late)
 
 
 @row("sessions")

@@ -70,6 +70,17 @@ def write_from_before_a_logout_is_not_merged(shop: Shop) -> None:
     assert browser.run(GET_CART) is None
 
 
+@row("sessions")
+def write_from_before_a_logout_does_not_reach_the_next_user(shop: Shop) -> None:
+    for cart in (None, "milk"):
+        browser = Browser(shop, headers=FETCH)
+        late = shop.ask(data_request(SET_CART), FETCH).expect(200)
+        browser.run(("logout",), *([("set", "cart", cart)] if cart else []))
+        browser.receive(late)
+        assert browser.run(GET_CART) == browser.run(("login", shop.user), GET_CART) == cart
+        assert not any(name.startswith(ANONYMOUS) for name in browser.cookies), browser.cookies
+
+
 def append_until_rejected(tab: Browser, saved: list[int]) -> None:
     for number in range(1000):
         if (response := tab.ask(data_request(("append", "list", number)))).status != 200:

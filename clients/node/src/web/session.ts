@@ -326,7 +326,7 @@ export class RequestSession {
 
   /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [this.cookieAtBegin(cacheControl), this.#cookies.anonymousChange, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
+    return [this.cookieAtBegin(cacheControl), ...this.#cookies.anonymousChanges, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */

@@ -44,7 +44,7 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
 
   test("a delayed login can't undo a logout over plain HTTP", async (t) => {
     const send = startShop(t, undefined, false);
-    const browser = { origin: "http://shop.example", "user-agent": "Mozilla/5.0" };
+    const browser = { referer: "http://shop.example/cart", "user-agent": "Mozilla/5.0" };
     const login = (await send("login", "", browser)).headers.getSetCookie().map((line) => line.split(";")[0]).join("; ");
     const logout = cookieOf(await send("logout", "", browser));
     assert.equal(await (await send("me", login)).text(), "bob undefined");

@@ -120,7 +120,7 @@ def test_repeated_login_copies_data_only_within_the_window(curfew: StandIn, monk
 
 def test_delayed_login_cannot_undo_a_logout_over_plain_http(curfew: StandIn) -> None:
     web = Web(secure=False)
-    headers = {"origin": "http://shop.example", "user-agent": "Mozilla/5.0"}
+    headers = {"referer": "http://shop.example/cart", "user-agent": "Mozilla/5.0"}
     login, logout = open_session(web, **headers), open_session(web, **headers)
     login.login("ada")
     logout.logout()

@@ -1,8 +1,8 @@
 //! The session that stores a browser's data before a login. It has a separate cookie, so that a
 //! late response cannot overwrite the cookie of a login.
 
-use super::cookie::CookieKind;
-use super::merge::{LOGOUT_ATTRIBUTE, is_sealed};
+use super::cookie::{CookieKind, split_generation};
+use super::merge::{LOGOUT_ATTRIBUTE, is_sealed, logout_time};
 use super::newer_login::was_replaced_within;
 use super::session::{Context, DataState};
 use crate::client::Secret;
@@ -47,6 +47,7 @@ impl Context {
             .get(LOGIN_ATTRIBUTE)
             .and_then(Value::as_str);
         if is_sealed(&snapshot)
+            || logout_time(&snapshot).is_some_and(|time_ms| time_ms < self.latest_logout_ms())
             || self
                 .login_token(state)
                 .is_some_and(|login| recorded != Some(&hash(login)))
@@ -111,7 +112,7 @@ impl Context {
         if data.ignores_request || is_new_visitor || is_prompt_navigation || is_retry {
             return Ok(());
         }
-        state.anonymous_cookie = Some(self.cookies.issue_retry(request, &marker));
+        state.anonymous_cookies = vec![self.cookies.issue_retry(request, &marker)];
         let message = "the session token is no longer valid, so the data was not saved";
         Err(Error::new(
             ErrorKind::LoginRequired,
@@ -197,14 +198,29 @@ impl Context {
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let cookie = self.cookies.issue(
             &self.request,
-            CookieKind::Anonymous,
+            CookieKind::Anonymous(self.next_generation()),
             token,
             &response.session,
         )?;
         self.ensure_cookie_is_writable()?;
-        lock(&self.state).anonymous_cookie = Some(cookie);
+        let mut cookies = self.cookies.delete_anonymous(&self.request);
+        cookies.retain(|deletion| deletion.split('=').next() != cookie.split('=').next());
+        cookies.push(cookie);
+        lock(&self.state).anonymous_cookies = cookies;
         state.anonymous_token = Some(token.to_owned());
         Ok(())
+    }
+
+    /// A delayed login deletes the cookie that its request had, so a browser's next cookie gets a
+    /// higher number.
+    fn next_generation(&self) -> u64 {
+        if !self.tracks_logouts() {
+            return 0;
+        }
+        let previous = self.cookies.find_anonymous(&self.request);
+        previous
+            .map_or(0, |(name, _)| split_generation(name).1 + 1)
+            .max(self.latest_logout_ms())
     }
 
     /// Revokes the session that `read_anonymous` found, if any, and deletes its cookie.
@@ -223,7 +239,7 @@ impl Context {
             ignores_request: true,
             ..DataState::default()
         };
-        lock(&self.state).anonymous_cookie = self.cookies.delete_anonymous(&self.request);
+        lock(&self.state).anonymous_cookies = self.cookies.delete_anonymous(&self.request);
         Ok(())
     }
 }

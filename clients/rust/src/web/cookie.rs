@@ -5,6 +5,7 @@ use crate::Error;
 use crate::client::{BROWSER_COOKIE, SessionInfo};
 use crate::identity::checker::is_session_token;
 use curfew_verifier::middleware::{Carrier, CrossSite};
+use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Limits how many calls to a node one request can cause.
@@ -16,7 +17,8 @@ const ANONYMOUS_SUFFIX: &str = "-anonymous";
 #[derive(Clone, Copy)]
 pub(super) enum CookieKind {
     Login,
-    Anonymous,
+    /// Unless it is 0, the number becomes part of the cookie's name.
+    Anonymous(u64),
 }
 
 /// Settings for the session cookie and for cross-site request protection.
@@ -157,11 +159,24 @@ impl CookiePolicy {
     }
 
     pub(super) fn find_anonymous<'a>(&self, request: &'a Request) -> Option<(&'a str, &'a str)> {
-        let has_name = |name: &str| {
-            name.strip_suffix(ANONYMOUS_SUFFIX)
+        self.find_all_anonymous(request).first().copied()
+    }
+
+    /// The newest cookie comes first.
+    fn find_all_anonymous<'a>(&self, request: &'a Request) -> Vec<(&'a str, &'a str)> {
+        let is_own = |name| {
+            split_generation(name)
+                .0
+                .strip_suffix(ANONYMOUS_SUFFIX)
                 .is_some_and(|name| self.is_own_name(request, name))
         };
-        find_tokens(request, has_name).first().copied()
+        let mut found: Vec<_> = request
+            .cookies()
+            .filter(|&(name, value)| is_own(name) && is_session_token(value))
+            .collect();
+        found.sort_by_key(|(name, _)| Reverse(split_generation(name).1));
+        found.truncate(COOKIES_MAX);
+        found
     }
 
     /// Also returns the cookies from before `domain` was set or removed, whose sessions would
@@ -198,7 +213,8 @@ impl CookiePolicy {
             CookieKind::Login => {
                 self.issued.fetch_add(1, Ordering::Relaxed);
             }
-            CookieKind::Anonymous => name.push_str(ANONYMOUS_SUFFIX),
+            CookieKind::Anonymous(0) => name.push_str(ANONYMOUS_SUFFIX),
+            CookieKind::Anonymous(number) => name = format!("{name}{ANONYMOUS_SUFFIX}-{number}"),
         }
         Ok(self.format(request, &name, token, max_age(session)?))
     }
@@ -235,8 +251,31 @@ impl CookiePolicy {
         Some(self.format(request, self.find(request).first()?.0, "", Some(0)))
     }
 
-    pub(super) fn delete_anonymous(&self, request: &Request) -> Option<String> {
-        Some(self.format(request, self.find_anonymous(request)?.0, "", Some(0)))
+    pub(super) fn delete_anonymous(&self, request: &Request) -> Vec<String> {
+        self.find_all_anonymous(request)
+            .iter()
+            .map(|(name, _)| self.format(request, name, "", Some(0)))
+            .collect()
+    }
+
+    /// Another site's request may lack a cookie that the browser does have.
+    pub(super) fn is_from_own_page(&self, request: &Request) -> bool {
+        let site = request.header("sec-fetch-site");
+        // Over plain HTTP, only `Referer` shows where a link was.
+        let referrer = request
+            .header("referer")
+            .map(|url| Vec::from_iter(url.split('/').take(3)).join("/"));
+        let origin = request.header("origin").or(referrer.as_deref());
+        site != Some("cross-site")
+            && site.or(origin).is_some()
+            && !self.cross_site.is_forged("POST", None, |name| {
+                let value = if name == "origin" {
+                    origin
+                } else {
+                    request.header(name)
+                };
+                value.map(str::as_bytes)
+            })
     }
 
     /// Whether this is a state-changing request or a WebSocket handshake from an untrusted origin.
@@ -340,6 +379,18 @@ pub(super) fn max_age(session: &SessionInfo) -> Result<Option<i64>, Error> {
     let lifetime = session.attributes.get(BROWSER_COOKIE.0);
     let is_persistent = lifetime.is_none_or(|value| value != BROWSER_COOKIE.1);
     Ok(is_persistent.then_some(max_age.max(1)))
+}
+
+/// Splits off the number at the end of an anonymous cookie's name. It is 0 if there is none.
+pub(super) fn split_generation(name: &str) -> (&str, u64) {
+    name.rsplit_once('-')
+        .and_then(|(base, number)| Some((base, parse_number(number)?)))
+        .unwrap_or((name, 0))
+}
+
+pub(super) fn parse_number(text: &str) -> Option<u64> {
+    const DIGITS_MAX: usize = 15;
+    text.parse().ok().filter(|_| text.len() <= DIGITS_MAX)
 }
 
 fn find_tokens(request: &Request, has_name: impl Fn(&str) -> bool) -> Vec<(&str, &str)> {

@@ -1,7 +1,7 @@
 //! Stores the times of a browser's last login and logout, so that a delayed login can't undo the
 //! logout.
 
-use super::cookie::max_age;
+use super::cookie::{max_age, parse_number};
 use super::session::Context;
 use crate::client::{SessionInfo, new_request, transport::Access};
 use crate::identity::{jwt::Jwt, schedule::epoch_ms};
@@ -18,7 +18,6 @@ const MAX_AGE_SECONDS: i64 = 400 * 86_400;
 pub(super) const WINDOW_MS: u64 = 600_000;
 /// How long a login may take from the browser to a node.
 const LOGIN_DELAY_MS: u64 = 60_000;
-const TIME_DIGITS_MAX: usize = 15;
 pub(super) const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Proxies limit the size of a response's headers.
 const DELETIONS_MAX: usize = 8;
@@ -29,19 +28,6 @@ impl Context {
         let user_agent = self.request.header("user-agent").unwrap_or_default();
         self.request.header("sec-fetch-dest").is_some()
             || (self.cookies.allows_plain_http() && user_agent.starts_with("Mozilla/"))
-    }
-
-    /// Another site's request may lack a cookie that the browser does have.
-    fn is_same_origin(&self) -> bool {
-        let request = &self.request;
-        match request.header("sec-fetch-site") {
-            Some(site) => site == "same-origin",
-            None => {
-                request.header("origin").is_some()
-                    && !request.is_safe
-                    && !self.cookies.is_forged(request)
-            }
-        }
     }
 
     /// Returns the time of the last logout that the request knows about, or 0.
@@ -58,14 +44,15 @@ impl Context {
         let cluster_ms = match token {
             _ if !self.tracks_logouts() => return,
             Some(token) => self.read_cluster_time(token).await,
-            None if request.bearer().is_some() || !self.is_same_origin() => return,
+            None if request.bearer().is_some() || !self.cookies.is_from_own_page(&self.request) => {
+                return;
+            }
             None => None,
         };
         // Fall back to the verifier's estimate, because the logout itself has succeeded.
         let now_ms = cluster_ms
             .unwrap_or_else(|| self.checker.verifier.core().now_ms())
             .max(self.latest_logout_ms() + 1);
-        lock(&self.state).logout_ms = now_ms;
         // A response that doesn't delete the login cookie must not delete its time.
         let login = token.and(self.login_time()).map(|(name, _)| name);
         for name in self
@@ -76,9 +63,21 @@ impl Context {
         {
             self.set_time_cookie(name.to_owned(), "", Some(0));
         }
-        // A delayed response can't overwrite or delete a newer cookie that has its time in its name.
-        let name = format!("{}-{now_ms}", cookies.name_with_suffix(request, SUFFIX));
-        self.set_time_cookie(name, &now_ms.to_string(), Some(MAX_AGE_SECONDS));
+        self.set_logout(now_ms);
+    }
+
+    /// A delayed response can't overwrite or delete a newer cookie that has its time in its name.
+    fn set_logout(&self, time_ms: u64) {
+        let base = self.cookies.name_with_suffix(&self.request, SUFFIX);
+        let previous_ms = std::mem::replace(&mut lock(&self.state).logout_ms, time_ms);
+        lock(&self.state)
+            .time_cookies
+            .remove(&format!("{base}-{previous_ms}"));
+        self.set_time_cookie(
+            format!("{base}-{time_ms}"),
+            &time_ms.to_string(),
+            Some(MAX_AGE_SECONDS),
+        );
     }
 
     /// Dates a login after every logout that its request carried. If it carried all cookies, any
@@ -91,11 +90,16 @@ impl Context {
         if !self.tracks_logouts() {
             return Ok(());
         }
-        let logout_ms = self.latest_logout_ms();
-        let has_all_cookies = logout_ms > 0 || self.is_same_origin();
-        let delay_ms = request_age_ms + if has_all_cookies { LOGIN_DELAY_MS } else { 0 };
+        let logout_ms = self.logouts().map(|(_, time)| time).max().unwrap_or(0);
+        let has_all_cookies = logout_ms > 0 || self.cookies.is_from_own_page(&self.request);
+        let delay_ms = request_age_ms.max(if has_all_cookies { LOGIN_DELAY_MS } else { 0 });
         let started_ms = epoch_ms(&session.started_at).unwrap_or_default();
-        let time_ms = started_ms.saturating_sub(delay_ms).max(logout_ms + 1);
+        let mut time_ms = started_ms.saturating_sub(delay_ms).max(logout_ms + 1);
+        // This request's own logout is as old as its login, and must not hide another tab's.
+        if self.latest_logout_ms() > logout_ms {
+            self.set_logout(time_ms);
+            time_ms += 1;
+        }
         let name = self.cookies.name_with_suffix(&self.request, LOGIN_SUFFIX);
         self.set_time_cookie(
             name,
@@ -117,7 +121,7 @@ impl Context {
             .values("cookie")
             .find(|line| line.contains(SUFFIX))?;
         let (time, id) = self.login_time()?.1.split_once('.')?;
-        let login_ms = parse_time(time)?;
+        let login_ms = parse_number(time)?;
         self.logouts()
             .find(|(_, time)| (login_ms..=login_ms + WINDOW_MS).contains(time))?;
         id.parse().ok()
@@ -137,7 +141,7 @@ impl Context {
             let (base, rest) = name.rsplit_once(SUFFIX)?;
             let is_ours = rest.strip_prefix('-') == Some(value)
                 && self.cookies.is_own_name(&self.request, base);
-            is_ours.then_some((name, parse_time(value)?))
+            is_ours.then_some((name, parse_number(value)?))
         })
     }
 
@@ -166,8 +170,4 @@ impl Context {
         request.query = &[("consistency", "strict")];
         self.checker.client.send(request, Access::Read).await
     }
-}
-
-fn parse_time(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|_| text.len() <= TIME_DIGITS_MAX)
 }

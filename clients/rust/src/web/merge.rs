@@ -19,6 +19,10 @@ const PERMANENT_CODES: [&str; 3] = [
     "insufficient_scope",
 ];
 
+pub(super) fn logout_time(snapshot: &Snapshot) -> Option<u64> {
+    snapshot.session.attributes.get(LOGOUT_ATTRIBUTE)?.as_u64()
+}
+
 pub(super) fn is_sealed(snapshot: &Snapshot) -> bool {
     snapshot
         .entries()
@@ -53,9 +57,7 @@ impl Context {
     /// Any request can finish a merge that another has started.
     async fn merge(&self, token: &str, user: &User) -> Result<(), Error> {
         let anonymous = self.load_anonymous(token).await?;
-        let logout_ms = anonymous
-            .and_then(|snapshot| snapshot.session.attributes.get(LOGOUT_ATTRIBUTE)?.as_u64());
-        if logout_ms != Some(self.latest_logout_ms()) {
+        if anonymous.as_ref().and_then(logout_time) != Some(self.latest_logout_ms()) {
             return Ok(());
         }
         let deadline_ms = self.checker.boot_ms() + CONFLICT_TIMEOUT_MS;

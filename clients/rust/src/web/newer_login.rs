@@ -17,13 +17,14 @@ impl Context {
     /// revoked its session.
     pub(super) async fn check_newer_login(&self) -> Option<Error> {
         let request = &self.request;
-        let is_clicked_link = request.header("sec-fetch-user").is_some()
-            && request.header("sec-fetch-site") == Some("same-origin");
-        if !self.is_browser()
-            || (request.is_safe && !is_clicked_link)
-            || request.bearer().is_some()
-            || self.cookies.is_forged(request)
-        {
+        let may_be_logout = if request.is_safe {
+            let may_be_link = request.header("sec-fetch-user").is_some()
+                || request.header("sec-fetch-dest").is_none();
+            may_be_link && self.tracks_logouts() && self.cookies.is_from_own_page(request)
+        } else {
+            self.is_browser()
+        };
+        if !may_be_logout || request.bearer().is_some() || self.cookies.is_forged(request) {
             return None;
         }
         for (_, token) in self.cookies.find(request) {

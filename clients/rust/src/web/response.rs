@@ -56,16 +56,14 @@ impl Session {
             .flatten();
         headers.add("vary", "Cookie, Authorization".into());
         let is_personal = user.is_some() || state.has_anonymous_data;
-        let cookies = [
-            state.set_cookie.take().or(deletion),
-            state.anonymous_cookie.take(),
-        ];
-        if cookies.iter().any(Option::is_some) || !state.time_cookies.is_empty() {
+        let mut cookies = Vec::from_iter(state.set_cookie.take().or(deletion));
+        cookies.append(&mut state.anonymous_cookies);
+        cookies.extend(std::mem::take(&mut state.time_cookies).into_values());
+        if !cookies.is_empty() {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));
             headers.delete("cache-control");
             headers.add("cache-control", "no-store".into());
-            let times = std::mem::take(&mut state.time_cookies).into_values();
-            for cookie in cookies.into_iter().flatten().chain(times) {
+            for cookie in cookies {
                 headers.add("set-cookie", cookie.into());
             }
         } else if is_personal && directives.is_empty() {

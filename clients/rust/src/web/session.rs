@@ -84,7 +84,7 @@ pub(super) struct State {
     /// Until when the response may delete the cookie of an ended session, on the boot clock.
     pub(super) delete_until_ms: Option<u64>,
     pub(super) has_responded: bool,
-    pub(super) anonymous_cookie: Option<String>,
+    pub(super) anonymous_cookies: Vec<String>,
     pub(super) has_anonymous_data: bool,
     /// The `Set-Cookie` values for the login time and logout cookies, by name.
     pub(super) time_cookies: BTreeMap<String, String>,

@@ -190,7 +190,7 @@ async fn delayed_login_cannot_undo_a_logout_over_plain_http() {
         let form = TestRequest::post()
             .uri(path)
             .insert_header(("host", "intranet"))
-            .insert_header(("origin", "http://intranet"))
+            .insert_header(("referer", "http://intranet/cart"))
             .insert_header(("user-agent", "Mozilla/5.0"));
         for line in send(&curfew, form).await.1.get_all("set-cookie") {
             cookies.extend(line.to_str().unwrap().split(';').next().map(str::to_owned));

@@ -14,6 +14,8 @@ export interface WebResponse {
   readonly hasBegun: () => boolean;
   /** Sets a cookie immediately, for frameworks that have no hook before the headers are sent. */
   readonly setCookie?: (cookie: Cookie) => void;
+  /** Whether one of the request's cookies comes from `setCookie` instead of from the browser. */
+  readonly hasAddedCookie?: (name: string) => boolean;
 }
 
 /** A response that exceeds either limit must not delete the cookie, because the browser may have logged in again. */
@@ -62,8 +64,8 @@ export class CookieState {
     return (this.#anonymous ??= new AnonymousCookie(this.#anonymousCookie, this.#request, this.#response));
   }
 
-  get anonymousChange(): Cookie | null {
-    return this.#anonymous?.change ?? null;
+  get anonymousChanges(): Iterable<Cookie> {
+    return this.#anonymous?.changes.values() ?? [];
   }
 
   /** How long ago the request arrived. */

@@ -50,9 +50,13 @@ export class LogoutCookie {
   }
 
   /** Another site's request may lack a cookie that the browser does have. */
-  get #isSameOrigin(): boolean {
-    const site = this.#request.header("sec-fetch-site");
-    return site === null ? this.#request.header("origin") !== null && !this.#services.crossSite.isForged({ ...this.#request, method: "POST" }) : site === "same-origin";
+  get isFromOwnPage(): boolean {
+    const { header } = this.#request;
+    const site = header("sec-fetch-site");
+    // Over plain HTTP, only `Referer` shows where a link was.
+    const origin = header("origin") ?? header("referer")?.split("/", 3).join("/") ?? null;
+    if (site === "cross-site" || (site ?? origin) === null) return false;
+    return !this.#services.crossSite.isForged({ ...this.#request, method: "POST", header: (name) => (name === "origin" ? origin : header(name)) });
   }
 
   /** The session of the browser's last login, if that login was still in progress at a logout. */
@@ -64,7 +68,7 @@ export class LogoutCookie {
 
   /** Records a logout. `token` is from the request's login cookie, and the request must not be forged. */
   async record(token: string | undefined): Promise<void> {
-    if (!this.isTracked || (token === undefined && !this.#isSameOrigin)) return;
+    if (!this.isTracked || (token === undefined && !this.isFromOwnPage)) return;
     for (const cookie of this.#create(Math.max(await this.#clusterTimeMs(token), this.latestMs + 1))) this.#change(cookie);
     // A response that doesn't delete the login cookie must not delete its time.
     if (token === undefined) return;
@@ -75,8 +79,13 @@ export class LogoutCookie {
   /** Dates a login after every logout that its request carried. If it carried all cookies, any other logout came later. */
   recordLogin(session: SessionShape, requestAgeMs: number): void {
     if (!this.isTracked) return;
-    const delayMs = Math.floor(requestAgeMs) + (this.isPresent || this.#isSameOrigin ? LOGIN_DELAY_MS : 0);
-    const timeMs = Math.max(Date.parse(session.started_at) - delayMs, this.latestMs + 1);
+    const delayMs = Math.max(Math.floor(requestAgeMs), this.isPresent || this.isFromOwnPage ? LOGIN_DELAY_MS : 0);
+    const own = this.#cookies.filter(({ name }) => this.#response.hasAddedCookie?.(name) === true || this.changes.some((cookie) => cookie.name === name && cookie.value !== ""));
+    this.#found = this.#cookies.filter((cookie) => !own.includes(cookie));
+    let timeMs = Math.max(Date.parse(session.started_at) - delayMs, this.latestMs + 1);
+    // This request's own logout is as old as its login, and must not hide another tab's.
+    for (const { name } of own) this.#change(this.#services.logoutCookie.remove(this.#request, name));
+    if (own.length > 0) for (const cookie of this.#create(timeMs++)) this.#change(cookie);
     this.#change(this.#services.loginTimeCookie.create(this.#request, `${timeMs}.${session.session_id}`, session));
   }
 

@@ -33,6 +33,7 @@ export const REFRESH_SUFFIX = "-refresh";
  */
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
 export const LOGOUT_SUFFIX = "-logout";
+const GENERATION = /-(\d{1,15})$/;
 const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time" };
 
 /** Determines the name and attributes of a cookie that contains a token or the time of a login or logout. */
@@ -71,6 +72,11 @@ export class SessionCookie {
   /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
     const names = new Set([this.name, this.#partitioned(this.name), ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
+    if (this.#suffix === SUFFIXES.anonymous) {
+      const sent = new Set((request.header("cookie") ?? "").split(";").map((pair) => pair.split("=")[0]?.trim() ?? ""));
+      const numbered = [...sent].filter((name) => GENERATION.test(name) && names.has(name.replace(GENERATION, "")));
+      return findByNames([...numbered.sort((a, b) => generationOf(b) - generationOf(a)).slice(0, COOKIES_MAX), ...names], request, this.#isToken);
+    }
     if (this.#suffix !== LOGOUT_SUFFIX) return findByNames([...names], request, this.#isToken);
     return (request.header("cookie") ?? "").split(";").flatMap((pair) => {
       const [name = "", token = ""] = pair.trim().split("=");
@@ -87,7 +93,7 @@ export class SessionCookie {
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
   isSetBy(header: string | null): boolean {
-    const end = this.#suffix === LOGOUT_SUFFIX ? "" : "=";
+    const end = [LOGOUT_SUFFIX, SUFFIXES.anonymous].includes(this.#suffix) ? "" : "=";
     return header?.split(",").some((line) => [this.name, this.#partitioned(this.name), this.#plainName].some((name) => line.trimStart().startsWith(name + end))) === true;
   }
 
@@ -159,6 +165,11 @@ function findByNames(names: readonly string[], request: WebRequest, isToken: (te
   const header = request.header("cookie");
   const found = names.flatMap((name) => cookieValues(header, name).map((token) => ({ name, token })));
   return found.filter(({ token }) => isToken(token)).slice(0, COOKIES_MAX);
+}
+
+/** Returns the number at the end of an anonymous cookie's name, or 0. */
+export function generationOf(name: string): number {
+  return Number(GENERATION.exec(name)?.[1] ?? 0);
 }
 
 /** Whether a string looks like a Curfew session token. */

@@ -109,7 +109,7 @@ export class DataStore {
       const source = token ?? this.#loginToken ?? this.#request.header("authorization") ?? login?.value;
       if (!mayHaveData || source === undefined) return null;
       const canMove = login === null && token !== undefined && !replacesSession;
-      if (canMove && this.#loginToken === undefined) return { source, fields: { visitor_token: token } };
+      if (canMove && this.#loginToken === undefined && !this.#cookies.logout.isPresent) return { source, fields: { visitor_token: token } };
       const stored = await this.#fetch(login).catch((error: unknown) => {
         // A login requires neither a valid earlier session nor the `sessions:read` scope.
         if (error instanceof LoginRequired || hasCode(error, "insufficient_scope")) return null;
@@ -154,7 +154,8 @@ export class DataStore {
     }
     const stored = await this.#load(null);
     if (stored === null || isSealed(stored)) return null;
-    // A session from before the browser's latest login may contain that user's data.
+    // A session from before the browser's latest login or logout may contain that user's data.
+    if (Number(stored.session.attributes[LOGOUT_ATTRIBUTE]) < this.#cookies.logout.latestMs) return null;
     if (this.#loginToken !== undefined && stored.session.attributes[LOGIN_ATTRIBUTE] !== cacheKey(this.#loginToken)) return null;
     this.#activeToken = this.#anonymousToken ?? null;
     return stored;
@@ -236,6 +237,6 @@ export class DataStore {
     checker.checkAudience(session.audience);
     this.#activeToken = session_token;
     this.#cookies.warnIfLate();
-    this.#cookies.anonymous.set(session_token, session);
+    this.#cookies.anonymous.set(session_token, session, logout.isTracked ? logout.latestMs : null);
   }
 }

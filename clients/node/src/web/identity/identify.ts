@@ -52,7 +52,7 @@ export async function identify(services: Services, request: WebRequest, cookies:
   if (!isForged && cookies.found.length > 0 && crossSite.violatesLax(request)) return ANONYMOUS;
   if (cookie.login !== null && isForged) throw new CrossSiteRequest();
   if (!isForged && cookie.rejection?.code === "session_revoked" && cookie.rejection.message !== STEP_UP_MESSAGE) {
-    const rejection = await checkNewerLogin(services, request, cookies.found);
+    const rejection = await checkNewerLogin(services, request, cookies);
     if (rejection !== null) return { login: null, rejection, presented };
   }
   if (cookie.rejection !== null && cookies.isNavigation) {

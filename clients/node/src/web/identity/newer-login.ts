@@ -1,6 +1,6 @@
 /** Recognizes a request that overlapped a new login. Otherwise, a failed logout or a lost write would look successful. */
 import { CurfewError, LoginRequired } from "../../errors.js";
-import type { FoundCookie } from "../cookies/session-cookie.js";
+import type { CookieState } from "../cookies/cookie-state.js";
 import { WINDOW_MS } from "../cookies/logout-cookie.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
@@ -21,10 +21,10 @@ interface Explanation {
 }
 
 /** Returns the rejection for a request that could be a logout if a recent login may have revoked its session. */
-export async function checkNewerLogin(services: Services, request: WebRequest, cookies: readonly FoundCookie[]): Promise<LoginRequired | null> {
-  const isClickedLink = request.header("sec-fetch-user") !== null && request.header("sec-fetch-site") === "same-origin";
-  if ((["GET", "HEAD", "OPTIONS"].includes(request.method) && !isClickedLink) || !isBrowser(request)) return null;
-  for (const { token } of cookies) {
+export async function checkNewerLogin(services: Services, request: WebRequest, { found, logout }: CookieState): Promise<LoginRequired | null> {
+  const mayBeLink = logout.isTracked && logout.isFromOwnPage && (request.header("sec-fetch-user") !== null || request.header("sec-fetch-dest") === null);
+  if (!(["GET", "HEAD", "OPTIONS"].includes(request.method) ? mayBeLink : isBrowser(request))) return null;
+  for (const { token } of found) {
     try {
       if (wasReplacedWithin(await explain(services, token, { timeoutMs: TIMEOUT_MS }), WINDOW_MS)) return warning(REPLACED_MESSAGE);
     } catch (error) {

@@ -81,16 +81,20 @@ class LogoutCookie:
         ]
 
     @property
-    def _is_same_origin(self) -> bool:
+    def is_from_own_page(self) -> bool:
         """Another site's request may lack a cookie that the browser does have."""
         request = self._state.request
-        if (site := request.header("sec-fetch-site")) is not None:
-            return site == "same-origin"
-        return bool(request.header("origin")) and not request.is_cross_site(self._cookie.trusted_origins)
+        site = request.header("sec-fetch-site")
+        # Over plain HTTP, only `Referer` shows where a link was.
+        origin = request.header("origin") or "/".join((request.header("referer") or "").split("/")[:3])
+        if site == "cross-site" or not (site or origin):
+            return False
+        source = dataclasses.replace(request, header={"sec-fetch-site": site, "origin": origin}.get)
+        return not source.is_cross_site(self._cookie.trusted_origins)
 
     async def record(self, token: str | None, estimated_now: float) -> None:
         """Records a logout. ``token`` is from the request's login cookie, and the request must not be forged."""
-        if not self.is_tracked or not (token or self._is_same_origin):
+        if not self.is_tracked or not (token or self.is_from_own_page):
             return
         now_ms = int(estimated_now * 1000)
         if token is not None:
@@ -108,8 +112,15 @@ class LogoutCookie:
         """Dates a login after every logout that its request carried. If it carried all cookies, others came later."""
         if not self.is_tracked:
             return
-        delay_ms = int(request_age_seconds * 1000) + (LOGIN_DELAY_MS if self._times or self._is_same_origin else 0)
-        value = f"{max(epoch_ms(session['started_at']) - delay_ms, self.latest_ms + 1)}.{session['session_id']}"
+        delay_ms = max(int(request_age_seconds * 1000), LOGIN_DELAY_MS if self._times or self.is_from_own_page else 0)
+        own = [name for name in self._times if name not in (self._state.request.header("cookie") or "")]
+        for name in own:
+            del self._times[name], self._state.logout_cookies[name]
+        time_ms = max(epoch_ms(session["started_at"]) - delay_ms, self.latest_ms + 1)
+        if own:  # This request's own logout is as old as its login, and must not hide another tab's.
+            self._set(time_ms)
+            time_ms += 1
+        value = f"{time_ms}.{session['session_id']}"
         header = self._login_cookie.set(self._state.request, value, cookie_max_age(session))
         self._state.logout_cookies[header.partition("=")[0]] = header
 

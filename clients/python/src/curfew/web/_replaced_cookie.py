@@ -12,6 +12,7 @@ from .identity import REPLACED
 from .memory import key_of
 
 if TYPE_CHECKING:
+    from ._logout_cookie import LogoutCookie
     from .identity import Identifier
     from .nodes import Nodes
     from .state import LoginState
@@ -55,13 +56,13 @@ class ReplacedCookies:
             self._ended.append(key_of(token))
 
 
-async def check_newer_login(state: LoginState, identifier: Identifier, nodes: Nodes) -> None:
+async def check_newer_login(state: LoginState, logout: LogoutCookie, identifier: Identifier, nodes: Nodes) -> None:
     """Updates the rejection of a request that could be a logout if a recent login may have revoked its session."""
     request = state.request
-    is_clicked_link = request.header("sec-fetch-user") and request.header("sec-fetch-site") == "same-origin"
-    if request.is_safe and not is_clicked_link:
+    may_be_link = request.header("sec-fetch-user") or not request.header("sec-fetch-dest")
+    if not (may_be_link and logout.is_tracked and logout.is_from_own_page if request.is_safe else is_browser(state)):
         return
-    if not is_browser(state) or state.refused is None or state.refused.code != "session_revoked":
+    if state.refused is None or state.refused.code != "session_revoked":
         return
     for token in state.tokens:
         if message := await _find_warning(token, identifier, nodes):

@@ -207,7 +207,7 @@ class Web(WebSettings):
             state.presented_jwt = None if is_session_token(bearer) else bearer
             await self._authenticate_bearer(state, bearer, nodes)
         elif state.refused is not None and not self._is_forgeable(request):
-            await check_newer_login(state, identifier, nodes)
+            await check_newer_login(state, LogoutCookie(self.cookie, identifier, state, nodes), identifier, nodes)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
             state.identity = None  # This path accepts logins from any site.

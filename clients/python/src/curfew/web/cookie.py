@@ -18,6 +18,7 @@ _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
 _CANONICAL_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{42}[AEIMQUYcgkosw048]")
 """Exactly 32 bytes of Base64. A node rejects a login whose ``visitor_token`` is malformed."""
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
+_GENERATION = re.compile(r"(?<=-anonymous)-([0-9]{1,15})$")
 LOGOUT_SUFFIX = "-logout"
 _PREFIXES = ("__Host-", "__Secure-")
 _PARTITIONED_SUFFIX = "-partitioned-refresh"
@@ -39,6 +40,11 @@ def is_session_token(text: str) -> bool:
 def is_refresh_token(value: object) -> TypeGuard[str]:
     """Whether the value has the format of a refresh token."""
     return isinstance(value, str) and _REFRESH_TOKEN.fullmatch(value) is not None
+
+
+def generation_of(name: str) -> int:
+    """Returns the number at the end of an anonymous cookie's name, or 0."""
+    return int(match[1]) if (match := _GENERATION.search(name)) else 0
 
 
 @dataclass(frozen=True)
@@ -127,12 +133,13 @@ class SessionCookie:
 
     def set(self, request: WebRequest, token: str, max_age_seconds: int | None, name: str | None = None) -> str:
         """Returns the ``Set-Cookie`` value that stores a token. Without a maximum age, it ends with the browser."""
-        name = name or self.name(request)
+        full_name = name or self.name(request)
+        name = _GENERATION.sub("", full_name) if self.is_anonymous else full_name
         is_partitioned = name != self.name(request) and name == self._partitioned(self.name(request))
         is_plain = not is_partitioned and (self._is_development(request) or name != self.name(request))
         same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
         max_age = "" if max_age_seconds is None else f"; Max-Age={max_age_seconds}"
-        header = f"{name}={token}; Path=/{max_age}; HttpOnly; SameSite={same_site}"
+        header = f"{full_name}={token}; Path=/{max_age}; HttpOnly; SameSite={same_site}"
         allows_secure = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
         if not is_plain or allows_secure or name.startswith("__"):
             header += "; Secure"
@@ -170,5 +177,8 @@ class SessionCookie:
         names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
+        if self.is_anonymous:
+            numbered = [key for key, _ in cookies if generation_of(key) and _GENERATION.sub("", key) in names]
+            names = [*sorted(numbered, key=generation_of, reverse=True)[:TOKENS_MAX], *names]
         tokens = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
         return dict(list(tokens.items())[:TOKENS_MAX])

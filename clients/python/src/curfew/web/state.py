@@ -38,13 +38,15 @@ class DataState:
     """What a request knows about its session data and its anonymous session."""
 
     anonymous_token: str | None
-    cookie_name: str | None
+    cookie_names: list[str]
+    """The names of the anonymous cookies, newest first."""
     was_active: bool = False
     """Whether a node has accepted the anonymous token during this request."""
     has_merged: bool = False
     login_token: str | None = None
     """The token in the request's login cookie, until this request logs in or out."""
-    set_cookie: str | None = None
+    cookies: dict[str, str] = field(default_factory=dict)
+    """The pending ``Set-Cookie`` headers, by cookie name."""
     cache: tuple[str | None, dict[str, str]] | None = None
     """The session whose data was last read or written, and its entries."""
     lock: threading.Lock = field(default_factory=threading.Lock)
@@ -161,8 +163,8 @@ class LoginState:
             cookie = self.extended_cookie()
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
-        if self.data is not None and self.data.set_cookie is not None:
-            cookies.append(self.data.set_cookie)
+        if self.data is not None:
+            cookies += self.data.cookies.values()
         cookies += self.logout_cookies.values()
         if not cookies and not self.has_issued_tokens:
             return changes, []

@@ -16,6 +16,7 @@ from ...errors import CurfewError, LoginRequired, RequestRefused
 from .._logout_cookie import LogoutCookie
 from .._replaced_cookie import CookieReplaced, explain, is_browser, was_replaced_within
 from ..app import cross_site_error
+from ..cookie import generation_of
 from ..cookie_ends import max_age_of
 from ..state import DataState
 from ._entries import decode_entries, encode_value
@@ -52,7 +53,8 @@ class DataStore:
         self._cookie = dataclasses.replace(web.cookie, is_anonymous=True)
         self._is_cross_site = web.is_forged(state.request) or web.cookie.is_beyond_lax(state.request)
         if state.data is None:
-            state.data = DataState(*next(iter(self._cookie.found(state.request).items()), (None, None)))
+            found = self._cookie.found(state.request)
+            state.data = DataState(next(iter(found), None), list(found.values()))
             # A login that a logout has overtaken must not hide the data from after that logout.
             if state.refused is None or not self._logout_cookie.late_session_ids:
                 state.data.login_token = next(iter(state.tokens), None)
@@ -103,7 +105,8 @@ class DataStore:
                 return {}, None
             source = self._anonymous_token or self._data.login_token or self.state.request.header("authorization")
             mark = _hash(f"{source};{user_id}") if source else None
-            if identity is None and self._anonymous_token is not None and not replaces_session:
+            can_move = identity is None and self._anonymous_token is not None and not replaces_session
+            if can_move and not self._logout_cookie.latest_ms:
                 return {"visitor_token": self._anonymous_token}, mark
             try:
                 stored = await self._fetch(identity)
@@ -114,6 +117,8 @@ class DataStore:
                 raise
         if stored is None:  # An earlier submission of this login may have ended the session.
             return {}, mark
+        if can_move:
+            return {"visitor_token": self._anonymous_token}, mark
         # The node prefers its latest data to this copy, which a concurrent write can outdate.
         fields = {"inherit_data": True, **({} if identity else {"visitor_token": self._anonymous_token})}
         return ({**fields, "data": stored["data"]}, mark) if stored.get("data") else (fields, None)
@@ -128,7 +133,11 @@ class DataStore:
                 await self._nodes.client.revoke(session_token=token, reason=reason)
             self._data.anonymous_token = None
             self._data.was_active = False
-            self._data.set_cookie = self._cookie.delete(self.state.request, self._data.cookie_name)
+            self._delete_cookies()
+
+    def _delete_cookies(self) -> None:
+        self._data.cookies |= {name: self._cookie.delete(self.state.request, name) for name in self._data.cookie_names}
+        self._data.cookie_names = []
 
     @property
     def _logout_cookie(self) -> LogoutCookie:
@@ -175,7 +184,10 @@ class DataStore:
         stored = await self._load(None)
         if stored is None or is_sealed(stored):
             return None
-        # A session from before the browser's latest login may contain that user's data.
+        # A session from before the browser's latest login or logout may contain that user's data.
+        logout_ms = stored["session"]["attributes"].get(LOGOUT_ATTRIBUTE)
+        if isinstance(logout_ms, int) and logout_ms < self._logout_cookie.latest_ms:
+            return None
         login_token = self._data.login_token
         if login_token and stored["session"]["attributes"].get(LOGIN_ATTRIBUTE) != _hash(login_token):
             return None
@@ -271,7 +283,8 @@ class DataStore:
         marker = _hash(f"{data.login_token or ''};{data.anonymous_token or ''}")
         if marker not in (request.header("cookie") or ""):
             # Use a separate cookie, so that a late response replaces no token.
-            data.set_cookie = self._cookie.set(request, marker, RETRY_MAX_AGE_SECONDS).replace("=", "-retry=", 1)
+            header = self._cookie.set(request, marker, RETRY_MAX_AGE_SECONDS).replace("=", "-retry=", 1)
+            data.cookies[header.partition("=")[0]] = header
             raise session_ended_error()
 
     async def _start_anonymous_session(self, entries: dict[str, str]) -> None:
@@ -298,8 +311,12 @@ class DataStore:
         data = self._data
         data.anonymous_token = token = started["session_token"]
         data.was_active = True
-        # Keep the name of an ended session's cookie, which would otherwise hide the new one.
-        data.set_cookie = self._cookie.set(request, token, max_age_of(started["session"]), data.cookie_name)
+        # A delayed login deletes the cookie that its request had, so each later cookie gets a higher number.
+        generation = max([logout.latest_ms, *(generation_of(name) + 1 for name in data.cookie_names)])
+        name = self._cookie.name(request) + (f"-{generation}" if generation and logout.is_tracked else "")
+        self._delete_cookies()
+        data.cookie_names = [name]
+        data.cookies[name] = self._cookie.set(request, token, max_age_of(started["session"]), name)
 
 
 def _placeholder_token(anonymous_token: str) -> str:
