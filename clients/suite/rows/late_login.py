@@ -75,6 +75,14 @@ def logout_with_an_old_cookie_or_none_ends_the_missed_login(shop: Shop) -> None:
 
 
 @row("sessions")
+def logout_link_without_a_referrer_ends_a_late_login(shop: Shop) -> None:
+    browser = Browser(shop, headers={"sec-fetch-dest": "document"})
+    late = delayed_login(shop, browser)
+    browser.ask(data_request(("logout",), method="GET")).expect(200)
+    expect_no_login(shop, browser, late)
+
+
+@row("sessions")
 def login_sent_before_a_logout_is_rejected_even_if_it_runs_later(shop: Shop) -> None:
     browser = Browser(shop, headers=PAGE)
     for first_step in (("wait", 50), ("logout",), ("wait", 50)):

@@ -266,8 +266,11 @@ impl CookiePolicy {
             .header("referer")
             .map(|url| Vec::from_iter(url.split('/').take(3)).join("/"));
         let origin = request.header("origin").or(referrer.as_deref());
+        if site.or(origin).is_none() {
+            // A link carries `SameSite=Lax` cookies even if it hides its source.
+            return request.is_safe && !self.settings.same_site_strict;
+        }
         site != Some("cross-site")
-            && site.or(origin).is_some()
             && !self.cross_site.is_forged("POST", None, |name| {
                 let value = if name == "origin" {
                     origin

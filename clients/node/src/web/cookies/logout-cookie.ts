@@ -55,7 +55,9 @@ export class LogoutCookie {
     const site = header("sec-fetch-site");
     // Over plain HTTP, only `Referer` shows where a link was.
     const origin = header("origin") ?? header("referer")?.split("/", 3).join("/") ?? null;
-    if (site === "cross-site" || (site ?? origin) === null) return false;
+    // A link carries `SameSite=Lax` cookies even if it hides its source.
+    if ((site ?? origin) === null) return this.#request.method === "GET";
+    if (site === "cross-site") return false;
     return !this.#services.crossSite.isForged({ ...this.#request, method: "POST", header: (name) => (name === "origin" ? origin : header(name)) });
   }
 

@@ -87,7 +87,9 @@ class LogoutCookie:
         site = request.header("sec-fetch-site")
         # Over plain HTTP, only `Referer` shows where a link was.
         origin = request.header("origin") or "/".join((request.header("referer") or "").split("/")[:3])
-        if site == "cross-site" or not (site or origin):
+        if not (site or origin):  # A link carries `SameSite=Lax` cookies even if it hides its source.
+            return request.is_safe
+        if site == "cross-site":
             return False
         source = dataclasses.replace(request, header={"sec-fetch-site": site, "origin": origin}.get)
         return not source.is_cross_site(self._cookie.trusted_origins)
