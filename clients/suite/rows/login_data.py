@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from cluster import AUDIENCE
 from rows.data import ANONYMOUS, GET_CART, SET_CART, WRITERS, Browser, Step, data_request, encode, with_cart
 from rows.late_login import FETCH, logout_time
-from shop import Shop, row
+from shop import Shop, bearer, row
 from wire import until
 
 
@@ -100,3 +100,30 @@ def repeated_login_keeps_every_acknowledged_write(shop: Shop) -> None:
             browser.run(("login", shop.user))
             writer.result()
         assert browser.run(("remove", "list")) == saved
+
+
+@row("sessions")
+def login_with_a_jwt_loses_no_acknowledged_write(shop: Shop) -> None:
+    for _ in range(5):
+        previous = shop.start()
+        tab, browser = Browser(shop, headers=bearer(previous.jwt)), Browser(shop)
+        saved: list[int] = []
+        with ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(append_until_rejected, tab, saved)
+            until("the other client is writing", saved.copy)
+            browser.receive(shop.ask(data_request(("login", shop.user)), tab.headers)).expect(200)
+            # An SDK that keeps the JWT's session leaves the later writes there.
+            is_kept = shop.is_active(previous.session_id)
+            shop.call("POST", "/v1/sessions/revoke", {"session_id": previous.session_id})
+            writer.result()
+        copied = browser.run(("get", "list"))
+        assert copied and copied == (saved[: len(copied)] if is_kept else saved), (copied, saved)
+        assert browser.run(("get", "curfew:sealed")) is None
+        shop.revoke()
+
+
+@row("sessions")
+def failed_login_only_delays_the_next_write(shop: Shop) -> None:
+    browser = Browser(shop, headers=bearer(shop.start(data=encode('{"curfew:sealed": "true"}')).jwt))
+    browser.run(SET_CART)
+    assert (browser.run(GET_CART), browser.run(("get", "curfew:sealed"))) == ("tea", None)

@@ -205,7 +205,9 @@ export class RequestSession {
       const marked = actor === undefined ? possiblyMarked(this.#services, previous).filter(({ state }) => state !== "rejected") : [];
       const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
       await this.#dataStore.announceLogin();
-      const carried = keepsData ? await this.#dataStore.carryOver(previous.some(({ state }) => state !== "rejected")) : null;
+      const replaced = previous.filter(({ state }) => state !== "rejected");
+      const hasOnlyJwt = this.#login !== null && replaced.every(({ credential }) => credential.kind === "jwt");
+      const carried = keepsData ? await (hasOnlyJwt ? this.#dataStore.sealAndCarryOver() : this.#dataStore.carryOver(replaced.length > 0)) : null;
       const request = { ...loginDefaults, ...fields, ...carried?.fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
       const { ageMs } = this.#cookies;
       const started = await this.#withoutWatch(() =>

@@ -1,5 +1,6 @@
 //! Values that an application stores in the session, such as a cart.
 
+use super::merge::SEAL_KEY;
 use super::session::{DataState, Session};
 use crate::client::data::{Entries, Snapshot};
 use crate::{Error, ErrorKind, User, lock};
@@ -9,6 +10,8 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 pub(super) const CONFLICT_TIMEOUT_MS: u64 = 10_000;
+/// If a sealed login is still active after this time, the login that was replacing it has failed.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
@@ -98,21 +101,29 @@ impl SessionData<'_> {
         let context = &self.0.0;
         let mut state = context.lock_data().await;
         let owner = self.find_owner(&state).await?;
-        let deadline_ms = context.checker.boot_ms() + CONFLICT_TIMEOUT_MS;
+        let started_ms = context.checker.boot_ms();
+        let deadline_ms = started_ms + CONFLICT_TIMEOUT_MS;
+        // The fake's clock doesn't advance while this call waits.
+        let mut slept = Duration::ZERO;
         let mut backoff = BACKOFF_MIN;
         // A write that fails may still have been applied.
         state.entries = None;
         while context.checker.boot_ms() < deadline_ms {
             let snapshot = self.read(&owner, &mut state).await?;
-            let previous = snapshot
+            let mut previous = snapshot
                 .as_ref()
                 .map(Snapshot::entries)
                 .transpose()?
                 .unwrap_or_default();
+            let elapsed =
+                Duration::from_millis(context.checker.boot_ms().saturating_sub(started_ms));
+            let must_wait =
+                previous.remove(SEAL_KEY).is_some() && elapsed.max(slept) < SEAL_TIMEOUT;
             let mut entries = previous.clone();
             let result = change(&mut entries)?;
             let is_saved = match &snapshot {
                 _ if entries == previous => true,
+                _ if must_wait => false,
                 Some(snapshot) => {
                     context
                         .checker
@@ -132,7 +143,9 @@ impl SessionData<'_> {
                 state.entries = Some(entries);
                 return Ok(result);
             }
-            sleep(jitter(backoff)).await;
+            let pause = jitter(backoff);
+            sleep(pause).await;
+            slept += pause;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
         Err(conflict_error())

@@ -247,19 +247,24 @@ impl Context {
             Some(user) if body["user_id"] != user.id() || user.actor().is_some() => {
                 return Ok(None);
             }
-            Some(user) => match self.read_login(&user, data).await {
-                Err(error) if error.requires_login() || error.code() == "insufficient_scope" => {
-                    None
-                }
-                result => {
+            Some(user) => {
+                let result = if body.get("replaces_token").is_some() {
                     // The node prefers its latest data to this copy, which a concurrent write can
                     // outdate.
-                    if body.get("replaces_token").is_some() {
-                        body["inherit_data"] = true.into();
+                    body["inherit_data"] = true.into();
+                    self.read_login(&user, data).await
+                } else {
+                    self.seal_and_read(&user).await
+                };
+                match result {
+                    Err(error)
+                        if error.requires_login() || error.code() == "insufficient_scope" =>
+                    {
+                        None
                     }
-                    Some(result?)
+                    result => Some(result?),
                 }
-            },
+            }
             None if anonymous.is_some() && body.get("replaces_token").is_none() => {
                 body["visitor_token"] = json!(data.anonymous_token);
                 None

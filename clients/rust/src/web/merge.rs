@@ -3,15 +3,15 @@
 
 use super::data::{CONFLICT_TIMEOUT_MS, conflict_error};
 use super::session::{Context, DataState, NEW_LOGIN_REASON};
-use crate::client::data::Snapshot;
+use crate::client::data::{Snapshot, encode};
 use crate::error::warn;
 use crate::{Error, Revoke, User};
 
 /// The attribute that records the browser's last logout. An anonymous session is merged only until
 /// the next one.
 pub(super) const LOGOUT_ATTRIBUTE: &str = "logout_time";
-/// The entry that stops writes to an anonymous session, which the merge would miss.
-const SEAL_KEY: &str = "curfew:sealed";
+/// The entry that stops writes to a session while its data is being copied.
+pub(super) const SEAL_KEY: &str = "curfew:sealed";
 /// Repeating the merge cannot resolve these errors.
 const PERMANENT_CODES: [&str; 3] = [
     "session_data_too_large",
@@ -52,6 +52,27 @@ impl Context {
             state.has_merged = true;
         }
         user.read_data().await
+    }
+
+    /// Reads the data of a login that has only a JWT. A node can't replace that session atomically,
+    /// so this stops its writes.
+    pub(super) async fn seal_and_read(&self, user: &User) -> Result<Snapshot, Error> {
+        let deadline_ms = self.checker.boot_ms() + CONFLICT_TIMEOUT_MS;
+        while self.checker.boot_ms() < deadline_ms {
+            let mut snapshot = user.read_data().await?;
+            let Ok(mut entries) = snapshot.entries() else {
+                return Ok(snapshot);
+            };
+            entries.remove(SEAL_KEY);
+            snapshot.data = (!entries.is_empty()).then(|| encode(&entries));
+            entries.insert(SEAL_KEY.to_owned(), "true".to_owned());
+            match self.checker.client.replace_data(&snapshot, &entries).await {
+                Ok(false) => {}
+                Err(error) if !PERMANENT_CODES.contains(&error.code()) => return Err(error),
+                _ => return Ok(snapshot),
+            }
+        }
+        Err(conflict_error())
     }
 
     /// Any request can finish a merge that another has started.

@@ -7,8 +7,8 @@ import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, throwSaveError } from "./e
 
 /** The attribute that records the browser's last logout. An anonymous session is merged only until the next one. */
 export const LOGOUT_ATTRIBUTE = "logout_time";
-/** The entry that stops writes to an anonymous session, which the merge would miss. */
-const SEAL_KEY = "curfew:sealed";
+/** The entry that stops writes to a session while its data is being copied. */
+export const SEAL_KEY = "curfew:sealed";
 
 type Load = () => Promise<SessionAnswer | null>;
 

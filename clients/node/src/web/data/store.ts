@@ -1,6 +1,6 @@
 import { sleep } from "../../builtins.js";
 import type { SessionAnswer, StartRequest } from "../../client/api.js";
-import { CurfewError, LoginRequired } from "../../errors.js";
+import { CurfewError, LoginRequired, Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { Credential } from "../identity/checker.js";
@@ -10,9 +10,11 @@ import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, sessionEndedError, throwSaveError } from "./errors.js";
-import { isSealed, LOGOUT_ATTRIBUTE, mergeAnonymous } from "./merge.js";
+import { isSealed, LOGOUT_ATTRIBUTE, mergeAnonymous, SEAL_KEY } from "./merge.js";
 
 const BACKOFF_MS = { min: 5, max: 250 };
+/** If a sealed login is still active after this time, the login that was replacing it has failed. */
+const SEAL_TIMEOUT_MS = 5000;
 const PROMPT_NAVIGATION_MS = 500;
 /** The attribute that records which login cookie the browser had when an anonymous session started. */
 const LOGIN_ATTRIBUTE = "login_cookie_hash";
@@ -77,15 +79,17 @@ export class DataStore {
   write(key: string, change: (text: string | undefined) => string | undefined): Promise<Change> {
     return this.#enqueue(async (login) => {
       const deadlineMs = performance.now() + CONFLICT_TIMEOUT_MS;
+      const sealEndMs = performance.now() + SEAL_TIMEOUT_MS;
       this.clearCache();
       for (let attempt = 0; performance.now() < deadlineMs; attempt++) {
         const stored = await this.#fetch(login);
         const entries = new Map(decodeEntries(stored?.data));
         const before = entries.get(key);
         const after = change(before);
+        const mustWait = entries.delete(SEAL_KEY) && performance.now() < sealEndMs;
         if (after === undefined) entries.delete(key);
         else entries.set(key, after);
-        if (after === before || (await this.#save(login, stored, Object.fromEntries(entries)).catch(throwSaveError))) {
+        if (after === before || (!mustWait && (await this.#save(login, stored, Object.fromEntries(entries)).catch(throwSaveError)))) {
           this.#cache = { credential: login?.value ?? this.#anonymousToken, entries };
           return { before, after };
         }
@@ -99,6 +103,20 @@ export class DataStore {
   async announceLogin(): Promise<void> {
     const token = this.#anonymousToken;
     if (token !== undefined) await leavePlaceholder(this.#services, this.#request, token);
+  }
+
+  /** Like `carryOver`, for a login that has only a JWT. A node can't replace that session atomically, so this stops its writes. */
+  async sealAndCarryOver(): Promise<CarryOver | null> {
+    try {
+      await this.write(SEAL_KEY, () => "true");
+    } catch (error) {
+      if (error instanceof Unavailable || !(error instanceof CurfewError)) throw error;
+      return this.carryOver(true);
+    }
+    const carried = await this.carryOver(true);
+    if (carried?.fields.data == null) return carried;
+    const entries = [...decodeEntries(carried.fields.data)].filter(([key]) => key !== SEAL_KEY);
+    return entries.length === 0 ? null : { ...carried, fields: { data: Buffer.from(JSON.stringify(Object.fromEntries(entries))).toString("base64") } };
   }
 
   /** Returns the login fields that pass the current data on to the new session, or `null` if there is none. */

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 LOGOUT_ATTRIBUTE = "logout_time"
 """The attribute that records the browser's last logout. An anonymous session is merged only until the next one."""
 SEAL_KEY = "curfew:sealed"
-"""The entry that stops writes to an anonymous session, which the merge would miss."""
+"""The entry that stops writes to a session while its data is being copied."""
 
 _log = logging.getLogger("curfew")
 

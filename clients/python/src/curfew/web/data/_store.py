@@ -21,7 +21,7 @@ from ..cookie_ends import max_age_of
 from ..state import DataState
 from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
-from ._merge import LOGOUT_ATTRIBUTE, is_sealed, merge_anonymous
+from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge_anonymous
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 BACKOFF_MIN_SECONDS = 0.005
 BACKOFF_MAX_SECONDS = 0.25
+SEAL_TIMEOUT_SECONDS = 5.0
+"""If a sealed login is still active after this time, the login that was replacing it has failed."""
 PROMPT_NAVIGATION_SECONDS = 0.5
 RETRY_MAX_AGE_SECONDS = 3600
 TRANSIT_SECONDS = 60
@@ -79,16 +81,18 @@ class DataStore:
         async with self._exclusive():
             self._data.cache = None
             deadline = time.monotonic() + CONFLICT_TIMEOUT_SECONDS
+            seal_end = time.monotonic() + SEAL_TIMEOUT_SECONDS
             backoff = BACKOFF_MIN_SECONDS
             while time.monotonic() < deadline:
                 stored = await self._fetch(identity)
                 entries = decode_entries(stored)
                 before = entries.pop(key, None)
                 after = change(before)
+                must_wait = entries.pop(SEAL_KEY, None) is not None and time.monotonic() < seal_end
                 if after is not None:
                     entries[key] = after
                 with report_oversized_data():
-                    is_saved = after == before or await self._save(identity, stored, entries)
+                    is_saved = after == before or (not must_wait and await self._save(identity, stored, entries))
                 if is_saved:
                     self._data.cache = (self._owner(identity), entries)
                     return before, after
