@@ -98,7 +98,7 @@ export class Store {
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw apiError(400, "invalid_field", "ttl_seconds is out of range");
     if (request.visitor_token != null && (request.user_id == null || (request.replaces_token != null && !request.inherit_data))) {
-      throw apiError(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token");
+      throw apiError(400, "invalid_field", "visitor_token requires user_id, and inherit_data with replaces_token");
     }
     if (request.inherit_data && request.replaces_token == null) throw apiError(400, "invalid_field", "inherit_data requires replaces_token");
     const limit = request.sessions_per_user_max;

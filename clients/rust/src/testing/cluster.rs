@@ -193,7 +193,7 @@ impl Cluster {
         }
         if body["visitor_token"].is_string() && body["replaces_token"].is_string() && !inherits {
             return Err(Error::invalid_field(
-                "visitor_token cannot be combined with replaces_token",
+                "replaces_token and visitor_token can be combined only with inherit_data",
             ));
         }
         let replaced = self

@@ -95,7 +95,7 @@ class Routes:
         if (inherits := members.get("inherit_data")) and "replaces_token" not in members:
             raise _problem(400, "invalid_field", "inherit_data requires replaces_token")
         if "visitor_token" in members and ("user_id" not in members or ("replaces_token" in members and not inherits)):
-            raise _problem(400, "invalid_field", "visitor_token requires user_id and excludes replaces_token")
+            raise _problem(400, "invalid_field", "visitor_token requires user_id, and inherit_data with replaces_token")
         limit = members.get("sessions_per_user_max")
         if limit is not None and (
             type(limit) is not int or limit < 1 or "user_id" not in members or "actor" in members
