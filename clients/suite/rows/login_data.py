@@ -112,12 +112,9 @@ def login_with_a_jwt_loses_no_acknowledged_write(shop: Shop) -> None:
             writer = pool.submit(append_until_rejected, tab, saved)
             until("the other client is writing", saved.copy)
             browser.receive(shop.ask(data_request(("login", shop.user)), tab.headers)).expect(200)
-            # An SDK that keeps the JWT's session leaves the later writes there.
-            is_kept = shop.is_active(previous.session_id)
-            shop.call("POST", "/v1/sessions/revoke", {"session_id": previous.session_id})
+            assert not shop.is_active(previous.session_id)
             writer.result()
-        copied = browser.run(("get", "list"))
-        assert copied and copied == (saved[: len(copied)] if is_kept else saved), (copied, saved)
+        assert browser.run(("get", "list")) == saved
         assert browser.run(("get", "curfew:sealed")) is None
         shop.revoke()
 

@@ -119,14 +119,19 @@ class AsyncSession(Visitor):
         is_rejected = self.state.identity is None and self.state.refused is not None
         marked = self._possibly_marked(None if is_rejected else previous_token) if previous_token else []
         await self._data_store.leave_placeholder()
-        mark = None
+        mark = sealed_id = None
         if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
             carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)
             fields |= carried
+            # A login with only a JWT ends that session only if it takes over the data.
+            if previous_token is None and "data" in carried and (data := await self._data_store.seal()):
+                fields["data"], sealed_id = data, self.session_id
         age_seconds = time.monotonic() - self.state.arrived_at
         start = functools.partial(self._start, user_id, previous_token)
         async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
             response = await start_with_data(self._nodes, user_id, fields, mark, start)
+        if sealed_id is not None:
+            await self._nodes.client.revoke(session_id=sealed_id, reason=REPLACED)
         if previous_token is not None:
             for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
                 if token != previous_token:

@@ -127,6 +127,17 @@ class DataStore:
         fields = {"inherit_data": True, **({} if identity else {"visitor_token": self._anonymous_token})}
         return ({**fields, "data": stored["data"]}, mark) if stored.get("data") else (fields, None)
 
+    async def seal(self) -> str | None:
+        """Stops writes to the login, and returns its final data. Returns ``None`` if the SDK can't write to it."""
+        try:
+            await self.write(SEAL_KEY, lambda _: "true")
+        except CurfewError as error:
+            if isinstance(error, LoginRequired) or error.code in ("session_data_invalid", "session_data_too_large"):
+                return None
+            raise
+        _, entries = self._data.cache or (None, {})
+        return _encode({key: text for key, text in entries.items() if key != SEAL_KEY})
+
     async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
         """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""
         async with self._exclusive():
@@ -308,7 +319,7 @@ class DataStore:
         fields = {
             "audience": [self._web.audience],
             "attributes": attributes,
-            "data": base64.b64encode(encode_value(entries).encode()).decode(),
+            "data": _encode(entries),
         }
         async with self._web.identifier.breaker.guard_write(self._nodes.sleep):
             started = await self._nodes.send(calls.start(None, fields))
@@ -321,6 +332,10 @@ class DataStore:
         self._delete_cookies()
         data.cookie_names = [name]
         data.cookies[name] = self._cookie.set(request, token, max_age_of(started["session"]), name)
+
+
+def _encode(entries: dict[str, str]) -> str:
+    return base64.b64encode(encode_value(entries).encode()).decode()
 
 
 def _placeholder_token(anonymous_token: str) -> str:
