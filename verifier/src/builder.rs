@@ -15,6 +15,7 @@ use crate::events::Observer;
 use crate::settings::LEEWAY_MAX;
 use crate::state::VerifierState;
 use crate::{Fact, Settings, StaleMode, Verifier};
+use aws_lc_rs::hmac;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -232,6 +233,14 @@ impl Builder {
             trust: self.trust.clone(),
         };
         HttpClient::new(nodes, credentials, self.files.clone()).map(|http| NodeClient { http })
+    }
+
+    /// Derives a 256-bit key for one purpose from the API key.
+    #[doc(hidden)]
+    pub fn derive_key(&self, purpose: &str) -> Result<Vec<u8>, BuildError> {
+        let api_key = self.api_key.as_deref().ok_or(BuildError::ApiKey)?;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, api_key.as_bytes());
+        Ok(hmac::sign(&key, purpose.as_bytes()).as_ref().to_vec())
     }
 
     fn parse_api_key(&self) -> Result<ApiKeyHeader, BuildError> {

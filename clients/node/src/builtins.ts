@@ -7,7 +7,7 @@ const builtin = (process as Partial<typeof process>).getBuiltinModule;
 
 export const { AsyncLocalStorage } = builtin?.("node:async_hooks") ?? (require("node:async_hooks") as typeof import("node:async_hooks"));
 export const { isUtf8 } = builtin?.("node:buffer") ?? (require("node:buffer") as typeof import("node:buffer"));
-export const { createHash, createPublicKey, randomBytes, randomUUID, verify } = builtin?.("node:crypto") ?? (require("node:crypto") as typeof import("node:crypto"));
+export const { createCipheriv, createDecipheriv, createHash, createHmac, createPublicKey, randomBytes, randomUUID, verify } = builtin?.("node:crypto") ?? (require("node:crypto") as typeof import("node:crypto"));
 export const { subscribe } = builtin?.("node:diagnostics_channel") ?? (require("node:diagnostics_channel") as typeof import("node:diagnostics_channel"));
 export const { readFileSync } = builtin?.("node:fs") ?? (require("node:fs") as typeof import("node:fs"));
 export const http: typeof import("node:http") = builtin?.("node:http") ?? (require("node:http") as typeof import("node:http"));

@@ -93,7 +93,7 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
   const session = await sessions().openFacts(request, {
     hasBegun: () => false,
-    hasAddedCookie: (name) => requestHeaders.get("cookie")?.includes(`${name}=`) !== true,
+    hasAddedCookie: ({ name, token }) => requestHeaders.get("cookie")?.includes(`${name}=${token}`) !== true,
     setCookie: (cookie) => {
       setNextCookie(store, cookie);
     },

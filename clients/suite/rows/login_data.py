@@ -81,6 +81,16 @@ def write_from_before_a_logout_does_not_reach_the_next_user(shop: Shop) -> None:
         assert not any(name.startswith(ANONYMOUS) for name in browser.cookies), browser.cookies
 
 
+@row("sessions")
+def write_from_before_a_change_of_user_is_not_merged(shop: Shop) -> None:
+    browser = Browser(shop, headers=FETCH)
+    late = shop.ask(data_request(SET_CART), FETCH).expect(200)
+    browser.run(("login", shop.user))
+    browser.run(("login", f"{shop.user}-next"))
+    browser.receive(late)
+    assert browser.run(GET_CART) is None
+
+
 def append_until_rejected(tab: Browser, saved: list[int]) -> None:
     for number in range(1000):
         if (response := tab.ask(data_request(("append", "list", number)))).status != 200:

@@ -10,6 +10,7 @@ import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
 import { markOf, startWithData } from "./data/repeated-login.js";
+import { USER_CHANGE_ATTRIBUTE } from "./data/merge.js";
 import { SessionData } from "./data/session-data.js";
 import { DataStore } from "./data/store.js";
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
@@ -200,7 +201,8 @@ export class RequestSession {
       const { actor, factors = [], idToken, remember, rotation, ...fields } = options;
       if (![undefined, "cookie", "body"].includes(rotation)) throw new TypeError('login: rotation must be "cookie" or "body"');
       const { refresh } = this.#cookies;
-      const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
+      const userChange = this.#isOtherUser(userId) && this.#cookies.logout.isTracked && { [USER_CHANGE_ATTRIBUTE]: true };
+      const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...userChange, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
       const previous = [...this.#presented, ...refresh.revocable.map(fromRefreshToken)];
       const marked = actor === undefined ? possiblyMarked(this.#services, previous).filter(({ state }) => state !== "rejected") : [];
       const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
@@ -328,7 +330,7 @@ export class RequestSession {
 
   /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [this.cookieAtBegin(cacheControl), ...this.#cookies.anonymousChanges, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
+    return [this.cookieAtBegin(cacheControl), ...this.#cookies.dataChanges, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
@@ -336,7 +338,7 @@ export class RequestSession {
     const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
     // The framework may have copied a cookie from another response.
     const setCookie = head.header("set-cookie");
-    const isCopied = setCookie !== null && [this.#services.cookie, this.#services.refreshCookie, this.#services.anonymousCookie, this.#services.logoutCookie].some((cookie) => cookie.isSetBy(setCookie));
+    const isCopied = setCookie !== null && [this.#services.cookie, this.#services.refreshCookie, this.#services.anonymousCookie, this.#services.logoutCookie, this.#services.dataCookie].some((cookie) => cookie.isSetBy(setCookie));
     const hasCredential = cookies.length > 0 || isCopied || this.#hasIssuedTokens;
     return headChanges(head, { cookies, hasCredential, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
   }

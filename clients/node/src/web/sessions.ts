@@ -11,6 +11,7 @@ import { Verifier } from "../verifier/verifier.js";
 import { SessionChecker } from "./identity/checker.js";
 import { CookieState, type WebResponse } from "./cookies/cookie-state.js";
 import { CrossSitePolicy, type CrossSiteSettings } from "./cookies/cross-site.js";
+import { DataCookie } from "./cookies/data-cookie.js";
 import { warnAboutRuntime } from "./truncation-warning.js";
 import { handleFetch } from "./handlers/handle-fetch.js";
 import { handleNode } from "./handlers/handle-node.js";
@@ -62,11 +63,12 @@ export class Sessions {
     const anonymousCookie = new SessionCookie(settings, crossSite, "anonymous");
     const logoutCookie = new SessionCookie(settings, crossSite, "logout");
     const loginTimeCookie = new SessionCookie(settings, crossSite, "loginTime");
+    const dataCookie = new DataCookie(new SessionCookie(settings, crossSite, "data"), resolved.apiKey.value);
     const client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
-    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, loginTimeCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, loginTimeCookie, dataCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
     activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }

@@ -131,10 +131,10 @@ def test_delayed_login_cannot_undo_a_logout_over_plain_http(curfew: StandIn) -> 
         assert (run(web.enter(request, web.nodes)).identity is not None) == is_logged_in
 
 
-def test_login_with_a_jwt_keeps_a_session_that_has_no_data(curfew: StandIn) -> None:
+def test_login_with_a_jwt_revokes_a_session_that_has_no_data(curfew: StandIn) -> None:
     web, previous = Web(), curfew.login("ada")
     request = open_session(web, authorization=f"Bearer {previous.jwt}").state.request
     session = DjangoSession(web, run(web.enter(request, web.nodes)))
     assert session.user_id == "ada"
     session.login("ada")
-    assert previous.is_active
+    assert not previous.is_active

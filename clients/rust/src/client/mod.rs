@@ -53,7 +53,7 @@ impl Client {
 
     /// Creates a client with the nodes, API key, and CAs in `settings`.
     pub fn new(settings: &curfew_verifier::Builder) -> Result<Self, Error> {
-        Ok(Self(Arc::new(Failover::new(settings.node_client()?)?)))
+        Ok(Self(Arc::new(Failover::new(settings)?)))
     }
 
     /// Creates a session. Only this response contains its session token.

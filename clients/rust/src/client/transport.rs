@@ -5,7 +5,7 @@ use super::runtime;
 use crate::{BoxFuture, Error, ErrorKind, lock};
 use curfew_verifier::clock::{Clock as _, SystemClock};
 use curfew_verifier::feed::Position;
-use curfew_verifier::{Loss, NodeClient, NodeRequest, TlsFault, jitter, nonce, sleep};
+use curfew_verifier::{Builder, Loss, NodeClient, NodeRequest, TlsFault, jitter, nonce, sleep};
 use serde_json::Value;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,10 +34,14 @@ pub(crate) trait Transport: Send + Sync {
 
     /// Returns the runtime for background calls.
     fn runtime(&self) -> Handle;
+
+    /// Returns the 256-bit key that encrypts the data cookie.
+    fn cookie_key(&self) -> &[u8];
 }
 
 pub(super) struct Failover {
     http: NodeClient,
+    cookie_key: Vec<u8>,
     runtime: Handle,
     /// The index of the node to try first.
     preferred: AtomicUsize,
@@ -60,6 +64,10 @@ struct Call<'a> {
 }
 
 impl Transport for Failover {
+    fn cookie_key(&self) -> &[u8] {
+        &self.cookie_key
+    }
+
     fn runtime(&self) -> Handle {
         self.runtime.clone()
     }
@@ -97,9 +105,10 @@ impl Transport for Failover {
 }
 
 impl Failover {
-    pub(super) fn new(http: NodeClient) -> Result<Self, Error> {
+    pub(super) fn new(settings: &Builder) -> Result<Self, Error> {
         Ok(Self {
-            http,
+            http: settings.node_client()?,
+            cookie_key: settings.derive_key("curfew data cookie")?,
             runtime: runtime::shared()?,
             preferred: AtomicUsize::new(0),
             position: Mutex::default(),

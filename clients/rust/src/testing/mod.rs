@@ -106,6 +106,10 @@ impl Default for Fake {
 }
 
 impl Transport for Mutex<Cluster> {
+    fn cookie_key(&self) -> &[u8] {
+        &[0; 32]
+    }
+
     fn runtime(&self) -> Handle {
         Handle::current()
     }

@@ -112,7 +112,7 @@ impl Context {
         if data.ignores_request || is_new_visitor || is_prompt_navigation || is_retry {
             return Ok(());
         }
-        state.anonymous_cookies = vec![self.cookies.issue_retry(request, &marker)];
+        state.data_cookies = vec![self.cookies.issue_retry(request, &marker)];
         let message = "the session token is no longer valid, so the data was not saved";
         Err(Error::new(
             ErrorKind::LoginRequired,
@@ -206,7 +206,7 @@ impl Context {
         let mut cookies = self.cookies.delete_anonymous(&self.request);
         cookies.retain(|deletion| deletion.split('=').next() != cookie.split('=').next());
         cookies.push(cookie);
-        lock(&self.state).anonymous_cookies = cookies;
+        lock(&self.state).data_cookies = cookies;
         state.anonymous_token = Some(token.to_owned());
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Context {
             ignores_request: true,
             ..DataState::default()
         };
-        lock(&self.state).anonymous_cookies = self.cookies.delete_anonymous(&self.request);
+        lock(&self.state).data_cookies = self.cookies.delete_anonymous(&self.request);
         Ok(())
     }
 }

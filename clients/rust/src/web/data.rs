@@ -53,7 +53,15 @@ impl SessionData<'_> {
         if state.entries.is_none() {
             let owner = self.find_owner(&state).await?;
             state.entries = Some(match self.read(&owner, &mut state).await {
-                Ok(Some(snapshot)) => snapshot.entries()?,
+                Ok(Some(snapshot)) => {
+                    let entries = snapshot.entries()?;
+                    if let Owner::User(user) = &owner {
+                        self.0
+                            .0
+                            .record_location(user, &state, &snapshot, &entries)?;
+                    }
+                    entries
+                }
                 Err(error) if !error.has_session_ended() => return Err(error),
                 _ => Entries::new(),
             });
@@ -140,6 +148,9 @@ impl SessionData<'_> {
                 }
             };
             if is_saved {
+                if let (Owner::User(user), Some(snapshot)) = (&owner, &snapshot) {
+                    context.record_location(user, &state, snapshot, &entries)?;
+                }
                 state.entries = Some(entries);
                 return Ok(result);
             }

@@ -1,6 +1,7 @@
 //! Logins, logouts, and changes to the current session.
 
 use super::cookie::CookieKind;
+use super::merge::USER_CHANGE_ATTRIBUTE;
 use super::session::{Context, DataState, NEW_LOGIN_REASON, Session};
 use crate::client::{Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
@@ -245,6 +246,9 @@ impl Context {
         let anonymous = self.read_anonymous(data).await?;
         let source = match current {
             Some(user) if body["user_id"] != user.id() || user.actor().is_some() => {
+                if self.tracks_logouts() {
+                    body["attributes"][USER_CHANGE_ATTRIBUTE] = true.into();
+                }
                 return Ok(None);
             }
             Some(user) => {

@@ -1,15 +1,18 @@
-//! Adds an anonymous session's data to a login that was already in progress when that session
-//! started.
+//! Adds data to a login from a session that the login's request didn't know about.
 
 use super::data::{CONFLICT_TIMEOUT_MS, conflict_error};
+use super::data_cookie::uses_data_cookie;
 use super::session::{Context, DataState, NEW_LOGIN_REASON};
-use crate::client::data::{Snapshot, encode};
+use crate::client::SessionInfo;
+use crate::client::data::{Entries, Snapshot, encode};
 use crate::error::warn;
 use crate::{Error, Revoke, User};
 
 /// The attribute that records the browser's last logout. An anonymous session is merged only until
 /// the next one.
 pub(super) const LOGOUT_ATTRIBUTE: &str = "logout_time";
+/// The attribute of a login that must not receive earlier anonymous data.
+pub(super) const USER_CHANGE_ATTRIBUTE: &str = "replaced_other_user";
 /// The entry that stops writes to a session while its data is being copied.
 pub(super) const SEAL_KEY: &str = "curfew:sealed";
 /// Repeating the merge cannot resolve these errors.
@@ -18,6 +21,13 @@ const PERMANENT_CODES: [&str; 3] = [
     "session_data_invalid",
     "insufficient_scope",
 ];
+
+/// The token of a session whose data may belong in the request's login.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Anonymous(&'a str),
+    Displaced(&'a str),
+}
 
 pub(super) fn logout_time(snapshot: &Snapshot) -> Option<u64> {
     snapshot.session.attributes.get(LOGOUT_ATTRIBUTE)?.as_u64()
@@ -30,24 +40,21 @@ pub(super) fn is_sealed(snapshot: &Snapshot) -> bool {
 }
 
 impl Context {
-    /// Reads a login's data, including what the browser stored while the login was in progress.
+    /// Reads a login's data, including what the browser stored in other sessions before it
+    /// received this login's cookie.
     pub(super) async fn read_login(
         &self,
         user: &User,
         state: &mut DataState,
     ) -> Result<Snapshot, Error> {
-        if let Some((_, token)) = self.cookies.find_anonymous(&self.request)
-            && user.uses_cookie
-            && user.actor().is_none()
-            && !(state.has_merged || state.ignores_request)
-        {
-            match Box::pin(self.merge(token, user)).await {
-                Err(error) if PERMANENT_CODES.contains(&error.code()) => {
-                    warn(format_args!(
-                        "cannot merge the session data from before a login: {error}"
-                    ));
-                }
-                result => result?,
+        if uses_data_cookie(user, state) && !state.has_merged {
+            if let Some(token) = self.read_data_cookie(user)
+                && token != *user.credential
+            {
+                state.is_merge_pending = !self.try_merge(Source::Displaced(&token), user).await?;
+            }
+            if let Some((_, token)) = self.cookies.find_anonymous(&self.request) {
+                self.try_merge(Source::Anonymous(token), user).await?;
             }
             state.has_merged = true;
         }
@@ -75,10 +82,37 @@ impl Context {
         Err(conflict_error())
     }
 
+    /// Returns `false` if the data can't be merged yet.
+    async fn try_merge(&self, source: Source<'_>, user: &User) -> Result<bool, Error> {
+        match Box::pin(self.merge(source, user)).await {
+            Err(error) if PERMANENT_CODES.contains(&error.code()) => {
+                warn(format_args!(
+                    "cannot merge the session data from before a login: {error}"
+                ));
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    async fn load_source(&self, source: Source<'_>) -> Result<Option<Snapshot>, Error> {
+        match source {
+            Source::Anonymous(token) => {
+                let snapshot = self.load_anonymous(token).await?;
+                Ok(snapshot.filter(|found| logout_time(found) == Some(self.latest_logout_ms())))
+            }
+            Source::Displaced(token) => {
+                match self.checker.client.read_data("session_token", token).await {
+                    Err(error) if error.requires_login() => Ok(None),
+                    result => result.map(Some),
+                }
+            }
+        }
+    }
+
     /// Any request can finish a merge that another has started.
-    async fn merge(&self, token: &str, user: &User) -> Result<(), Error> {
-        let anonymous = self.load_anonymous(token).await?;
-        if anonymous.as_ref().and_then(logout_time) != Some(self.latest_logout_ms()) {
+    async fn merge(&self, source: Source<'_>, user: &User) -> Result<(), Error> {
+        if self.load_source(source).await?.is_none() {
             return Ok(());
         }
         let deadline_ms = self.checker.boot_ms() + CONFLICT_TIMEOUT_MS;
@@ -86,10 +120,12 @@ impl Context {
             // Reading the login first keeps a value from returning after another request has merged
             // and removed it.
             let login = user.read_data().await?;
-            let Some(anonymous) = self.load_anonymous(token).await? else {
+            let found = self.load_source(source).await?;
+            let Some(found) = found.filter(|found| can_merge(&found.session, &login.session))
+            else {
                 return Ok(());
             };
-            match self.move_data(&anonymous, &login).await {
+            match self.move_data(&found, &login).await {
                 Ok(true) => return Ok(()),
                 Err(error) if !error.has_session_ended() => return Err(error),
                 _ => {}
@@ -99,31 +135,61 @@ impl Context {
     }
 
     /// Returns `false` if the data of either session has changed since it was read.
-    async fn move_data(&self, anonymous: &Snapshot, login: &Snapshot) -> Result<bool, Error> {
+    async fn move_data(&self, source: &Snapshot, login: &Snapshot) -> Result<bool, Error> {
         let client = &self.checker.client;
-        let (mut entries, existing) = (anonymous.entries()?, login.entries()?);
-        let was_sealed = entries
+        let (mut added, existing) = (source.entries()?, login.entries()?);
+        let was_sealed = added
             .insert(SEAL_KEY.to_owned(), "true".to_owned())
             .is_some();
-        if !was_sealed && !client.replace_data(anonymous, &entries).await? {
+        if !was_sealed && !client.replace_data(source, &added).await? {
             return Ok(false);
         }
-        entries.remove(SEAL_KEY);
-        let has_conflict = entries
-            .iter()
-            .any(|(key, text)| existing.get(key).is_some_and(|own| own != text));
-        entries.extend(existing.clone());
-        if entries != existing && !client.replace_data(login, &entries).await? {
+        added.remove(SEAL_KEY);
+        let merged = combine(
+            &source.session,
+            added.clone(),
+            &login.session,
+            existing.clone(),
+        );
+        if merged != existing && !client.replace_data(login, &merged).await? {
             return Ok(false);
         }
         client
-            .revoke(Revoke::session(anonymous.session.session_id).reason(NEW_LOGIN_REASON))
+            .revoke(Revoke::session(source.session.session_id).reason(NEW_LOGIN_REASON))
             .await?;
-        if has_conflict {
+        if added
+            .iter()
+            .chain(&existing)
+            .any(|(key, text)| merged.get(key) != Some(text))
+        {
             warn(format_args!(
-                "a login and a concurrent request set the same session data key, so the login's value was kept"
+                "two sessions of one browser had different data for the same key, so only one version was kept"
             ));
         }
         Ok(true)
+    }
+}
+
+fn can_merge(source: &SessionInfo, login: &SessionInfo) -> bool {
+    if source.user_id.is_some() {
+        return source.session_id != login.session_id && source.audience == login.audience;
+    }
+    !login.attributes.contains_key(USER_CHANGE_ATTRIBUTE) || source.started_at > login.started_at
+}
+
+fn combine(
+    source: &SessionInfo,
+    added: Entries,
+    login: &SessionInfo,
+    existing: Entries,
+) -> Entries {
+    if source.login_mark().is_some() && source.login_mark() == login.login_mark() {
+        // Both submissions of one login started with the same data, and the browser has used only
+        // the source.
+        added
+    } else if source.user_id.is_some() && source.started_at >= login.started_at {
+        existing.into_iter().chain(added).collect()
+    } else {
+        added.into_iter().chain(existing).collect()
     }
 }

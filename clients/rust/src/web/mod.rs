@@ -4,6 +4,7 @@ mod anonymous;
 pub(crate) mod body;
 pub(crate) mod cookie;
 pub(crate) mod data;
+mod data_cookie;
 mod devices;
 mod login;
 mod logout_cookie;

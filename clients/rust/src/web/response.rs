@@ -57,7 +57,7 @@ impl Session {
         headers.add("vary", "Cookie, Authorization".into());
         let is_personal = user.is_some() || state.has_anonymous_data;
         let mut cookies = Vec::from_iter(state.set_cookie.take().or(deletion));
-        cookies.append(&mut state.anonymous_cookies);
+        cookies.append(&mut state.data_cookies);
         cookies.extend(std::mem::take(&mut state.time_cookies).into_values());
         if !cookies.is_empty() {
             CDN_HEADERS.iter().for_each(|name| headers.delete(name));

@@ -74,6 +74,8 @@ pub(super) struct DataState {
     /// Whether a login or logout has superseded the credentials in the request.
     pub(super) ignores_request: bool,
     pub(super) has_merged: bool,
+    /// Whether a displaced login still has data that could not be merged.
+    pub(super) is_merge_pending: bool,
 }
 
 #[derive(Default)]
@@ -84,7 +86,7 @@ pub(super) struct State {
     /// Until when the response may delete the cookie of an ended session, on the boot clock.
     pub(super) delete_until_ms: Option<u64>,
     pub(super) has_responded: bool,
-    pub(super) anonymous_cookies: Vec<String>,
+    pub(super) data_cookies: Vec<String>,
     pub(super) has_anonymous_data: bool,
     /// The `Set-Cookie` values for the login time and logout cookies, by name.
     pub(super) time_cookies: BTreeMap<String, String>,

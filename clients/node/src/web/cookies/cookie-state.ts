@@ -15,7 +15,7 @@ export interface WebResponse {
   /** Sets a cookie immediately, for frameworks that have no hook before the headers are sent. */
   readonly setCookie?: (cookie: Cookie) => void;
   /** Whether one of the request's cookies comes from `setCookie` instead of from the browser. */
-  readonly hasAddedCookie?: (name: string) => boolean;
+  readonly hasAddedCookie?: (cookie: FoundCookie) => boolean;
 }
 
 /** A response that exceeds either limit must not delete the cookie, because the browser may have logged in again. */
@@ -34,6 +34,7 @@ export class CookieState {
   readonly logout: LogoutCookie;
   readonly #anonymousCookie: SessionCookie;
   #anonymous: AnonymousCookie | null = null;
+  #dataCookie: Cookie | null = null;
   #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
@@ -59,13 +60,28 @@ export class CookieState {
     return this.#found;
   }
 
+  /** False if the login cookie is one that this request has just set, which Next.js reports like any other. */
+  get isFromBrowser(): boolean {
+    return this.#found.every((cookie) => this.#response.hasAddedCookie?.(cookie) !== true);
+  }
+
   /** Parsed on first use, because most requests don't need it. */
   get anonymous(): AnonymousCookie {
     return (this.#anonymous ??= new AnonymousCookie(this.#anonymousCookie, this.#request, this.#response));
   }
 
-  get anonymousChanges(): Iterable<Cookie> {
-    return this.#anonymous?.changes.values() ?? [];
+  get dataChanges(): (Cookie | null)[] {
+    return [...(this.#anonymous?.changes.values() ?? []), this.#dataCookie];
+  }
+
+  /** Passing `null` withdraws the cookie from this response. */
+  setDataCookie(cookie: Cookie | null): void {
+    this.#dataCookie = cookie;
+    try {
+      if (cookie !== null) this.#response.setCookie?.(cookie);
+    } catch {
+      // Next.js can't set cookies while it renders a page, so the next action or route handler does.
+    }
   }
 
   /** How long ago the request arrived. */

@@ -82,7 +82,7 @@ export class LogoutCookie {
   recordLogin(session: SessionShape, requestAgeMs: number): void {
     if (!this.isTracked) return;
     const delayMs = Math.max(Math.floor(requestAgeMs), this.isPresent || this.isFromOwnPage ? LOGIN_DELAY_MS : 0);
-    const own = this.#cookies.filter(({ name }) => this.#response.hasAddedCookie?.(name) === true || this.changes.some((cookie) => cookie.name === name && cookie.value !== ""));
+    const own = this.#cookies.filter(({ name, token }) => this.#response.hasAddedCookie?.({ name, token }) === true || this.changes.some((cookie) => cookie.name === name && cookie.value !== ""));
     this.#found = this.#cookies.filter((cookie) => !own.includes(cookie));
     let timeMs = Math.max(Date.parse(session.started_at) - delayMs, this.latestMs + 1);
     // This request's own logout is as old as its login, and must not hide another tab's.

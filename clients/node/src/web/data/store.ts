@@ -10,7 +10,7 @@ import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, sessionEndedError, throwSaveError } from "./errors.js";
-import { isSealed, LOGOUT_ATTRIBUTE, mergeAnonymous, SEAL_KEY } from "./merge.js";
+import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY } from "./merge.js";
 
 const BACKOFF_MS = { min: 5, max: 250 };
 /** If a sealed login is still active after this time, the login that was replacing it has failed. */
@@ -47,6 +47,10 @@ export class DataStore {
   /** The anonymous token that a node has accepted during this request. */
   #activeToken: string | null = null;
   #hasMerged = false;
+  /** The token in the data cookie. */
+  #recordedToken: string | undefined;
+  /** Whether a displaced login still has data that could not be merged. */
+  #isMergePending = false;
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(services: Services, request: WebRequest, cookies: CookieState, rejection: CurfewError | null, currentLogin: () => Credential | null) {
@@ -65,7 +69,9 @@ export class DataStore {
     return this.#enqueue(async (login) => {
       const credential = login?.value ?? this.#anonymousToken;
       if (this.#cache !== null && this.#cache.credential === credential) return this.#cache.entries.get(key);
-      const entries = decodeEntries((await this.#fetch(login))?.data);
+      const stored = await this.#fetch(login);
+      const entries = decodeEntries(stored?.data);
+      this.#recordLocation(login, stored, entries);
       this.#cache = { credential, entries };
       return entries.get(key);
     });
@@ -91,6 +97,7 @@ export class DataStore {
         else entries.set(key, after);
         if (after === before || (!mustWait && (await this.#save(login, stored, Object.fromEntries(entries)).catch(throwSaveError)))) {
           this.#cache = { credential: login?.value ?? this.#anonymousToken, entries };
+          this.#recordLocation(login, stored, entries);
           return { before, after };
         }
         await sleep(Math.random() * Math.min(BACKOFF_MS.min * 2 ** attempt, BACKOFF_MS.max));
@@ -146,6 +153,7 @@ export class DataStore {
     return this.#enqueue(async () => {
       const token = this.#anonymousToken;
       this.#loginToken = undefined;
+      this.#cookies.setDataCookie(null);
       if (token === undefined) return;
       if (token !== consumedToken) await this.#services.client.revoke({ session_token: token, reason });
       this.#cookies.anonymous.remove();
@@ -166,10 +174,7 @@ export class DataStore {
 
   /** Returns the session with its data, or `null` if there is no active session. */
   async #fetch(login: Credential | null): Promise<SessionAnswer | null> {
-    if (login !== null) {
-      await this.#merge(login);
-      return this.#load(login);
-    }
+    if (login !== null) return this.#fetchLogin(login);
     const stored = await this.#load(null);
     if (stored === null || isSealed(stored)) return null;
     // A session from before the browser's latest login or logout may contain that user's data.
@@ -179,11 +184,42 @@ export class DataStore {
     return stored;
   }
 
-  /** Moves the data that the browser stored while its login was in progress. */
-  async #merge(login: Credential): Promise<void> {
-    if (this.#hasMerged || this.#anonymousToken === undefined || login.value !== this.#loginToken) return;
-    await mergeAnonymous(this.#services.client, this.#cookies.logout.latestMs, () => this.#load(null), () => this.#load(login));
+  /** Includes the data that the browser stored in other sessions before it received this login's cookie. */
+  async #fetchLogin(login: Credential): Promise<SessionAnswer | null> {
+    const { client, dataCookie } = this.#services;
+    const loadLogin = (): Promise<SessionAnswer | null> => this.#load(login);
+    const stored = await loadLogin();
+    const owner = this.#dataCookieOwner(login, stored);
+    if (this.#hasMerged || owner === null) return stored;
+    const { latestMs } = this.#cookies.logout;
+    const token = (this.#recordedToken = dataCookie.read(this.#request, owner));
+    const isDisplaced = token !== undefined && token !== login.value;
+    if (isDisplaced) this.#isMergePending = !(await merge(client, latestMs, () => this.#loadDisplaced(token), loadLogin));
+    await merge(client, latestMs, () => this.#load(null), loadLogin);
     this.#hasMerged = true;
+    return isDisplaced || this.#anonymousToken !== undefined ? loadLogin() : stored;
+  }
+
+  /** The cookie is valid for one user until the next logout. A login's own response may be delayed, so it never sets one. */
+  #dataCookieOwner(login: Credential, stored: SessionAnswer | null): string | null {
+    if (stored === null || login.value !== this.#loginToken || stored.session.actor != null) return null;
+    return `${this.#cookies.logout.latestMs};${stored.session.user_id ?? ""}`;
+  }
+
+  #recordLocation(login: Credential | null, stored: SessionAnswer | null, entries: Entries): void {
+    if (login === null || stored === null || this.#isMergePending || this.#recordedToken === login.value) return;
+    const owner = this.#dataCookieOwner(login, stored);
+    const isNeeded = this.#recordedToken !== undefined || entries.size > 0 || stored.data != null;
+    if (owner === null || !isNeeded || !this.#cookies.logout.isTracked || !this.#cookies.isFromBrowser) return;
+    this.#cookies.setDataCookie(this.#services.dataCookie.create(this.#request, owner, login.value, stored.session));
+    this.#recordedToken = login.value;
+  }
+
+  #loadDisplaced(token: string): Promise<SessionAnswer | null> {
+    return this.#load({ kind: "token", value: token }).catch((error: unknown) => {
+      if (error instanceof LoginRequired) return null;
+      throw error;
+    });
   }
 
   async #load(login: Credential | null): Promise<SessionAnswer | null> {

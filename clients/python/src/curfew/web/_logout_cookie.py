@@ -35,7 +35,7 @@ _LOGIN_TIME = re.compile(r"([0-9]{1,15})\.([\w-]+)")
 
 @functools.lru_cache
 def _derive_cookie(session_cookie: SessionCookie, suffix: str) -> SessionCookie:
-    return dataclasses.replace(session_cookie, time_suffix=suffix)
+    return dataclasses.replace(session_cookie, marker_suffix=suffix)
 
 
 class LogoutCookie:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import hmac
 import logging
 import re
 import sys
@@ -115,6 +116,7 @@ class Web(WebSettings):
         client_options = cast("SettingsOptions", options)
         settings = Settings.load(**client_options)
         self.audience = settings.audience
+        self.data_cookie_key = hmac.digest(settings.api_key.encode(), b"curfew data cookie", "sha256")
         if settings.accept_seconds and not self.has_feed:
             raise wrong_setting('stale="accept" requires the revocation feed, which is off; remove the setting')
         verifier = self.request_verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)

@@ -62,8 +62,8 @@ class SessionCookie:
     """Whether this is the refresh cookie, whose names end with ``-refresh``."""
     is_anonymous: bool = False
     """Whether this is the anonymous session's cookie, whose names end with ``-anonymous``."""
-    time_suffix: str = ""
-    """The end of the cookie's name, if it contains the time of a login or logout instead of a token."""
+    marker_suffix: str = ""
+    """The end of the cookie's name, if it is not a credential."""
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
@@ -96,7 +96,7 @@ class SessionCookie:
 
     def accepted_names(self, request: WebRequest) -> list[str]:
         """The names that the cookie can have in this request."""
-        names = [STAND_IN_COOKIE] if _process.fake_cluster and not (self.is_anonymous or self.time_suffix) else []
+        names = [STAND_IN_COOKIE] if _process.fake_cluster and not (self.is_anonymous or self.marker_suffix) else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # A proxied request can look local, and applications on localhost share their cookies.
@@ -154,8 +154,8 @@ class SessionCookie:
 
     @property
     def _suffix(self) -> str:
-        if self.time_suffix:
-            return self.time_suffix
+        if self.marker_suffix:
+            return self.marker_suffix
         return "-refresh" if self.is_refresh else "-anonymous" if self.is_anonymous else ""
 
     @property

@@ -23,6 +23,7 @@ from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
+from .data._merge import USER_CHANGE_ATTRIBUTE
 from .data._repeated_login import revoke_duplicates, start_with_data
 from .guard import Guard
 from .identity import REPLACED, belongs_to_other_user
@@ -119,19 +120,23 @@ class AsyncSession(Visitor):
         is_rejected = self.state.identity is None and self.state.refused is not None
         marked = self._possibly_marked(None if is_rejected else previous_token) if previous_token else []
         await self._data_store.leave_placeholder()
-        mark = sealed_id = None
+        mark = replaced_id = None
+        if has_other_user and self._logout_cookie.is_tracked:
+            fields["attributes"][USER_CHANGE_ATTRIBUTE] = True
         if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
             carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)
             fields |= carried
-            # A login with only a JWT ends that session only if it takes over the data.
-            if previous_token is None and "data" in carried and (data := await self._data_store.seal()):
-                fields["data"], sealed_id = data, self.session_id
+            # A node can't replace a session by its JWT, so stop its writes now and revoke it afterward.
+            if previous_token is None and "inherit_data" in carried:
+                replaced_id = self.session_id
+                if (data := await self._data_store.seal()) is not None:
+                    fields["data"] = data
         age_seconds = time.monotonic() - self.state.arrived_at
         start = functools.partial(self._start, user_id, previous_token)
         async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
             response = await start_with_data(self._nodes, user_id, fields, mark, start)
-        if sealed_id is not None:
-            await self._nodes.client.revoke(session_id=sealed_id, reason=REPLACED)
+        if replaced_id is not None:
+            await self._nodes.client.revoke(session_id=replaced_id, reason=REPLACED)
         if previous_token is not None:
             for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
                 if token != previous_token:

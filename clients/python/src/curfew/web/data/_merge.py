@@ -1,4 +1,4 @@
-"""Adds an anonymous session's data to a login that was already in progress when that session started."""
+"""Adds data to a login from a session that the login's request didn't know about."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from ... import _calls as calls
 from ...errors import CurfewError
+from .._login_mark import mark_of
 from ..identity import REPLACED
 from ._entries import decode_entries
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data
@@ -15,13 +16,15 @@ from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from ...types import SessionAnswer
+    from ...types import Session, SessionAnswer
     from ..nodes import Nodes
 
     Load = Callable[[], Awaitable[SessionAnswer | None]]
 
 LOGOUT_ATTRIBUTE = "logout_time"
 """The attribute that records the browser's last logout. An anonymous session is merged only until the next one."""
+USER_CHANGE_ATTRIBUTE = "replaced_other_user"
+"""The attribute of a login that must not receive earlier anonymous data."""
 SEAL_KEY = "curfew:sealed"
 """The entry that stops writes to a session while its data is being copied."""
 
@@ -32,39 +35,56 @@ def is_sealed(stored: SessionAnswer) -> bool:
     return LOGOUT_ATTRIBUTE in stored["session"]["attributes"] and SEAL_KEY in decode_entries(stored)
 
 
-async def merge_anonymous(nodes: Nodes, logout_ms: int, load_anonymous: Load, load_login: Load) -> None:
-    """Any request can finish a merge that another has started."""
-    anonymous = await load_anonymous()
-    if anonymous is None or anonymous["session"]["attributes"].get(LOGOUT_ATTRIBUTE) != logout_ms:
-        return
+async def merge(nodes: Nodes, logout_ms: int, load_source: Load, load_login: Load) -> bool:
+    """Returns ``False`` if the data can't be merged yet. Any request can finish a merge that another has started."""
+    if (source := await load_source()) is None:
+        return True
+    if source["session"]["user_id"] is None and source["session"]["attributes"].get(LOGOUT_ATTRIBUTE) != logout_ms:
+        return True
     deadline = time.monotonic() + CONFLICT_TIMEOUT_SECONDS
     while time.monotonic() < deadline:
         # Reading the login first keeps a value from returning after another request has merged and removed it.
-        login, anonymous = await load_login(), await load_anonymous()
-        if login is None or anonymous is None or login["session"].get("actor"):
-            return
+        login, source = await load_login(), await load_source()
+        if login is None or source is None or not _can_merge(source["session"], login["session"]):
+            return True
         try:
             with report_oversized_data():
-                await _move(nodes, anonymous, login)
+                await _move(nodes, source, login)
         except CurfewError as error:
             if error.code in ("version_mismatch", "session_ended", "session_not_found"):
                 continue
             if error.code not in ("session_data_too_large", "session_data_invalid", "insufficient_scope"):
                 raise
             _log.warning("cannot merge the session data from before a login: %s", error)
-        return
+            return False
+        return True
     raise conflict_error()
 
 
-async def _move(nodes: Nodes, anonymous: SessionAnswer, login: SessionAnswer) -> None:
+def _can_merge(source: Session, login: Session) -> bool:
+    if source["user_id"] is not None:
+        return source["session_id"] != login["session_id"] and source["audience"] == login["audience"]
+    return USER_CHANGE_ATTRIBUTE not in login["attributes"] or source["started_at"] > login["started_at"]
+
+
+def _combine(source: Session, added: dict[str, str], login: Session, existing: dict[str, str]) -> dict[str, str]:
+    # Both submissions of one login started with the same data, and the browser has used only the source.
+    if mark_of(source) is not None and mark_of(source) == mark_of(login):
+        return added
+    is_newer_login = source["user_id"] is not None and source["started_at"] >= login["started_at"]
+    return existing | added if is_newer_login else added | existing
+
+
+async def _move(nodes: Nodes, source: SessionAnswer, login: SessionAnswer) -> None:
     async def save(stored: SessionAnswer, entries: dict[str, str]) -> None:
         await nodes.send(calls.put_data(stored["session"]["session_id"], entries, stored.get("data_version")))
 
-    added, existing = decode_entries(anonymous), decode_entries(login)
+    added, existing = decode_entries(source), decode_entries(login)
     if added.pop(SEAL_KEY, None) is None:
-        await save(anonymous, {**added, SEAL_KEY: "true"})
-    if added.keys() - existing.keys():
-        await save(login, added | existing)
-    await nodes.client.revoke(session_id=anonymous["session"]["session_id"], reason=REPLACED)
-    if any(existing.get(key, text) != text for key, text in added.items()):
-        _log.warning("a login and a concurrent request set the same session data key, so the login's value was kept")
+        await save(source, {**added, SEAL_KEY: "true"})
+    merged = _combine(source["session"], added, login["session"], existing)
+    if merged != existing:
+        await save(login, merged)
+    await nodes.client.revoke(session_id=source["session"]["session_id"], reason=REPLACED)
+    if (added.items() | existing.items()) - merged.items():
+        _log.warning("two sessions of one browser had different data for the same key, so only one version was kept")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import dataclasses
+import functools
 import hashlib
 import logging
 import random
@@ -19,9 +20,10 @@ from ..app import cross_site_error
 from ..cookie import generation_of
 from ..cookie_ends import max_age_of
 from ..state import DataState
+from ._data_cookie import DataCookie
 from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
-from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge_anonymous
+from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -72,7 +74,9 @@ class DataStore:
             cache = self._data.cache
             # A stream or a WebSocket must see later changes.
             if cache is None or cache[0] != self._owner(identity) or self.state.has_begun:
-                cache = self._data.cache = (self._owner(identity), decode_entries(await self._fetch(identity)))
+                stored = await self._fetch(identity)
+                cache = self._data.cache = (self._owner(identity), decode_entries(stored))
+                self._record_location(identity, stored, cache[1])
             return cache[1].get(key)
 
     async def write(self, key: str, change: Callable[[str | None], str | None]) -> tuple[str | None, str | None]:
@@ -95,6 +99,7 @@ class DataStore:
                     is_saved = after == before or (not must_wait and await self._save(identity, stored, entries))
                 if is_saved:
                     self._data.cache = (self._owner(identity), entries)
+                    self._record_location(identity, stored, entries)
                     return before, after
                 await self._nodes.sleep(random.uniform(0, backoff))
                 backoff = min(backoff * 2, BACKOFF_MAX_SECONDS)
@@ -141,7 +146,7 @@ class DataStore:
     async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
         """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""
         async with self._exclusive():
-            self._data.login_token = None
+            self._data.login_token = self._data.location_cookie = None
             if (token := self._anonymous_token) is None:
                 return
             if token != consumed_token:
@@ -210,11 +215,37 @@ class DataStore:
         return stored
 
     async def _merge(self, identity: Identity) -> None:
-        """Moves the data that the browser stored while its login was in progress."""
-        if self._anonymous_token is not None and self.state.by_cookie and not self._data.has_merged:
-            logout_ms = self._logout_cookie.latest_ms
-            await merge_anonymous(self._nodes, logout_ms, lambda: self._load(None), lambda: self._load(identity))
-            self._data.has_merged = True
+        """Moves the data that the browser stored in other sessions before it received this login's cookie."""
+        if self._data.has_merged or (cookie := self._data_cookie(identity)) is None:
+            return
+        logout_ms, load_login = self._logout_cookie.latest_ms, functools.partial(self._load, identity)
+        if (token := cookie.read()) not in (None, identity.token):
+            load_displaced = functools.partial(self._load_displaced, dataclasses.replace(identity, token=token))
+            self._data.is_merge_pending = not await merge(self._nodes, logout_ms, load_displaced, load_login)
+        await merge(self._nodes, logout_ms, lambda: self._load(None), load_login)
+        self._data.has_merged = True
+
+    def _data_cookie(self, identity: Identity) -> DataCookie | None:
+        """A login's own response never sets this cookie, because that response may be delayed."""
+        if not self.state.by_cookie or self._data.login_token is None or "act" in identity.session.claims:
+            return None
+        return DataCookie(self._web, self.state.request, identity.session.user_id, self._logout_cookie.latest_ms)
+
+    def _record_location(
+        self, identity: Identity | None, stored: SessionAnswer | None, entries: dict[str, str]
+    ) -> None:
+        if identity is None or identity.token is None or stored is None or self._data.is_merge_pending:
+            return
+        if self._logout_cookie.is_tracked and (cookie := self._data_cookie(identity)):
+            recorded = cookie.read()
+            if recorded != identity.token and (recorded or entries or stored.get("data")):
+                self._data.location_cookie = cookie.header_for(identity.token, stored["session"])
+
+    async def _load_displaced(self, identity: Identity) -> SessionAnswer | None:
+        try:
+            return await self._load(identity)
+        except LoginRequired:
+            return None
 
     async def _load(self, identity: Identity | None) -> SessionAnswer | None:
         credential: dict[str, Any]

@@ -1,0 +1,83 @@
+//! Records which login has a browser's data, in case another response overwrites or deletes the
+//! login cookie. The cookie contains an encrypted session token, which only the same user's login
+//! can read, until the next logout.
+
+use super::cookie::max_age;
+use super::session::{Context, DataState};
+use crate::client::data::{Entries, Snapshot};
+use crate::{Error, User, lock};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+const SUFFIX: &str = "-data";
+
+/// A login's own response never sets this cookie, because that response may be delayed.
+pub(super) fn uses_data_cookie(user: &User, state: &DataState) -> bool {
+    user.uses_cookie && user.actor().is_none() && !state.ignores_request
+}
+
+impl Context {
+    pub(super) fn read_data_cookie(&self, user: &User) -> Option<String> {
+        self.request.cookies().find_map(|(name, value)| {
+            let base = name.strip_suffix(SUFFIX)?;
+            self.cookies
+                .is_own_name(&self.request, base)
+                .then(|| self.decrypt(user, value))?
+        })
+    }
+
+    pub(super) fn record_location(
+        &self,
+        user: &User,
+        state: &DataState,
+        snapshot: &Snapshot,
+        entries: &Entries,
+    ) -> Result<(), Error> {
+        if !uses_data_cookie(user, state) || state.is_merge_pending || !self.tracks_logouts() {
+            return Ok(());
+        }
+        let is_needed = match self.read_data_cookie(user) {
+            Some(token) => token != *user.credential,
+            None => snapshot.data.is_some() || !entries.is_empty(),
+        };
+        if is_needed {
+            let name = self.cookies.name_with_suffix(&self.request, SUFFIX);
+            let value = self
+                .encrypt(user)
+                .ok_or_else(|| Error::invalid_data("cannot encrypt the data cookie"))?;
+            let cookie =
+                self.cookies
+                    .format(&self.request, &name, &value, max_age(&snapshot.session)?);
+            lock(&self.state).data_cookies = vec![cookie];
+        }
+        Ok(())
+    }
+
+    fn encrypt(&self, user: &User) -> Option<String> {
+        let mut bytes = user.credential.as_bytes().to_vec();
+        let nonce = self
+            .cipher()?
+            .seal_in_place_append_tag(self.owner(user), &mut bytes)
+            .ok()?;
+        Some(URL_SAFE_NO_PAD.encode([nonce.as_ref().as_slice(), &bytes].concat()))
+    }
+
+    fn decrypt(&self, user: &User, value: &str) -> Option<String> {
+        let mut bytes = URL_SAFE_NO_PAD.decode(value).ok()?;
+        let (nonce, encrypted) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
+        let token = self
+            .cipher()?
+            .open_in_place(Nonce::from(&*nonce), self.owner(user), encrypted)
+            .ok()?;
+        String::from_utf8(token.to_vec()).ok()
+    }
+
+    fn cipher(&self) -> Option<RandomizedNonceKey> {
+        RandomizedNonceKey::new(&AES_256_GCM, self.checker.client.0.cookie_key()).ok()
+    }
+
+    fn owner(&self, user: &User) -> Aad<String> {
+        Aad::from(format!("{};{}", self.latest_logout_ms(), user.id()))
+    }
+}

@@ -1,0 +1,109 @@
+"""The data of a login whose cookie another response has overwritten or deleted."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+from rows.data import GET_CART, LOGIN, SET_CART, Browser, Step, data_request
+from rows.late_login import FETCH, delayed_login
+from rows.login_data import append_until_rejected
+from shop import Shop, row
+from wire import until
+
+DATA = "__Host-session-data"
+
+
+def without_login_cookie(shop: Shop, *steps: Step) -> tuple[Browser, str]:
+    """Returns a browser that has stored data and then lost its login cookie, and that cookie's token."""
+    browser = Browser(shop, headers=FETCH)
+    browser.run(("login", shop.user))
+    browser.run(*steps)
+    return browser, browser.cookies.pop(LOGIN)
+
+
+@row("sessions")
+def late_login_takes_over_the_newer_logins_data(shop: Shop) -> None:
+    for steps in ([GET_CART], [SET_CART], [("login", shop.user), SET_CART]):
+        browser = Browser(shop, headers=FETCH)
+        browser.run(*steps)
+        late = shop.ask(data_request(("login", shop.user), ("set", "note", "old")), browser.headers).expect(200)
+        browser.run(("login", shop.user))
+        browser.run(("remove", "cart"), ("set", "note", "new"))
+        tab = Browser(shop, browser.cookies, FETCH)
+        browser.receive(late)
+        assert (browser.run(("get", "note")), browser.run(GET_CART)) == ("new", None)
+        tab.ask(data_request(SET_CART)).expect(401)
+        assert not browser.ask(data_request(SET_CART)).expect(200).cookies
+        shop.revoke()
+
+
+@row("sessions")
+def takeover_keeps_every_acknowledged_write(shop: Shop) -> None:
+    for _ in range(5):
+        browser = Browser(shop, headers=FETCH)
+        late = delayed_login(shop, browser)
+        browser.run(("login", shop.user))
+        browser.run(SET_CART)
+        saved: list[int] = []
+        with ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(append_until_rejected, Browser(shop, browser.cookies, FETCH), saved)
+            until("the other tab is writing", saved.copy)
+            browser.receive(late)
+            assert browser.run(GET_CART) == "tea"
+            writer.result()
+        assert browser.run(("get", "list")) == saved
+        shop.revoke()
+
+
+@row("sessions")
+def login_without_cookies_recovers_the_data(shop: Shop) -> None:
+    browser = without_login_cookie(shop, SET_CART)[0]
+    for _ in range(2):
+        browser.receive(shop.ask(data_request(("login", shop.user)), FETCH)).expect(200)
+        assert browser.run(GET_CART) == "tea"
+
+
+@row("sessions", "network")
+def newer_login_keeps_its_own_values(shop: Shop) -> None:
+    """A fake cluster's clock can stand still, so that neither login is newer."""
+    browser, _ = without_login_cookie(shop, SET_CART, ("set", "note", "old"))
+    browser.run(("login", shop.user), ("set", "note", "new"))
+    assert (browser.run(GET_CART), browser.run(("get", "note"))) == ("tea", "new")
+
+
+@row("sessions")
+def takeover_waits_for_room(shop: Shop) -> None:
+    browser, _ = without_login_cookie(shop, ("fill", "cart", 40_000))
+    browser.run(("login", shop.user), ("fill", "note", 40_000))
+    assert browser.run(GET_CART) is None
+    browser.run(("remove", "note"))
+    assert len(browser.run(GET_CART)) == 40_000
+
+
+@row("sessions")
+def data_cookie_grants_nothing_by_itself(shop: Shop) -> None:
+    browser, token = without_login_cookie(shop, SET_CART)
+    value = browser.cookies[DATA]
+    assert token not in value and browser.run(GET_CART) is None
+    browser.ask("GET /me").expect(401)
+    login = shop.start().token
+    for forged in (token, value[::-1], value[:-4], value[:16], "%", "A" * 5000):
+        assert Browser(shop, {LOGIN: login, DATA: forged}, FETCH).run(GET_CART) is None
+    assert Browser(shop, {LOGIN: login, DATA: value}, FETCH).run(GET_CART) == "tea"
+
+
+@row("sessions")
+def data_cookie_is_void_for_another_user_and_after_a_logout(shop: Shop) -> None:
+    for steps in ([("login", f"{shop.user}-next")], [("logout",), ("login", shop.user)]):
+        browser, _ = without_login_cookie(shop, SET_CART)
+        browser.run(*steps)
+        assert browser.run(GET_CART) is None
+
+
+@row("sessions")
+def data_cookie_is_void_after_a_step_up(shop: Shop) -> None:
+    browser, token = without_login_cookie(shop, SET_CART)
+    owner = Browser(shop, {**browser.cookies, LOGIN: token}, FETCH)
+    owner.ask("POST /factor").expect(200)
+    browser.run(("login", shop.user))
+    assert (browser.run(GET_CART), owner.run(GET_CART)) == (None, "tea")
