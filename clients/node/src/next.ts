@@ -91,7 +91,9 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   // Next.js doesn't expose the method here, but browsers send `Origin` with every POST.
   const method = requestHeaders.has("origin") ? "POST" : "GET";
   const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
+  const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   const session = await sessions().openFacts(request, {
+    mayBeReadOnly: !hasBody && !requestHeaders.has("origin"),
     hasBegun: () => false,
     hasAddedCookie: ({ name, token }) => requestHeaders.get("cookie")?.includes(`${name}=${token}`) !== true,
     setCookie: (cookie) => {
@@ -99,7 +101,6 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
     },
   });
   // A body indicates a POST, such as a server action, whose response is never cached.
-  const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   const isAction = requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
   // While the session is active, a redirect would make a failed logout look successful.

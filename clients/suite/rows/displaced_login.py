@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
-from rows.data import GET_CART, LOGIN, SET_CART, Browser, Step, data_request
+from rows.data import GET_CART, LOGIN, SET_CART, Browser, Step, data_request, stored, with_cart
 from rows.late_login import FETCH, delayed_login
 from rows.login_data import append_until_rejected
 from shop import Shop, row
@@ -60,7 +60,7 @@ def login_without_cookies_recovers_the_data(shop: Shop) -> None:
     browser = without_login_cookie(shop, SET_CART)[0]
     for _ in range(2):
         browser.receive(shop.ask(data_request(("login", shop.user)), FETCH)).expect(200)
-        assert browser.run(GET_CART) == "tea"
+        assert browser.ask(data_request(GET_CART, method="GET")).expect(200).json["results"] == ["tea"]
 
 
 @row("sessions", "network")
@@ -107,3 +107,40 @@ def data_cookie_is_void_after_a_step_up(shop: Shop) -> None:
     owner.ask("POST /factor").expect(200)
     browser.run(("login", shop.user))
     assert (browser.run(GET_CART), owner.run(GET_CART)) == (None, "tea")
+
+
+@row("sessions")
+def late_data_cookie_undoes_no_write(shop: Shop) -> None:
+    for step, note in ((GET_CART, None), (("set", "note", 1), 1)):
+        browser = Browser(shop, with_cart(shop).cookies, FETCH)
+        late_login = delayed_login(shop, browser)
+        browser.run(("login", shop.user))
+        late_data = shop.ask(data_request(step), browser.headers).expect(200)
+        browser.receive(late_login)
+        browser.run(("set", "cart", "milk"))
+        browser.receive(late_data)
+        assert (browser.run(GET_CART), browser.run(("get", "note"))) == ("milk", note)
+        shop.revoke()
+
+
+@row("sessions")
+def data_that_carried_over_is_recovered_without_a_data_call(shop: Shop) -> None:
+    login = data_request(("login", shop.user))
+    write = data_request(SET_CART)
+    for requests in ((write, login), (login, write, login), (login, write, "POST /factor")):
+        browser = Browser(shop, headers=FETCH)
+        for request in requests:
+            browser.ask(request).expect(200)
+        browser.receive(shop.ask(login, FETCH)).expect(200)
+        browser.ask("POST /factor").expect(200)
+        assert browser.run(GET_CART) == "tea", requests
+        shop.revoke()
+
+
+@row("sessions")
+def logout_ends_a_displaced_login(shop: Shop) -> None:
+    browser, token = without_login_cookie(shop, SET_CART)
+    session_id = stored(shop, token)["session"]["session_id"]
+    browser.run(("login", shop.user))
+    browser.run(("logout",))
+    assert not shop.is_active(session_id)

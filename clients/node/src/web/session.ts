@@ -233,6 +233,7 @@ export class RequestSession {
         this.#setCookie(started.session_token, started.session);
       }
       if (rotation !== "body") this.#cookies.logout.recordLogin(started.session, ageMs);
+      if (started.refresh_token == null) this.#dataStore.displaced.recordNewToken(started.session_token, started.session);
       await revokeDuplicates(this.#services, marked, NEW_LOGIN_REASON, markOf(started.session));
     });
   }
@@ -444,7 +445,10 @@ export class RequestSession {
       if (token !== previousToken) {
         if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced", STEP_UP_MESSAGE);
         // The old token is now invalid, so set the cookie before the reload, which can fail.
-        if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
+        if (this.#isInCookie(session.sessionId)) {
+          this.#setCookie(token, changed.session);
+          this.#dataStore.displaced.recordNewToken(token, changed.session, previousToken);
+        }
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
         // With only a JWT, it wasn't known until now that the session has a token to replace.
         if (previousToken === null) await this.#services.client.change(session.sessionId, { apply: "now" });
@@ -528,6 +532,8 @@ export class RequestSession {
     const marked = revocation === null ? possiblyMarked(this.#services, [...this.#presented, ...refresh.revocable.map(fromRefreshToken)]) : [];
     const kept = await this.#withoutWatch(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
+      const login = this.#login;
+      if (login !== null && found.length > 0 && login.session.claims.act === undefined) await this.#dataStore.displaced.revoke(login.session.userId, login.credential.value);
       await revokePresented(this.#services, this.#presented, "logout");
       await revokeRetired(this.#services, retired, "logout");
       await revokeRejected(this.#services, this.#presented);

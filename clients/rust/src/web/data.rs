@@ -1,6 +1,7 @@
 //! Values that an application stores in the session, such as a cart.
 
-use super::merge::SEAL_KEY;
+use super::data_cookie::uses_data_cookie;
+use super::merge::{SEAL_KEY, mark_as_used};
 use super::session::{DataState, Session};
 use crate::client::data::{Entries, Snapshot};
 use crate::{Error, ErrorKind, User, lock};
@@ -133,6 +134,11 @@ impl SessionData<'_> {
                 _ if entries == previous => true,
                 _ if must_wait => false,
                 Some(snapshot) => {
+                    if matches!(&owner, Owner::User(user) if uses_data_cookie(user, &state))
+                        && context.tracks_logouts()
+                    {
+                        mark_as_used(&snapshot.session, &mut entries);
+                    }
                     context
                         .checker
                         .client

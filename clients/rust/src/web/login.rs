@@ -77,6 +77,7 @@ impl Session {
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
         context.record_login(&response.session, age_ms)?;
+        context.record_new_token(&user, token, &response.session, false)?;
         context
             .revoke_duplicates(marked, NEW_LOGIN_REASON, response.session.login_mark())
             .await?;
@@ -94,6 +95,18 @@ impl Session {
         let cookies = self.0.cookies.find_revocable(&self.0.request);
         let tokens: Vec<&str> = cookies.iter().map(|&(_, token)| token).collect();
         let marked = self.0.possibly_marked(&presented, &tokens);
+        if let Ok(Some(user)) = self.user().await
+            && user.uses_cookie
+            && user.actor().is_none()
+        {
+            for token in self.0.displaced_tokens(&user) {
+                self.0
+                    .checker
+                    .client
+                    .revoke(Revoke::token(&token).reason("logout"))
+                    .await?;
+            }
+        }
         let revoked = self.0.revoke_at_logout(&presented).await?;
         self.0.revoke_duplicates(marked, "logout", None).await?;
         let is_unknown =
@@ -188,6 +201,13 @@ impl Session {
         // The old token is now invalid, so set the cookie before the next call, which can fail.
         if user.uses_cookie && changed.session_token.is_some() {
             self.0.set_cookie(token, &changed)?;
+            let had_data = self
+                .0
+                .recorded_tokens(&user)
+                .iter()
+                .any(|old| *old == *user.credential);
+            self.0
+                .record_new_token(&user, token, &changed.session, had_data)?;
         }
         self.0
             .set_user(token, &checker.read_latest(token).await?, user.uses_cookie)

@@ -15,6 +15,8 @@ pub(super) const LOGOUT_ATTRIBUTE: &str = "logout_time";
 pub(super) const USER_CHANGE_ATTRIBUTE: &str = "replaced_other_user";
 /// The entry that stops writes to a session while its data is being copied.
 pub(super) const SEAL_KEY: &str = "curfew:sealed";
+/// The entry with the ID of a login that a browser has written to since it received the cookie.
+const USED_KEY: &str = "curfew:used";
 /// Repeating the merge cannot resolve these errors.
 const PERMANENT_CODES: [&str; 3] = [
     "session_data_too_large",
@@ -48,10 +50,8 @@ impl Context {
         state: &mut DataState,
     ) -> Result<Snapshot, Error> {
         if uses_data_cookie(user, state) && !state.has_merged {
-            if let Some(token) = self.read_data_cookie(user)
-                && token != *user.credential
-            {
-                state.is_merge_pending = !self.try_merge(Source::Displaced(&token), user).await?;
+            for token in self.displaced_tokens(user) {
+                state.is_merge_pending |= !self.try_merge(Source::Displaced(&token), user).await?;
             }
             if let Some((_, token)) = self.cookies.find_anonymous(&self.request) {
                 self.try_merge(Source::Anonymous(token), user).await?;
@@ -137,31 +137,18 @@ impl Context {
     /// Returns `false` if the data of either session has changed since it was read.
     async fn move_data(&self, source: &Snapshot, login: &Snapshot) -> Result<bool, Error> {
         let client = &self.checker.client;
-        let (mut added, existing) = (source.entries()?, login.entries()?);
-        let was_sealed = added
-            .insert(SEAL_KEY.to_owned(), "true".to_owned())
-            .is_some();
-        if !was_sealed && !client.replace_data(source, &added).await? {
-            return Ok(false);
-        }
-        added.remove(SEAL_KEY);
-        let merged = combine(
-            &source.session,
-            added.clone(),
-            &login.session,
-            existing.clone(),
-        );
-        if merged != existing && !client.replace_data(login, &merged).await? {
-            return Ok(false);
+        let (merged, has_conflict) = combine(source, login)?;
+        let mut sealed = source.entries()?;
+        sealed.insert(SEAL_KEY.to_owned(), "true".to_owned());
+        for (stored, entries) in [(source, sealed), (login, merged)] {
+            if entries != stored.entries()? && !client.replace_data(stored, &entries).await? {
+                return Ok(false);
+            }
         }
         client
             .revoke(Revoke::session(source.session.session_id).reason(NEW_LOGIN_REASON))
             .await?;
-        if added
-            .iter()
-            .chain(&existing)
-            .any(|(key, text)| merged.get(key) != Some(text))
-        {
+        if has_conflict {
             warn(format_args!(
                 "two sessions of one browser had different data for the same key, so only one version was kept"
             ));
@@ -177,19 +164,39 @@ fn can_merge(source: &SessionInfo, login: &SessionInfo) -> bool {
     !login.attributes.contains_key(USER_CHANGE_ATTRIBUTE) || source.started_at > login.started_at
 }
 
-fn combine(
-    source: &SessionInfo,
-    added: Entries,
-    login: &SessionInfo,
-    existing: Entries,
-) -> Entries {
-    if source.login_mark().is_some() && source.login_mark() == login.login_mark() {
-        // Both submissions of one login started with the same data, and the browser has used only
-        // the source.
-        added
-    } else if source.user_id.is_some() && source.started_at >= login.started_at {
-        existing.into_iter().chain(added).collect()
-    } else {
-        added.into_iter().chain(existing).collect()
+pub(super) fn mark_as_used(session: &SessionInfo, entries: &mut Entries) {
+    entries.insert(USED_KEY.to_owned(), format!("\"{}\"", session.session_id));
+}
+
+fn take_used_entry(session: &SessionInfo, entries: &mut Entries) -> bool {
+    entries.remove(USED_KEY) == Some(format!("\"{}\"", session.session_id))
+}
+
+/// Returns the login's new entries, and whether a value was discarded.
+fn combine(source: &Snapshot, login: &Snapshot) -> Result<(Entries, bool), Error> {
+    let (old, own) = (&source.session, &login.session);
+    let (mut added, mut existing) = (source.entries()?, login.entries()?);
+    added.remove(SEAL_KEY);
+    // Both submissions of a repeated login start with the same data.
+    let is_repeated = old.login_mark().is_some() && old.login_mark() == own.login_mark();
+    let used = (
+        take_used_entry(old, &mut added),
+        take_used_entry(own, &mut existing),
+    );
+    let mut merged = match used {
+        (true, false) if is_repeated => added.clone(),
+        (false, true) if is_repeated => existing.clone(),
+        (true, false) if old.started_at >= own.started_at => {
+            existing.clone().into_iter().chain(added.clone()).collect()
+        }
+        _ => added.clone().into_iter().chain(existing.clone()).collect(),
+    };
+    if used != (false, false) {
+        mark_as_used(own, &mut merged);
     }
+    let has_conflict = added
+        .iter()
+        .chain(&existing)
+        .any(|(key, text)| merged.get(key) != Some(text));
+    Ok((merged, has_conflict))
 }

@@ -14,6 +14,8 @@ export interface WebResponse {
   readonly hasBegun: () => boolean;
   /** Sets a cookie immediately, for frameworks that have no hook before the headers are sent. */
   readonly setCookie?: (cookie: Cookie) => void;
+  /** Whether `setCookie` may throw, as it does while Next.js renders a page. */
+  readonly mayBeReadOnly?: boolean;
   /** Whether one of the request's cookies comes from `setCookie` instead of from the browser. */
   readonly hasAddedCookie?: (cookie: FoundCookie) => boolean;
 }
@@ -63,6 +65,10 @@ export class CookieState {
   /** False if the login cookie is one that this request has just set, which Next.js reports like any other. */
   get isFromBrowser(): boolean {
     return this.#found.every((cookie) => this.#response.hasAddedCookie?.(cookie) !== true);
+  }
+
+  get mayBeReadOnly(): boolean {
+    return this.#response.mayBeReadOnly === true;
   }
 
   /** Parsed on first use, because most requests don't need it. */

@@ -34,7 +34,7 @@ export const REFRESH_SUFFIX = "-refresh";
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
 export const LOGOUT_SUFFIX = "-logout";
 const GENERATION = /-(\d{1,15})$/;
-const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time", data: "-data" };
+const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time", data: "-data", loginData: "-login-data" };
 
 /** Determines the name and attributes of a cookie that contains a token or the time of a login or logout. */
 export class SessionCookie {
@@ -66,7 +66,7 @@ export class SessionCookie {
     this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
     this.#suffix = SUFFIXES[kind];
-    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp, loginTime: isLoginTime, data: isEncryptedToken }[kind];
+    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp, loginTime: isLoginTime, data: isEncryptedToken, loginData: isEncryptedToken }[kind];
   }
 
   /** Returns the request's cookies that contain well-formed tokens. */

@@ -8,9 +8,10 @@ import { cacheKey } from "../identity/jwt-cache.js";
 import { leavePlaceholder, requireNoPendingLogin } from "../identity/newer-login.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
+import { DisplacedLogins } from "./displaced-logins.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, sessionEndedError, throwSaveError } from "./errors.js";
-import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY } from "./merge.js";
+import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY, USED_KEY } from "./merge.js";
 
 const BACKOFF_MS = { min: 5, max: 250 };
 /** If a sealed login is still active after this time, the login that was replacing it has failed. */
@@ -35,6 +36,7 @@ interface CarryOver {
 
 /** Reads and writes one request's session data, which belongs to its login or otherwise to its anonymous session. */
 export class DataStore {
+  readonly displaced: DisplacedLogins;
   readonly #services: Services;
   readonly #cookies: CookieState;
   readonly #currentLogin: () => Credential | null;
@@ -47,14 +49,13 @@ export class DataStore {
   /** The anonymous token that a node has accepted during this request. */
   #activeToken: string | null = null;
   #hasMerged = false;
-  /** The token in the data cookie. */
-  #recordedToken: string | undefined;
-  /** Whether a displaced login still has data that could not be merged. */
+  /** Whether a displaced login is still active, so that the data cookie must keep pointing to it. */
   #isMergePending = false;
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(services: Services, request: WebRequest, cookies: CookieState, rejection: CurfewError | null, currentLogin: () => Credential | null) {
     const { crossSite } = services;
+    this.displaced = new DisplacedLogins(services, request, cookies);
     this.#services = services;
     this.#cookies = cookies;
     this.#request = request;
@@ -69,7 +70,7 @@ export class DataStore {
     return this.#enqueue(async (login) => {
       const credential = login?.value ?? this.#anonymousToken;
       if (this.#cache !== null && this.#cache.credential === credential) return this.#cache.entries.get(key);
-      const stored = await this.#fetch(login);
+      const stored = await this.#fetch(login, this.#cookies.mayBeReadOnly);
       const entries = decodeEntries(stored?.data);
       this.#recordLocation(login, stored, entries);
       this.#cache = { credential, entries };
@@ -173,8 +174,8 @@ export class DataStore {
   }
 
   /** Returns the session with its data, or `null` if there is no active session. */
-  async #fetch(login: Credential | null): Promise<SessionAnswer | null> {
-    if (login !== null) return this.#fetchLogin(login);
+  async #fetch(login: Credential | null, keepsDisplaced = false): Promise<SessionAnswer | null> {
+    if (login !== null) return this.#fetchLogin(login, keepsDisplaced);
     const stored = await this.#load(null);
     if (stored === null || isSealed(stored)) return null;
     // A session from before the browser's latest login or logout may contain that user's data.
@@ -185,34 +186,32 @@ export class DataStore {
   }
 
   /** Includes the data that the browser stored in other sessions before it received this login's cookie. */
-  async #fetchLogin(login: Credential): Promise<SessionAnswer | null> {
-    const { client, dataCookie } = this.#services;
+  async #fetchLogin(login: Credential, keepsDisplaced: boolean): Promise<SessionAnswer | null> {
     const loadLogin = (): Promise<SessionAnswer | null> => this.#load(login);
     const stored = await loadLogin();
-    const owner = this.#dataCookieOwner(login, stored);
-    if (this.#hasMerged || owner === null) return stored;
-    const { latestMs } = this.#cookies.logout;
-    const token = (this.#recordedToken = dataCookie.read(this.#request, owner));
-    const isDisplaced = token !== undefined && token !== login.value;
-    if (isDisplaced) this.#isMergePending = !(await merge(client, latestMs, () => this.#loadDisplaced(token), loadLogin));
-    await merge(client, latestMs, () => this.#load(null), loadLogin);
-    this.#hasMerged = true;
-    return isDisplaced || this.#anonymousToken !== undefined ? loadLogin() : stored;
+    if (this.#hasMerged || stored === null || !this.#isOwnCookie(login, stored)) return stored;
+    const target = { client: this.#services.client, logoutMs: this.#cookies.logout.latestMs, loadLogin };
+    const tokens = this.displaced.find(stored.session.user_id, login.value);
+    this.#isMergePending = false;
+    for (const token of tokens) {
+      if (!(await merge(target, () => this.#loadDisplaced(token), keepsDisplaced))) this.#isMergePending = true;
+    }
+    await merge(target, () => this.#load(null));
+    this.#hasMerged = !(keepsDisplaced && this.#isMergePending);
+    return tokens.length > 0 || this.#anonymousToken !== undefined ? loadLogin() : stored;
   }
 
-  /** The cookie is valid for one user until the next logout. A login's own response may be delayed, so it never sets one. */
-  #dataCookieOwner(login: Credential, stored: SessionAnswer | null): string | null {
-    if (stored === null || login.value !== this.#loginToken || stored.session.actor != null) return null;
-    return `${this.#cookies.logout.latestMs};${stored.session.user_id ?? ""}`;
+  #isOwnCookie(login: Credential | null, { session }: SessionAnswer): boolean {
+    return login !== null && login.value === this.#loginToken && session.actor == null;
+  }
+
+  /** Whether a browser has already received this login's cookie. */
+  #isInBrowser(login: Credential | null, stored: SessionAnswer): boolean {
+    return this.#isOwnCookie(login, stored) && this.#cookies.logout.isTracked && this.#cookies.isFromBrowser;
   }
 
   #recordLocation(login: Credential | null, stored: SessionAnswer | null, entries: Entries): void {
-    if (login === null || stored === null || this.#isMergePending || this.#recordedToken === login.value) return;
-    const owner = this.#dataCookieOwner(login, stored);
-    const isNeeded = this.#recordedToken !== undefined || entries.size > 0 || stored.data != null;
-    if (owner === null || !isNeeded || !this.#cookies.logout.isTracked || !this.#cookies.isFromBrowser) return;
-    this.#cookies.setDataCookie(this.#services.dataCookie.create(this.#request, owner, login.value, stored.session));
-    this.#recordedToken = login.value;
+    if (login !== null && stored !== null && !this.#isMergePending && this.#isInBrowser(login, stored)) this.displaced.recordDataCall(login.value, stored, entries);
   }
 
   #loadDisplaced(token: string): Promise<SessionAnswer | null> {
@@ -246,8 +245,9 @@ export class DataStore {
       await this.#startAnonymousSession(data);
       return true;
     }
+    const used = this.#isInBrowser(login, stored) && { [USED_KEY]: JSON.stringify(stored.session.session_id) };
     try {
-      await this.#services.client.putData(stored.session.session_id, data, stored.data_version ?? null);
+      await this.#services.client.putData(stored.session.session_id, { ...data, ...used }, stored.data_version ?? null);
       return true;
     } catch (error) {
       if (hasCode(error, "version_mismatch")) return false;

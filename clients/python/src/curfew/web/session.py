@@ -158,6 +158,8 @@ class AsyncSession(Visitor):
             self._set_cookie(response)
         if options.get("rotation") != "body":
             self._logout_cookie.record_login(response["session"], age_seconds)
+        if "refresh_token" not in response:
+            self._data_store.record_new_token(response["session_token"], response["session"])
         await revoke_duplicates(self._nodes, marked, REPLACED, mark_of(response["session"]))
 
     def _possibly_marked(self, *credentials: str | None) -> list[str]:
@@ -294,6 +296,7 @@ class AsyncSession(Visitor):
         marked = self._possibly_marked(identity.token if identity else None, *state.tokens, bearer, refresh_token)
         await self._revoke_refresh_cookies()
         if identity is not None:
+            await self._data_store.revoke_displaced(identity)
             await client.revoke(session_id=identity.session.session_id, reason="logout")
         revoked = (identity.token, identity.jwt) if identity else ()
         for credential in [
@@ -409,6 +412,7 @@ class AsyncSession(Visitor):
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(response)
+                self._data_store.record_new_token(response["session_token"], response["session"], identity.token)
         elif "session_token" in response:
             # With only a JWT, it wasn't known until now that the session has a token to replace.
             await self._nodes.client.change(identity.session.session_id, apply="now")

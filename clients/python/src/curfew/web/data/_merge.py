@@ -10,7 +10,7 @@ from ... import _calls as calls
 from ...errors import CurfewError
 from .._login_mark import mark_of
 from ..identity import REPLACED
-from ._entries import decode_entries
+from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data
 
 if TYPE_CHECKING:
@@ -27,6 +27,8 @@ USER_CHANGE_ATTRIBUTE = "replaced_other_user"
 """The attribute of a login that must not receive earlier anonymous data."""
 SEAL_KEY = "curfew:sealed"
 """The entry that stops writes to a session while its data is being copied."""
+USED_KEY = "curfew:used"
+"""The entry with the ID of a login that a browser has written to since it received the cookie."""
 
 _log = logging.getLogger("curfew")
 
@@ -67,24 +69,35 @@ def _can_merge(source: Session, login: Session) -> bool:
     return USER_CHANGE_ATTRIBUTE not in login["attributes"] or source["started_at"] > login["started_at"]
 
 
-def _combine(source: Session, added: dict[str, str], login: Session, existing: dict[str, str]) -> dict[str, str]:
-    # Both submissions of one login started with the same data, and the browser has used only the source.
-    if mark_of(source) is not None and mark_of(source) == mark_of(login):
-        return added
-    is_newer_login = source["user_id"] is not None and source["started_at"] >= login["started_at"]
-    return existing | added if is_newer_login else added | existing
+def _take_used_entry(session: Session, entries: dict[str, str]) -> bool:
+    return entries.pop(USED_KEY, None) == encode_value(session["session_id"])
+
+
+def _combine(source: SessionAnswer, login: SessionAnswer) -> tuple[dict[str, str], bool]:
+    """Returns the login's new entries, and whether a value was discarded."""
+    old, own = source["session"], login["session"]
+    added, existing = decode_entries(source), decode_entries(login)
+    added.pop(SEAL_KEY, None)
+    is_source_used, is_login_used = _take_used_entry(old, added), _take_used_entry(own, existing)
+    # Both submissions of a repeated login start with the same data.
+    if mark_of(old) is not None and mark_of(old) == mark_of(own) and is_source_used != is_login_used:
+        merged = added if is_source_used else existing
+    elif is_source_used and not is_login_used and old["started_at"] >= own["started_at"]:
+        merged = existing | added
+    else:
+        merged = added | existing
+    used = {USED_KEY: encode_value(own["session_id"])} if is_source_used or is_login_used else {}
+    return merged | used, bool((added.items() | existing.items()) - merged.items())
 
 
 async def _move(nodes: Nodes, source: SessionAnswer, login: SessionAnswer) -> None:
     async def save(stored: SessionAnswer, entries: dict[str, str]) -> None:
-        await nodes.send(calls.put_data(stored["session"]["session_id"], entries, stored.get("data_version")))
+        if entries != decode_entries(stored):
+            await nodes.send(calls.put_data(stored["session"]["session_id"], entries, stored.get("data_version")))
 
-    added, existing = decode_entries(source), decode_entries(login)
-    if added.pop(SEAL_KEY, None) is None:
-        await save(source, {**added, SEAL_KEY: "true"})
-    merged = _combine(source["session"], added, login["session"], existing)
-    if merged != existing:
-        await save(login, merged)
+    merged, has_conflict = _combine(source, login)
+    await save(source, {**decode_entries(source), SEAL_KEY: "true"})
+    await save(login, merged)
     await nodes.client.revoke(session_id=source["session"]["session_id"], reason=REPLACED)
-    if (added.items() | existing.items()) - merged.items():
+    if has_conflict:
         _log.warning("two sessions of one browser had different data for the same key, so only one version was kept")

@@ -14,21 +14,22 @@ from typing import TYPE_CHECKING, Any
 
 from ... import _calls as calls
 from ...errors import CurfewError, LoginRequired, RequestRefused
+from .._login_mark import mark_of
 from .._logout_cookie import LogoutCookie
 from .._replaced_cookie import CookieReplaced, explain, is_browser, was_replaced_within
 from ..app import cross_site_error
 from ..cookie import generation_of
 from ..cookie_ends import max_age_of
 from ..state import DataState
-from ._data_cookie import DataCookie
+from ._data_cookie import DATA_SUFFIX, LOGIN_DATA_SUFFIX, DataCookie
 from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
-from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge
+from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, USED_KEY, is_sealed, merge
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from ...types import SessionAnswer
+    from ...types import Session, SessionAnswer
     from ..app import Web
     from ..identity import Identity
     from ..nodes import Nodes
@@ -155,6 +156,19 @@ class DataStore:
             self._data.was_active = False
             self._delete_cookies()
 
+    def record_new_token(self, token: str, session: Session, replaced_token: str | None = None) -> None:
+        """Lets a later login find the data that carried over to this token, even if no data call comes first."""
+        if not (logout := self._logout_cookie).is_tracked or session.get("actor"):
+            return
+        cookie = DataCookie(self._web, self.state.request, session["user_id"] or "", logout.latest_ms)
+        if mark_of(session) is not None or replaced_token in cookie.other_tokens(token):
+            self._data.location_cookie = cookie.header_for(LOGIN_DATA_SUFFIX, token, session)
+
+    async def revoke_displaced(self, identity: Identity) -> None:
+        """Ends the browser's other logins at a logout."""
+        for token in cookie.other_tokens(identity.token) if (cookie := self._data_cookie(identity)) else ():
+            await self._nodes.client.revoke(session_token=token, reason="logout")
+
     def _delete_cookies(self) -> None:
         self._data.cookies |= {name: self._cookie.delete(self.state.request, name) for name in self._data.cookie_names}
         self._data.cookie_names = []
@@ -219,14 +233,14 @@ class DataStore:
         if self._data.has_merged or (cookie := self._data_cookie(identity)) is None:
             return
         logout_ms, load_login = self._logout_cookie.latest_ms, functools.partial(self._load, identity)
-        if (token := cookie.read()) not in (None, identity.token):
+        for token in cookie.other_tokens(identity.token):
             load_displaced = functools.partial(self._load_displaced, dataclasses.replace(identity, token=token))
-            self._data.is_merge_pending = not await merge(self._nodes, logout_ms, load_displaced, load_login)
+            self._data.is_merge_pending |= not await merge(self._nodes, logout_ms, load_displaced, load_login)
         await merge(self._nodes, logout_ms, lambda: self._load(None), load_login)
         self._data.has_merged = True
 
     def _data_cookie(self, identity: Identity) -> DataCookie | None:
-        """A login's own response never sets this cookie, because that response may be delayed."""
+        """Returns ``None`` unless the login is the browser's own, and came with this request."""
         if not self.state.by_cookie or self._data.login_token is None or "act" in identity.session.claims:
             return None
         return DataCookie(self._web, self.state.request, identity.session.user_id, self._logout_cookie.latest_ms)
@@ -237,9 +251,9 @@ class DataStore:
         if identity is None or identity.token is None or stored is None or self._data.is_merge_pending:
             return
         if self._logout_cookie.is_tracked and (cookie := self._data_cookie(identity)):
-            recorded = cookie.read()
+            recorded = cookie.read(DATA_SUFFIX)
             if recorded != identity.token and (recorded or entries or stored.get("data")):
-                self._data.location_cookie = cookie.header_for(identity.token, stored["session"])
+                self._data.location_cookie = cookie.header_for(DATA_SUFFIX, identity.token, stored["session"])
 
     async def _load_displaced(self, identity: Identity) -> SessionAnswer | None:
         try:
@@ -273,6 +287,8 @@ class DataStore:
                 raise session_ended_error()
             await self._start_anonymous_session(entries)
             return True
+        if identity is not None and self._logout_cookie.is_tracked and self._data_cookie(identity):
+            entries = {**entries, USED_KEY: encode_value(identity.session.session_id)}
         try:
             await self._nodes.send(calls.put_data(stored["session"]["session_id"], entries, stored.get("data_version")))
         except RequestRefused as error:
