@@ -10,7 +10,7 @@ from rows.login_data import append_until_rejected
 from shop import Shop, row
 from wire import until
 
-DATA = "__Host-session-data"
+DATA = "__Host-session-data-"
 
 
 def without_login_cookie(shop: Shop, *steps: Step) -> tuple[Browser, str]:
@@ -83,13 +83,13 @@ def takeover_waits_for_room(shop: Shop) -> None:
 @row("sessions")
 def data_cookie_grants_nothing_by_itself(shop: Shop) -> None:
     browser, token = without_login_cookie(shop, SET_CART)
-    value = browser.cookies[DATA]
+    [(name, value)] = (cookie for cookie in browser.cookies.items() if cookie[0].startswith(DATA))
     assert token not in value and browser.run(GET_CART) is None
     browser.ask("GET /me").expect(401)
     login = shop.start().token
     for forged in (token, value[::-1], value[:-4], value[:16], "%", "A" * 5000):
-        assert Browser(shop, {LOGIN: login, DATA: forged}, FETCH).run(GET_CART) is None
-    assert Browser(shop, {LOGIN: login, DATA: value}, FETCH).run(GET_CART) == "tea"
+        assert Browser(shop, {LOGIN: login, name: forged}, FETCH).run(GET_CART) is None
+    assert Browser(shop, {LOGIN: login, name: value}, FETCH).run(GET_CART) == "tea"
 
 
 @row("sessions")
@@ -144,3 +144,44 @@ def logout_ends_a_displaced_login(shop: Shop) -> None:
     browser.run(("login", shop.user))
     browser.run(("logout",))
     assert not shop.is_active(session_id)
+
+
+@row("sessions")
+def changes_to_different_keys_of_both_copies_are_kept(shop: Shop) -> None:
+    for step, cart in ((("set", "cart", "milk"), "milk"), (("remove", "cart"), None)):
+        browser = Browser(shop, headers=FETCH)
+        browser.run(SET_CART, ("set", "note", 1))
+        late = delayed_login(shop, browser)
+        # Next.js renders the next page with the new cookies before the browser receives them.
+        render = Browser(shop, headers=FETCH)
+        browser.run(("login", shop.user))
+        render.receive(late)
+        render.run(("remove", "note"))
+        browser.run(step)
+        browser.receive(late)
+        assert (browser.run(GET_CART), browser.run(("get", "note"))) == (cart, None)
+        shop.revoke()
+
+
+@row("sessions")
+def late_login_hides_no_newer_token(shop: Shop) -> None:
+    for request in ("POST /factor", data_request(("login", shop.user))):
+        browser = Browser(shop, with_cart(shop).cookies, FETCH)
+        late = delayed_login(shop, browser)
+        browser.run(("login", shop.user))
+        browser.run(("set", "cart", "milk"))
+        browser.ask(request).expect(200)
+        browser.receive(late)
+        browser.run(("login", shop.user))
+        assert browser.run(GET_CART) == "milk", request
+        shop.revoke()
+
+
+@row("sessions")
+def data_cookies_do_not_accumulate(shop: Shop) -> None:
+    browser = Browser(shop, with_cart(shop).cookies, FETCH)
+    for _ in range(8):
+        browser.run(("login", shop.user))
+    assert sum(name.startswith(DATA) for name in browser.cookies) == 4
+    assert browser.run(GET_CART) == "tea"
+    assert sum(name.startswith(DATA) for name in browser.cookies) == 1

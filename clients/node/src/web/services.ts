@@ -16,8 +16,6 @@ export interface Services {
   readonly logoutCookie: SessionCookie;
   readonly loginTimeCookie: SessionCookie;
   readonly dataCookie: DataCookie;
-  /** A login or step-up sets a separate cookie, so that its delayed response can't overwrite that of a data call. */
-  readonly loginDataCookie: DataCookie;
   readonly crossSite: CrossSitePolicy;
   /** Sets the audience of new sessions if the application uses a custom one. */
   readonly loginDefaults: { readonly audience?: string[] };

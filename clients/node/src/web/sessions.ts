@@ -64,12 +64,11 @@ export class Sessions {
     const logoutCookie = new SessionCookie(settings, crossSite, "logout");
     const loginTimeCookie = new SessionCookie(settings, crossSite, "loginTime");
     const dataCookie = new DataCookie(new SessionCookie(settings, crossSite, "data"), resolved.apiKey.value);
-    const loginDataCookie = new DataCookie(new SessionCookie(settings, crossSite, "loginData"), resolved.apiKey.value);
     const client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
-    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, loginTimeCookie, dataCookie, loginDataCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, loginTimeCookie, dataCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
     activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }

@@ -1,7 +1,8 @@
 //! Values that an application stores in the session, such as a cart.
 
+use super::changes::{add_changes, short_hash};
 use super::data_cookie::uses_data_cookie;
-use super::merge::{SEAL_KEY, mark_as_used};
+use super::merge::SEAL_KEY;
 use super::session::{DataState, Session};
 use crate::client::data::{Entries, Snapshot};
 use crate::{Error, ErrorKind, User, lock};
@@ -76,15 +77,17 @@ impl SessionData<'_> {
     /// Stores a value. Concurrent changes to other keys are preserved.
     pub async fn set(self, key: &str, value: impl Serialize) -> Result<(), Error> {
         let text = serialize(key, &value)?;
-        self.write(|entries| Ok(entries.insert(key.to_owned(), text.clone())))
-            .await
-            .map(drop)
+        self.write(key, |entries| {
+            Ok(entries.insert(key.to_owned(), text.clone()))
+        })
+        .await
+        .map(drop)
     }
 
     /// Removes a value and returns it. Of several concurrent requests, only one receives it. A
     /// value that is not a `T` is also removed, but results in an error.
     pub async fn remove<T: DeserializeOwned>(self, key: &str) -> Result<Option<T>, Error> {
-        let removed = self.write(|entries| Ok(entries.remove(key))).await?;
+        let removed = self.write(key, |entries| Ok(entries.remove(key))).await?;
         parse(key, removed.as_ref())
     }
 
@@ -94,7 +97,7 @@ impl SessionData<'_> {
     where
         T: Default + Serialize + DeserializeOwned,
     {
-        self.write(|entries| {
+        self.write(key, |entries| {
             let mut value = parse(key, entries.get(key))?.unwrap_or_default();
             change(&mut value);
             entries.insert(key.to_owned(), serialize(key, &value)?);
@@ -105,6 +108,7 @@ impl SessionData<'_> {
 
     async fn write<T>(
         self,
+        key: &str,
         mut change: impl FnMut(&mut Entries) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let context = &self.0.0;
@@ -137,7 +141,7 @@ impl SessionData<'_> {
                     if matches!(&owner, Owner::User(user) if uses_data_cookie(user, &state))
                         && context.tracks_logouts()
                     {
-                        mark_as_used(&snapshot.session, &mut entries);
+                        add_changes(&snapshot.session, &mut entries, vec![short_hash(key)]);
                     }
                     context
                         .checker

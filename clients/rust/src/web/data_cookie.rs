@@ -1,7 +1,8 @@
-//! Records which login has a browser's data, in case another response overwrites or deletes the
-//! login cookie. The cookie contains an encrypted session token, which only the same user's login
+//! Records which logins have a browser's data, in case another response overwrites or deletes the
+//! login cookie. Each cookie contains an encrypted session token, which only the same user's login
 //! can read, until the next logout.
 
+use super::changes::short_hash;
 use super::cookie::max_age;
 use super::session::{Context, DataState};
 use crate::client::SessionInfo;
@@ -11,10 +12,9 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-const SUFFIX: &str = "-data";
-/// A login or step-up sets a separate cookie, so that its delayed response can't overwrite that of
-/// a data call.
-const LOGIN_SUFFIX: &str = "-login-data";
+const SUFFIX: &str = "-data-";
+const FOUND_MAX: usize = 8;
+const KEPT_MAX: usize = 3;
 
 /// Whether the login is the browser's own, and came with this request.
 pub(super) fn uses_data_cookie(user: &User, state: &DataState) -> bool {
@@ -26,14 +26,13 @@ impl Context {
     pub(super) fn displaced_tokens(&self, user: &User) -> Vec<String> {
         let mut tokens = self.recorded_tokens(user);
         tokens.retain(|token| *token != *user.credential);
-        tokens.dedup();
         tokens
     }
 
     pub(super) fn recorded_tokens(&self, user: &User) -> Vec<String> {
-        [SUFFIX, LOGIN_SUFFIX]
-            .iter()
-            .filter_map(|suffix| self.read_data_cookie(suffix, user))
+        self.data_cookies(user)
+            .into_iter()
+            .filter_map(|(_, token)| token)
             .collect()
     }
 
@@ -50,18 +49,10 @@ impl Context {
             && self.tracks_logouts()
             && user.actor().is_none()
         {
-            self.set_data_cookie(LOGIN_SUFFIX, user, token, session)?;
+            self.prune_data_cookies(user, token, KEPT_MAX);
+            self.record_token(user, token, session)?;
         }
         Ok(())
-    }
-
-    fn read_data_cookie(&self, suffix: &str, user: &User) -> Option<String> {
-        self.request.cookies().find_map(|(name, value)| {
-            let base = name.strip_suffix(suffix)?;
-            self.cookies
-                .is_own_name(&self.request, base)
-                .then(|| self.decrypt(user, value))?
-        })
     }
 
     pub(super) fn record_location(
@@ -71,37 +62,63 @@ impl Context {
         snapshot: &Snapshot,
         entries: &Entries,
     ) -> Result<(), Error> {
-        if !uses_data_cookie(user, state) || state.is_merge_pending || !self.tracks_logouts() {
-            return Ok(());
-        }
-        let is_needed = match self.read_data_cookie(SUFFIX, user) {
-            Some(token) => token != *user.credential,
-            None => snapshot.data.is_some() || !entries.is_empty(),
-        };
-        if is_needed {
-            self.set_data_cookie(SUFFIX, user, &user.credential, &snapshot.session)?;
+        if uses_data_cookie(user, state) && self.tracks_logouts() {
+            let kept = if state.is_merge_pending { KEPT_MAX } else { 0 };
+            self.prune_data_cookies(user, &user.credential, kept);
+            if !entries.is_empty() {
+                self.record_token(user, &user.credential, &snapshot.session)?;
+            }
         }
         Ok(())
     }
 
-    fn set_data_cookie(
-        &self,
-        suffix: &str,
-        user: &User,
-        token: &str,
-        session: &SessionInfo,
-    ) -> Result<(), Error> {
-        let name = self.cookies.name_with_suffix(&self.request, suffix);
-        let value = self
-            .encrypt(user, token)
-            .ok_or_else(|| Error::invalid_data("cannot encrypt the data cookie"))?;
-        let cookie = self
-            .cookies
-            .format(&self.request, &name, &value, max_age(session)?);
-        let cookies = &mut lock(&self.state).data_cookies;
-        cookies.retain(|other| other.split('=').next() != Some(&name));
-        cookies.push(cookie);
+    /// Returns the name and token of each cookie, newest first.
+    fn data_cookies(&self, user: &User) -> Vec<(&str, Option<String>)> {
+        let is_own = |(base, hash): (&str, &str)| {
+            hash.len() == 8
+                && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+                && self.cookies.is_own_name(&self.request, base)
+        };
+        let mut found: Vec<_> = self.request.cookies().collect();
+        found.retain(|(name, _)| name.rsplit_once(SUFFIX).is_some_and(is_own));
+        found
+            .into_iter()
+            .rev()
+            .take(FOUND_MAX)
+            .map(|(name, value)| (name, self.decrypt(user, value)))
+            .collect()
+    }
+
+    fn prune_data_cookies(&self, user: &User, own_token: &str, mut kept: usize) {
+        for (name, token) in self.data_cookies(user) {
+            match token {
+                Some(token) if token == own_token => {}
+                Some(_) if kept > 0 => kept -= 1,
+                _ => self.set_data_cookie(name, "", Some(0)),
+            }
+        }
+    }
+
+    /// Each token has its own cookie, so that no response overwrites one.
+    fn record_token(&self, user: &User, token: &str, session: &SessionInfo) -> Result<(), Error> {
+        if !self
+            .recorded_tokens(user)
+            .iter()
+            .any(|found| found == token)
+        {
+            let name = self.cookies.name_with_suffix(&self.request, SUFFIX) + &short_hash(token);
+            let value = self
+                .encrypt(user, token)
+                .ok_or_else(|| Error::invalid_data("cannot encrypt the data cookie"))?;
+            self.set_data_cookie(&name, &value, max_age(session)?);
+        }
         Ok(())
+    }
+
+    fn set_data_cookie(&self, name: &str, value: &str, max_age: Option<i64>) {
+        let cookies = &mut lock(&self.state).data_cookies;
+        cookies.retain(|other| other.split('=').next() != Some(name));
+        cookies.push(self.cookies.format(&self.request, name, value, max_age));
     }
 
     fn encrypt(&self, user: &User, token: &str) -> Option<String> {

@@ -1,5 +1,6 @@
 //! Adds data to a login from a session that the login's request didn't know about.
 
+use super::changes::{add_changes, short_hash, take_changes};
 use super::data::{CONFLICT_TIMEOUT_MS, conflict_error};
 use super::data_cookie::uses_data_cookie;
 use super::session::{Context, DataState, NEW_LOGIN_REASON};
@@ -7,6 +8,7 @@ use crate::client::SessionInfo;
 use crate::client::data::{Entries, Snapshot, encode};
 use crate::error::warn;
 use crate::{Error, Revoke, User};
+use std::collections::BTreeSet;
 
 /// The attribute that records the browser's last logout. An anonymous session is merged only until
 /// the next one.
@@ -15,8 +17,6 @@ pub(super) const LOGOUT_ATTRIBUTE: &str = "logout_time";
 pub(super) const USER_CHANGE_ATTRIBUTE: &str = "replaced_other_user";
 /// The entry that stops writes to a session while its data is being copied.
 pub(super) const SEAL_KEY: &str = "curfew:sealed";
-/// The entry with the ID of a login that a browser has written to since it received the cookie.
-const USED_KEY: &str = "curfew:used";
 /// Repeating the merge cannot resolve these errors.
 const PERMANENT_CODES: [&str; 3] = [
     "session_data_too_large",
@@ -164,39 +164,33 @@ fn can_merge(source: &SessionInfo, login: &SessionInfo) -> bool {
     !login.attributes.contains_key(USER_CHANGE_ATTRIBUTE) || source.started_at > login.started_at
 }
 
-pub(super) fn mark_as_used(session: &SessionInfo, entries: &mut Entries) {
-    entries.insert(USED_KEY.to_owned(), format!("\"{}\"", session.session_id));
-}
-
-fn take_used_entry(session: &SessionInfo, entries: &mut Entries) -> bool {
-    entries.remove(USED_KEY) == Some(format!("\"{}\"", session.session_id))
-}
-
-/// Returns the login's new entries, and whether a value was discarded.
+/// Returns the login's new entries, and whether a value was discarded that is not just an outdated
+/// copy.
 fn combine(source: &Snapshot, login: &Snapshot) -> Result<(Entries, bool), Error> {
-    let (old, own) = (&source.session, &login.session);
-    let (mut added, mut existing) = (source.entries()?, login.entries()?);
-    added.remove(SEAL_KEY);
+    let (other, own) = (&source.session, &login.session);
+    let (mut added, mut merged) = (source.entries()?, login.entries()?);
+    let is_resumed = added.remove(SEAL_KEY).is_some() && other.user_id.is_some();
+    let other_changes = take_changes(other, &mut added);
+    let own_changes = take_changes(own, &mut merged);
     // Both submissions of a repeated login start with the same data.
-    let is_repeated = old.login_mark().is_some() && old.login_mark() == own.login_mark();
-    let used = (
-        take_used_entry(old, &mut added),
-        take_used_entry(own, &mut existing),
-    );
-    let mut merged = match used {
-        (true, false) if is_repeated => added.clone(),
-        (false, true) if is_repeated => existing.clone(),
-        (true, false) if old.started_at >= own.started_at => {
-            existing.clone().into_iter().chain(added.clone()).collect()
+    let is_repeated = other.login_mark().is_some() && other.login_mark() == own.login_mark();
+    let mut keys: BTreeSet<_> = added.keys().chain(merged.keys()).cloned().collect();
+    keys.retain(|key| added.get(key) != merged.get(key));
+    let mut has_conflict = false;
+    for key in keys {
+        let hash = short_hash(&key);
+        let (by_other, by_own) = (other_changes.contains(&hash), own_changes.contains(&hash));
+        let is_removed = by_own && (is_repeated || is_resumed);
+        let is_missing = !merged.contains_key(&key) && !is_removed;
+        let is_outdated =
+            by_other && !by_own && (is_repeated || other.started_at >= own.started_at);
+        let is_copy = is_repeated && by_other != by_own;
+        has_conflict |= added.contains_key(&key) && !is_missing && !is_copy;
+        if is_missing || is_outdated {
+            merged.remove(&key);
+            merged.extend(added.remove_entry(&key));
         }
-        _ => added.clone().into_iter().chain(existing.clone()).collect(),
-    };
-    if used != (false, false) {
-        mark_as_used(own, &mut merged);
     }
-    let has_conflict = added
-        .iter()
-        .chain(&existing)
-        .any(|(key, text)| merged.get(key) != Some(text));
+    add_changes(own, &mut merged, [own_changes, other_changes].concat());
     Ok((merged, has_conflict))
 }

@@ -2,6 +2,7 @@
 
 mod anonymous;
 pub(crate) mod body;
+mod changes;
 pub(crate) mod cookie;
 pub(crate) mod data;
 mod data_cookie;

@@ -36,7 +36,7 @@ export class CookieState {
   readonly logout: LogoutCookie;
   readonly #anonymousCookie: SessionCookie;
   #anonymous: AnonymousCookie | null = null;
-  #dataCookie: Cookie | null = null;
+  #dataCookies: Cookie[] = [];
   #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
@@ -76,15 +76,14 @@ export class CookieState {
     return (this.#anonymous ??= new AnonymousCookie(this.#anonymousCookie, this.#request, this.#response));
   }
 
-  get dataChanges(): (Cookie | null)[] {
-    return [...(this.#anonymous?.changes.values() ?? []), this.#dataCookie];
+  get dataChanges(): Cookie[] {
+    return [...(this.#anonymous?.changes.values() ?? []), ...this.#dataCookies];
   }
 
-  /** Passing `null` withdraws the cookie from this response. */
-  setDataCookie(cookie: Cookie | null): void {
-    this.#dataCookie = cookie;
+  setDataCookie(cookie: Cookie): void {
+    this.#dataCookies = [...this.#dataCookies.filter(({ name }) => name !== cookie.name), cookie];
     try {
-      if (cookie !== null) this.#response.setCookie?.(cookie);
+      this.#response.setCookie?.(cookie);
     } catch {
       // Next.js can't set cookies while it renders a page, so the next action or route handler does.
     }

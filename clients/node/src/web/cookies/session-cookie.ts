@@ -34,7 +34,7 @@ export const REFRESH_SUFFIX = "-refresh";
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
 export const LOGOUT_SUFFIX = "-logout";
 const GENERATION = /-(\d{1,15})$/;
-const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time", data: "-data", loginData: "-login-data" };
+const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time", data: "-data" };
 
 /** Determines the name and attributes of a cookie that contains a token or the time of a login or logout. */
 export class SessionCookie {
@@ -66,7 +66,7 @@ export class SessionCookie {
     this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
     this.#suffix = SUFFIXES[kind];
-    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp, loginTime: isLoginTime, data: isEncryptedToken, loginData: isEncryptedToken }[kind];
+    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp, loginTime: isLoginTime, data: isEncryptedToken }[kind];
   }
 
   /** Returns the request's cookies that contain well-formed tokens. */
@@ -77,10 +77,11 @@ export class SessionCookie {
       const numbered = [...sent].filter((name) => GENERATION.test(name) && names.has(name.replace(GENERATION, "")));
       return findByNames([...numbered.sort((a, b) => generationOf(b) - generationOf(a)).slice(0, COOKIES_MAX), ...names], request, this.#isToken);
     }
-    if (this.#suffix !== LOGOUT_SUFFIX) return findByNames([...names], request, this.#isToken);
+    if (![LOGOUT_SUFFIX, SUFFIXES.data].includes(this.#suffix)) return findByNames([...names], request, this.#isToken);
     return (request.header("cookie") ?? "").split(";").flatMap((pair) => {
       const [name = "", token = ""] = pair.trim().split("=");
-      return this.#isToken(token) && [...names].some((own) => name === `${own}-${token}`) ? { name, token } : [];
+      const end = this.#suffix === LOGOUT_SUFFIX ? token : /[\da-f]{8}$/.exec(name)?.[0];
+      return end !== undefined && this.#isToken(token) && [...names].some((own) => name === `${own}-${end}`) ? { name, token } : [];
     });
   }
 
@@ -93,7 +94,7 @@ export class SessionCookie {
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
   isSetBy(header: string | null): boolean {
-    const end = [LOGOUT_SUFFIX, SUFFIXES.anonymous].includes(this.#suffix) ? "" : "=";
+    const end = [LOGOUT_SUFFIX, SUFFIXES.anonymous, SUFFIXES.data].includes(this.#suffix) ? "" : "=";
     return header?.split(",").some((line) => [this.name, this.#partitioned(this.name), this.#plainName].some((name) => line.trimStart().startsWith(name + end))) === true;
   }
 

@@ -1,9 +1,10 @@
-import type { SessionAnswer, SessionShape } from "../../client/api.js";
+import type { SessionShape } from "../../client/api.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
-import type { Entries } from "./entries.js";
 import { markOf } from "./repeated-login.js";
+
+const KEPT_MAX = 3;
 
 /** Keeps track of the logins that have a browser's data. */
 export class DisplacedLogins {
@@ -19,24 +20,23 @@ export class DisplacedLogins {
 
   /** Returns the tokens of the user's other logins in this browser. */
   find(userId: string | null, ownToken: string): string[] {
-    const { dataCookie, loginDataCookie } = this.#services;
-    const tokens = [dataCookie, loginDataCookie].flatMap((cookie) => cookie.read(this.#request, this.#owner(userId)) ?? []);
-    return [...new Set(tokens)].filter((token) => token !== ownToken);
+    return this.#services.dataCookie.find(this.#request, this.#owner(userId)).flatMap(({ token }) => (token === undefined || token === ownToken ? [] : token));
   }
 
-  recordDataCall(token: string, { session, data }: SessionAnswer, entries: Entries): void {
+  record(token: string, session: SessionShape, { hasData, keepsOthers }: { hasData: boolean; keepsOthers: boolean }): void {
     const { dataCookie } = this.#services;
     const owner = this.#owner(session.user_id);
-    const recorded = dataCookie.read(this.#request, owner);
-    const isNeeded = recorded === undefined ? entries.size > 0 || data != null : recorded !== token;
-    if (isNeeded) this.#cookies.setDataCookie(dataCookie.create(this.#request, owner, token, session));
+    const found = dataCookie.find(this.#request, owner);
+    const kept = new Set<string | undefined>([token, ...(keepsOthers ? this.find(session.user_id, token).slice(0, KEPT_MAX) : [])]);
+    for (const { name } of found.filter((cookie) => !kept.has(cookie.token))) this.#cookies.setDataCookie(dataCookie.remove(this.#request, name));
+    if (hasData && !found.some((cookie) => cookie.token === token)) this.#cookies.setDataCookie(dataCookie.create(this.#request, owner, token, session));
   }
 
   /** Lets a later login find the data that carried over to this token, even if no data call comes first. */
   recordNewToken(token: string, session: SessionShape, replacedToken: string | null = null): void {
     if (!this.#cookies.logout.isTracked || session.actor != null) return;
     const hasData = markOf(session) !== undefined || (replacedToken !== null && this.find(session.user_id, token).includes(replacedToken));
-    if (hasData) this.#cookies.setDataCookie(this.#services.loginDataCookie.create(this.#request, this.#owner(session.user_id), token, session));
+    if (hasData) this.record(token, session, { hasData, keepsOthers: true });
   }
 
   async revoke(userId: string, ownToken: string): Promise<void> {

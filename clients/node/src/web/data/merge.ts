@@ -2,6 +2,7 @@
 import type { SessionAnswer, SessionShape } from "../../client/api.js";
 import type { Client } from "../../client/client.js";
 import { NEW_LOGIN_REASON } from "../identity/rejection-cache.js";
+import { addChanges, shortHash, takeChanges } from "./changes.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, throwSaveError } from "./errors.js";
 import { markOf } from "./repeated-login.js";
@@ -12,8 +13,6 @@ export const LOGOUT_ATTRIBUTE = "logout_time";
 export const USER_CHANGE_ATTRIBUTE = "replaced_other_user";
 /** The entry that stops writes to a session while its data is being copied. */
 export const SEAL_KEY = "curfew:sealed";
-/** The entry with the ID of a login that a browser has written to since it received the cookie. */
-export const USED_KEY = "curfew:used";
 
 type Load = () => Promise<SessionAnswer | null>;
 
@@ -56,34 +55,38 @@ function canMerge(source: SessionShape, login: SessionShape): boolean {
   return !(USER_CHANGE_ATTRIBUTE in login.attributes) || source.started_at > login.started_at;
 }
 
-function readValues({ session, data }: SessionAnswer): { values: Entries; isUsed: boolean } {
-  const entries = decodeEntries(data);
-  const values = new Map([...entries].filter(([key]) => key !== USED_KEY && key !== SEAL_KEY));
-  return { values, isUsed: entries.get(USED_KEY) === JSON.stringify(session.session_id) };
+function differingKeys(first: Entries, second: Entries): string[] {
+  return [...new Set([...first.keys(), ...second.keys()])].filter((key) => first.get(key) !== second.get(key));
 }
 
-function containsAll(entries: Entries, others: Entries): boolean {
-  return [...others].every(([key, text]) => entries.get(key) === text);
-}
-
-function combine(source: SessionAnswer, login: SessionAnswer): { merged: Map<string, string>; hasConflict: boolean } {
-  const [added, existing] = [readValues(source), readValues(login)];
-  const mark = markOf(source.session);
-  let merged = new Map([...added.values, ...existing.values]);
+/** A conflict means that a value was discarded that is not just an outdated copy. */
+function combine(source: SessionAnswer, login: SessionAnswer): { merged: Entries; hasConflict: boolean } {
+  const [other, own] = [source.session, login.session];
+  const [added, merged] = [new Map(decodeEntries(source.data)), new Map(decodeEntries(login.data))];
+  const isResumed = added.delete(SEAL_KEY) && other.user_id !== null;
+  const [otherChanges, ownChanges] = [takeChanges(other, added), takeChanges(own, merged)];
   // Both submissions of a repeated login start with the same data.
-  if (mark !== undefined && mark === markOf(login.session) && added.isUsed !== existing.isUsed) merged = new Map((added.isUsed ? added : existing).values);
-  else if (added.isUsed && !existing.isUsed && source.session.started_at >= login.session.started_at) merged = new Map([...existing.values, ...added.values]);
-  if (added.isUsed || existing.isUsed) merged.set(USED_KEY, JSON.stringify(login.session.session_id));
-  return { merged, hasConflict: !containsAll(merged, added.values) || !containsAll(merged, existing.values) };
+  const isRepeated = markOf(other) !== undefined && markOf(other) === markOf(own);
+  let hasConflict = false;
+  for (const key of differingKeys(added, merged)) {
+    const [byOther, byOwn] = [otherChanges.includes(shortHash(key)), ownChanges.includes(shortHash(key))];
+    const isRemoved = byOwn && (isRepeated || isResumed);
+    const isMissing = !merged.has(key) && !isRemoved;
+    const isOutdated = byOther && !byOwn && (isRepeated || other.started_at >= own.started_at);
+    const text = added.get(key);
+    hasConflict ||= text !== undefined && !isMissing && !(isRepeated && byOther !== byOwn);
+    if (text !== undefined && (isMissing || isOutdated)) merged.set(key, text);
+    else if (isOutdated) merged.delete(key);
+  }
+  addChanges(own, merged, [...ownChanges, ...otherChanges]);
+  return { merged, hasConflict };
 }
 
 async function copy(client: Client, source: SessionAnswer, login: SessionAnswer): Promise<void> {
   const save = async ({ session, data, data_version }: SessionAnswer, entries: Entries): Promise<void> => {
-    const stored = decodeEntries(data);
-    if (stored.size !== entries.size || !containsAll(stored, entries)) await client.putData(session.session_id, Object.fromEntries(entries), data_version ?? null);
+    if (differingKeys(decodeEntries(data), entries).length > 0) await client.putData(session.session_id, Object.fromEntries(entries), data_version ?? null);
   };
   const { merged, hasConflict } = combine(source, login);
-  if (decodeEntries(login.data).has(SEAL_KEY)) merged.set(SEAL_KEY, "true");
   await save(source, new Map(decodeEntries(source.data)).set(SEAL_KEY, "true"));
   await save(login, merged);
   if (hasConflict) process.emitWarning("two sessions of one browser had different data for the same key, so Curfew kept only one version");

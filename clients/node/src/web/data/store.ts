@@ -8,10 +8,11 @@ import { cacheKey } from "../identity/jwt-cache.js";
 import { leavePlaceholder, requireNoPendingLogin } from "../identity/newer-login.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
+import { addChanges, shortHash } from "./changes.js";
 import { DisplacedLogins } from "./displaced-logins.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, sessionEndedError, throwSaveError } from "./errors.js";
-import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY, USED_KEY } from "./merge.js";
+import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY } from "./merge.js";
 
 const BACKOFF_MS = { min: 5, max: 250 };
 /** If a sealed login is still active after this time, the login that was replacing it has failed. */
@@ -49,7 +50,7 @@ export class DataStore {
   /** The anonymous token that a node has accepted during this request. */
   #activeToken: string | null = null;
   #hasMerged = false;
-  /** Whether a displaced login is still active, so that the data cookie must keep pointing to it. */
+  /** Whether a displaced login is still active, so that its cookie must stay. */
   #isMergePending = false;
   #queue: Promise<unknown> = Promise.resolve();
 
@@ -89,13 +90,14 @@ export class DataStore {
       const sealEndMs = performance.now() + SEAL_TIMEOUT_MS;
       this.clearCache();
       for (let attempt = 0; performance.now() < deadlineMs; attempt++) {
-        const stored = await this.#fetch(login);
+        const stored = await this.#fetch(login, this.#cookies.mayBeReadOnly);
         const entries = new Map(decodeEntries(stored?.data));
         const before = entries.get(key);
         const after = change(before);
         const mustWait = entries.delete(SEAL_KEY) && performance.now() < sealEndMs;
         if (after === undefined) entries.delete(key);
         else entries.set(key, after);
+        if (after !== before && stored !== null && this.#isInBrowser(login, stored)) addChanges(stored.session, entries, [shortHash(key)]);
         if (after === before || (!mustWait && (await this.#save(login, stored, Object.fromEntries(entries)).catch(throwSaveError)))) {
           this.#cache = { credential: login?.value ?? this.#anonymousToken, entries };
           this.#recordLocation(login, stored, entries);
@@ -154,7 +156,6 @@ export class DataStore {
     return this.#enqueue(async () => {
       const token = this.#anonymousToken;
       this.#loginToken = undefined;
-      this.#cookies.setDataCookie(null);
       if (token === undefined) return;
       if (token !== consumedToken) await this.#services.client.revoke({ session_token: token, reason });
       this.#cookies.anonymous.remove();
@@ -211,7 +212,8 @@ export class DataStore {
   }
 
   #recordLocation(login: Credential | null, stored: SessionAnswer | null, entries: Entries): void {
-    if (login !== null && stored !== null && !this.#isMergePending && this.#isInBrowser(login, stored)) this.displaced.recordDataCall(login.value, stored, entries);
+    if (login === null || stored === null || !this.#isInBrowser(login, stored)) return;
+    this.displaced.record(login.value, stored.session, { hasData: entries.size > 0, keepsOthers: this.#isMergePending });
   }
 
   #loadDisplaced(token: string): Promise<SessionAnswer | null> {
@@ -245,9 +247,8 @@ export class DataStore {
       await this.#startAnonymousSession(data);
       return true;
     }
-    const used = this.#isInBrowser(login, stored) && { [USED_KEY]: JSON.stringify(stored.session.session_id) };
     try {
-      await this.#services.client.putData(stored.session.session_id, { ...data, ...used }, stored.data_version ?? null);
+      await this.#services.client.putData(stored.session.session_id, data, stored.data_version ?? null);
       return true;
     } catch (error) {
       if (hasCode(error, "version_mismatch")) return false;

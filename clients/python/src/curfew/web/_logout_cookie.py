@@ -34,7 +34,7 @@ _LOGIN_TIME = re.compile(r"([0-9]{1,15})\.([\w-]+)")
 
 
 @functools.lru_cache
-def derive_cookie(session_cookie: SessionCookie, suffix: str) -> SessionCookie:
+def _derive_cookie(session_cookie: SessionCookie, suffix: str) -> SessionCookie:
     return dataclasses.replace(session_cookie, marker_suffix=suffix)
 
 
@@ -42,8 +42,8 @@ class LogoutCookie:
     """Reads a request's logout cookie, and records changes in its login state."""
 
     def __init__(self, session_cookie: SessionCookie, identifier: Identifier, state: LoginState, nodes: Nodes) -> None:
-        self._cookie = derive_cookie(session_cookie, LOGOUT_SUFFIX)
-        self._login_cookie = derive_cookie(session_cookie, "-login-time")
+        self._cookie = _derive_cookie(session_cookie, LOGOUT_SUFFIX)
+        self._login_cookie = _derive_cookie(session_cookie, "-login-time")
         self._identifier = identifier
         self._state = state
         self._nodes = nodes

@@ -45,8 +45,6 @@ class DataState:
     has_merged: bool = False
     is_merge_pending: bool = False
     """Whether a displaced login still has data that could not be merged."""
-    location_cookie: str | None = None
-    """The pending ``Set-Cookie`` header for the data cookie."""
     login_token: str | None = None
     """The token in the request's login cookie, until this request logs in or out."""
     cookies: dict[str, str] = field(default_factory=dict)
@@ -168,7 +166,7 @@ class LoginState:
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
         if self.data is not None:
-            cookies += filter(None, (*self.data.cookies.values(), self.data.location_cookie))
+            cookies += self.data.cookies.values()
         cookies += self.logout_cookies.values()
         if not cookies and not self.has_issued_tokens:
             return changes, []

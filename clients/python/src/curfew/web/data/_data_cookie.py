@@ -1,51 +1,67 @@
-"""Records which login has a browser's data, in case another response overwrites or deletes the login cookie."""
+"""Records which logins have a browser's data, in case another response overwrites or deletes the login cookie."""
 
 from __future__ import annotations
 
 import base64
+import dataclasses
 import os
+import re
 from typing import TYPE_CHECKING
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from .._logout_cookie import derive_cookie
 from ..cookie_ends import cookie_max_age
+from ._changes import short_hash
 
 if TYPE_CHECKING:
     from ...types import Session
     from ..app import Web
+    from ..cookie import SessionCookie
     from ..request import WebRequest
 
 NONCE_BYTES = 12
-DATA_SUFFIX = "-data"
-LOGIN_DATA_SUFFIX = "-login-data"
-"""A login or step-up sets a separate cookie, so that its delayed response can't overwrite that of a data call."""
+FOUND_MAX = 8
+KEPT_MAX = 3
+_NAME = re.compile(r"(.+)(-data-[0-9a-f]{8})")
 
 
-class DataCookie:
-    """Contains an encrypted session token, which only the same user's login can read, until the next logout."""
+class DataCookies:
+    """Each contains an encrypted session token, which only the same user's login can read, until the next logout."""
 
     def __init__(self, web: Web, request: WebRequest, user_id: str, logout_ms: int) -> None:
         self._cookie = web.cookie
         self._request = request
         self._cipher = AESGCM(web.data_cookie_key)
         self._owner = f"{logout_ms};{user_id}".encode()
-
-    def read(self, suffix: str) -> str | None:
-        names = derive_cookie(self._cookie, suffix).accepted_names(self._request)
-        pairs = (pair.strip().partition("=") for pair in (self._request.header("cookie") or "").split(";"))
-        return next(filter(None, (self._decrypt(value) for name, _, value in pairs if name in names)), None)
+        pairs = (pair.strip().partition("=") for pair in (request.header("cookie") or "").split(";"))
+        bases = web.cookie.accepted_names(request)
+        matches = [(match, value) for name, _, value in pairs if (match := _NAME.fullmatch(name)) and match[1] in bases]
+        self.found = [(match[0], match[2], self._decrypt(value)) for match, value in matches[-FOUND_MAX:]]
+        """The name, suffix, and token of each cookie, oldest first."""
 
     def other_tokens(self, own: str | None) -> list[str]:
-        tokens = dict.fromkeys(map(self.read, (DATA_SUFFIX, LOGIN_DATA_SUFFIX)))
-        return [token for token in tokens if token and token != own]
+        """Returns the newest token first."""
+        return [token for _, _, token in reversed(self.found) if token and token != own]
 
-    def header_for(self, suffix: str, token: str, session: Session) -> str:
-        nonce = os.urandom(NONCE_BYTES)
-        value = base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, token.encode(), self._owner))
-        cookie = derive_cookie(self._cookie, suffix)
-        return cookie.set(self._request, value.decode().rstrip("="), cookie_max_age(session))
+    def record(self, token: str, session: Session, *, keeps_others: bool) -> dict[str, str]:
+        """Returns the ``Set-Cookie`` headers by name. Each token has its own, so that no response overwrites one."""
+        kept = [token, *self.other_tokens(token)[: KEPT_MAX if keeps_others else 0]]
+        headers = {
+            name: self._with_suffix(suffix).delete(self._request, name)
+            for name, suffix, found in self.found
+            if found not in kept
+        }
+        if token not in self.other_tokens(None):
+            nonce = os.urandom(NONCE_BYTES)
+            value = base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, token.encode(), self._owner))
+            cookie = self._with_suffix(f"-data-{short_hash(token)}")
+            header = cookie.set(self._request, value.decode().rstrip("="), cookie_max_age(session))
+            headers[cookie.name(self._request)] = header
+        return headers
+
+    def _with_suffix(self, suffix: str) -> SessionCookie:
+        return dataclasses.replace(self._cookie, marker_suffix=suffix)
 
     def _decrypt(self, value: str) -> str | None:
         try:

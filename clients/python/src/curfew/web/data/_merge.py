@@ -10,7 +10,8 @@ from ... import _calls as calls
 from ...errors import CurfewError
 from .._login_mark import mark_of
 from ..identity import REPLACED
-from ._entries import decode_entries, encode_value
+from ._changes import add_changes, short_hash, take_changes
+from ._entries import decode_entries
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data
 
 if TYPE_CHECKING:
@@ -27,8 +28,6 @@ USER_CHANGE_ATTRIBUTE = "replaced_other_user"
 """The attribute of a login that must not receive earlier anonymous data."""
 SEAL_KEY = "curfew:sealed"
 """The entry that stops writes to a session while its data is being copied."""
-USED_KEY = "curfew:used"
-"""The entry with the ID of a login that a browser has written to since it received the cookie."""
 
 _log = logging.getLogger("curfew")
 
@@ -69,25 +68,27 @@ def _can_merge(source: Session, login: Session) -> bool:
     return USER_CHANGE_ATTRIBUTE not in login["attributes"] or source["started_at"] > login["started_at"]
 
 
-def _take_used_entry(session: Session, entries: dict[str, str]) -> bool:
-    return entries.pop(USED_KEY, None) == encode_value(session["session_id"])
-
-
 def _combine(source: SessionAnswer, login: SessionAnswer) -> tuple[dict[str, str], bool]:
-    """Returns the login's new entries, and whether a value was discarded."""
-    old, own = source["session"], login["session"]
-    added, existing = decode_entries(source), decode_entries(login)
-    added.pop(SEAL_KEY, None)
-    is_source_used, is_login_used = _take_used_entry(old, added), _take_used_entry(own, existing)
+    """Returns the login's new entries, and whether a value was discarded that is not just an outdated copy."""
+    other, own = source["session"], login["session"]
+    added, merged = decode_entries(source), decode_entries(login)
+    is_resumed = added.pop(SEAL_KEY, None) is not None and other["user_id"] is not None
+    other_changes, own_changes = take_changes(other, added), take_changes(own, merged)
     # Both submissions of a repeated login start with the same data.
-    if mark_of(old) is not None and mark_of(old) == mark_of(own) and is_source_used != is_login_used:
-        merged = added if is_source_used else existing
-    elif is_source_used and not is_login_used and old["started_at"] >= own["started_at"]:
-        merged = existing | added
-    else:
-        merged = added | existing
-    used = {USED_KEY: encode_value(own["session_id"])} if is_source_used or is_login_used else {}
-    return merged | used, bool((added.items() | existing.items()) - merged.items())
+    is_repeated = mark_of(other) is not None and mark_of(other) == mark_of(own)
+    has_conflict = False
+    for key in {key for key, _ in added.items() ^ merged.items()}:
+        by_other, by_own = short_hash(key) in other_changes, short_hash(key) in own_changes
+        is_removed = by_own and (is_repeated or is_resumed)
+        is_missing = key not in merged and not is_removed
+        is_outdated = by_other and not by_own and (is_repeated or other["started_at"] >= own["started_at"])
+        has_conflict |= key in added and not is_missing and not (is_repeated and by_other != by_own)
+        if key in added and (is_missing or is_outdated):
+            merged[key] = added[key]
+        elif is_outdated:
+            del merged[key]
+    add_changes(own, merged, own_changes + other_changes)
+    return merged, has_conflict
 
 
 async def _move(nodes: Nodes, source: SessionAnswer, login: SessionAnswer) -> None:

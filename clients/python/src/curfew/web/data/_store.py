@@ -21,10 +21,11 @@ from ..app import cross_site_error
 from ..cookie import generation_of
 from ..cookie_ends import max_age_of
 from ..state import DataState
-from ._data_cookie import DATA_SUFFIX, LOGIN_DATA_SUFFIX, DataCookie
+from ._changes import add_changes, short_hash
+from ._data_cookie import DataCookies
 from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
-from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, USED_KEY, is_sealed, merge
+from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -96,6 +97,9 @@ class DataStore:
                 must_wait = entries.pop(SEAL_KEY, None) is not None and time.monotonic() < seal_end
                 if after is not None:
                     entries[key] = after
+                is_own_login = identity and self._logout_cookie.is_tracked and self._data_cookie(identity)
+                if stored and is_own_login and after != before:
+                    add_changes(stored["session"], entries, [short_hash(key)])
                 with report_oversized_data():
                     is_saved = after == before or (not must_wait and await self._save(identity, stored, entries))
                 if is_saved:
@@ -147,7 +151,7 @@ class DataStore:
     async def end_anonymous_session(self, reason: str, consumed_token: str | None = None) -> None:
         """Revokes the anonymous session, unless a login has consumed its token, and deletes its cookie."""
         async with self._exclusive():
-            self._data.login_token = self._data.location_cookie = None
+            self._data.login_token = None
             if (token := self._anonymous_token) is None:
                 return
             if token != consumed_token:
@@ -160,9 +164,9 @@ class DataStore:
         """Lets a later login find the data that carried over to this token, even if no data call comes first."""
         if not (logout := self._logout_cookie).is_tracked or session.get("actor"):
             return
-        cookie = DataCookie(self._web, self.state.request, session["user_id"] or "", logout.latest_ms)
+        cookie = DataCookies(self._web, self.state.request, session["user_id"] or "", logout.latest_ms)
         if mark_of(session) is not None or replaced_token in cookie.other_tokens(token):
-            self._data.location_cookie = cookie.header_for(LOGIN_DATA_SUFFIX, token, session)
+            self._data.cookies |= cookie.record(token, session, keeps_others=True)
 
     async def revoke_displaced(self, identity: Identity) -> None:
         """Ends the browser's other logins at a logout."""
@@ -239,21 +243,20 @@ class DataStore:
         await merge(self._nodes, logout_ms, lambda: self._load(None), load_login)
         self._data.has_merged = True
 
-    def _data_cookie(self, identity: Identity) -> DataCookie | None:
+    def _data_cookie(self, identity: Identity) -> DataCookies | None:
         """Returns ``None`` unless the login is the browser's own, and came with this request."""
         if not self.state.by_cookie or self._data.login_token is None or "act" in identity.session.claims:
             return None
-        return DataCookie(self._web, self.state.request, identity.session.user_id, self._logout_cookie.latest_ms)
+        return DataCookies(self._web, self.state.request, identity.session.user_id, self._logout_cookie.latest_ms)
 
     def _record_location(
         self, identity: Identity | None, stored: SessionAnswer | None, entries: dict[str, str]
     ) -> None:
-        if identity is None or identity.token is None or stored is None or self._data.is_merge_pending:
+        if identity is None or identity.token is None or stored is None or not self._logout_cookie.is_tracked:
             return
-        if self._logout_cookie.is_tracked and (cookie := self._data_cookie(identity)):
-            recorded = cookie.read(DATA_SUFFIX)
-            if recorded != identity.token and (recorded or entries or stored.get("data")):
-                self._data.location_cookie = cookie.header_for(DATA_SUFFIX, identity.token, stored["session"])
+        if (cookie := self._data_cookie(identity)) and (cookie.found or entries):
+            data = self._data
+            data.cookies |= cookie.record(identity.token, stored["session"], keeps_others=data.is_merge_pending)
 
     async def _load_displaced(self, identity: Identity) -> SessionAnswer | None:
         try:
@@ -287,8 +290,6 @@ class DataStore:
                 raise session_ended_error()
             await self._start_anonymous_session(entries)
             return True
-        if identity is not None and self._logout_cookie.is_tracked and self._data_cookie(identity):
-            entries = {**entries, USED_KEY: encode_value(identity.session.session_id)}
         try:
             await self._nodes.send(calls.put_data(stored["session"]["session_id"], entries, stored.get("data_version")))
         except RequestRefused as error:
