@@ -185,3 +185,13 @@ def data_cookies_do_not_accumulate(shop: Shop) -> None:
     assert sum(name.startswith(DATA) for name in browser.cookies) == 4
     assert browser.run(GET_CART) == "tea"
     assert sum(name.startswith(DATA) for name in browser.cookies) == 1
+
+
+@row("sessions")
+def value_is_recovered_after_many_other_changes(shop: Shop) -> None:
+    browser = Browser(shop, with_cart(shop).cookies, FETCH)
+    late = delayed_login(shop, browser)
+    browser.run(("login", shop.user))
+    browser.run(("set", "cart", "milk"), *(("set", f"key{number}", number) for number in range(33)))
+    browser.receive(late)
+    assert browser.run(GET_CART) == "milk"

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 /// The entry with the session ID and the hashes of the most recently changed keys, separated by
 /// spaces.
 const CHANGES_KEY: &str = "curfew:changes";
-const CHANGES_MAX: usize = 32;
+pub(super) const CHANGES_MAX: usize = 32;
 
 pub(super) fn short_hash(text: &str) -> String {
     let hash = digest(&SHA256, text.as_bytes());

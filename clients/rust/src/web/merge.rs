@@ -1,6 +1,6 @@
 //! Adds data to a login from a session that the login's request didn't know about.
 
-use super::changes::{add_changes, short_hash, take_changes};
+use super::changes::{CHANGES_MAX, add_changes, short_hash, take_changes};
 use super::data::{CONFLICT_TIMEOUT_MS, conflict_error};
 use super::data_cookie::uses_data_cookie;
 use super::session::{Context, DataState, NEW_LOGIN_REASON};
@@ -179,12 +179,16 @@ fn combine(source: &Snapshot, login: &Snapshot) -> Result<(Entries, bool), Error
     let mut has_conflict = false;
     for key in keys {
         let hash = short_hash(&key);
-        let (by_other, by_own) = (other_changes.contains(&hash), own_changes.contains(&hash));
+        let may_be_unlisted = other_changes.len() == CHANGES_MAX && added.contains_key(&key);
+        let by_other = may_be_unlisted || other_changes.contains(&hash);
+        let by_own = own_changes.contains(&hash);
         let is_removed = by_own && (is_repeated || is_resumed);
         let is_missing = !merged.contains_key(&key) && !is_removed;
-        let is_outdated =
-            by_other && !by_own && (is_repeated || other.started_at >= own.started_at);
-        let is_copy = is_repeated && by_other != by_own;
+        let is_outdated = own_changes.len() < CHANGES_MAX
+            && by_other
+            && !by_own
+            && (is_repeated || other.started_at >= own.started_at);
+        let is_copy = is_repeated && (is_outdated || (by_own && !by_other));
         has_conflict |= added.contains_key(&key) && !is_missing && !is_copy;
         if is_missing || is_outdated {
             merged.remove(&key);

@@ -4,7 +4,7 @@ import type { SessionShape } from "../../client/api.js";
 
 /** The entry with the session ID and the hashes of the most recently changed keys, separated by spaces. */
 const CHANGES_KEY = "curfew:changes";
-const CHANGES_MAX = 32;
+export const CHANGES_MAX = 32;
 
 export function shortHash(text: string): string {
   return createHash("sha256").update(text).digest("hex").slice(0, 8);

@@ -2,7 +2,7 @@
 import type { SessionAnswer, SessionShape } from "../../client/api.js";
 import type { Client } from "../../client/client.js";
 import { NEW_LOGIN_REASON } from "../identity/rejection-cache.js";
-import { addChanges, shortHash, takeChanges } from "./changes.js";
+import { addChanges, CHANGES_MAX, shortHash, takeChanges } from "./changes.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, throwSaveError } from "./errors.js";
 import { markOf } from "./repeated-login.js";
@@ -69,12 +69,13 @@ function combine(source: SessionAnswer, login: SessionAnswer): { merged: Entries
   const isRepeated = markOf(other) !== undefined && markOf(other) === markOf(own);
   let hasConflict = false;
   for (const key of differingKeys(added, merged)) {
-    const [byOther, byOwn] = [otherChanges.includes(shortHash(key)), ownChanges.includes(shortHash(key))];
+    const mayBeUnlisted = otherChanges.length === CHANGES_MAX && added.has(key);
+    const [byOther, byOwn] = [mayBeUnlisted || otherChanges.includes(shortHash(key)), ownChanges.includes(shortHash(key))];
     const isRemoved = byOwn && (isRepeated || isResumed);
     const isMissing = !merged.has(key) && !isRemoved;
-    const isOutdated = byOther && !byOwn && (isRepeated || other.started_at >= own.started_at);
+    const isOutdated = ownChanges.length < CHANGES_MAX && byOther && !byOwn && (isRepeated || other.started_at >= own.started_at);
     const text = added.get(key);
-    hasConflict ||= text !== undefined && !isMissing && !(isRepeated && byOther !== byOwn);
+    hasConflict ||= text !== undefined && !isMissing && !(isRepeated && (isOutdated || (byOwn && !byOther)));
     if (text !== undefined && (isMissing || isOutdated)) merged.set(key, text);
     else if (isOutdated) merged.delete(key);
   }

@@ -10,7 +10,7 @@ from ... import _calls as calls
 from ...errors import CurfewError
 from .._login_mark import mark_of
 from ..identity import REPLACED
-from ._changes import add_changes, short_hash, take_changes
+from ._changes import CHANGES_MAX, add_changes, short_hash, take_changes
 from ._entries import decode_entries
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data
 
@@ -79,10 +79,13 @@ def _combine(source: SessionAnswer, login: SessionAnswer) -> tuple[dict[str, str
     has_conflict = False
     for key in {key for key, _ in added.items() ^ merged.items()}:
         by_other, by_own = short_hash(key) in other_changes, short_hash(key) in own_changes
+        by_other |= len(other_changes) == CHANGES_MAX and key in added  # A full list may omit the key.
         is_removed = by_own and (is_repeated or is_resumed)
         is_missing = key not in merged and not is_removed
         is_outdated = by_other and not by_own and (is_repeated or other["started_at"] >= own["started_at"])
-        has_conflict |= key in added and not is_missing and not (is_repeated and by_other != by_own)
+        is_outdated &= len(own_changes) < CHANGES_MAX
+        is_copy = is_repeated and (is_outdated or (by_own and not by_other))
+        has_conflict |= key in added and not is_missing and not is_copy
         if key in added and (is_missing or is_outdated):
             merged[key] = added[key]
         elif is_outdated:
