@@ -14,9 +14,6 @@ const LOG_TARGET: &str = "curfew_consensus::store::aside";
 /// The subdirectory that the old store is moved to.
 pub(crate) const ARCHIVE_DIR: &str = "before-recovery";
 
-/// The subdirectory that a removed node moves its store to before it joins again.
-pub const REJOIN_DIR: &str = "before-rejoin";
-
 /// A flag file that exists in the archive directory from before the first file is moved until the
 /// new store is complete.
 const UNFINISHED_FLAG: &str = "UNFINISHED";
@@ -59,28 +56,6 @@ pub fn undo_interrupted_recovery(data_dir: &Path) -> Result<(), OpenError> {
         );
     }
     clear_unfinished_flag(&archive_dir).map_err(to_error)
-}
-
-/// Moves this process's stopped store to [`REJOIN_DIR`], in place of any earlier one. Blocking.
-///
-/// # Errors
-/// Fails if a file cannot be moved.
-pub fn set_aside_for_rejoin(data_dir: &Path) -> io::Result<()> {
-    let target = data_dir.join(REJOIN_DIR);
-    disk::remove(&target)?;
-    DirBuilder::new().mode(0o700).create(&target)?;
-    // From here on, the next startup finds an incomplete store and replaces it.
-    let header = data_dir.join("FORMAT.part");
-    fs::rename(data_dir.join("FORMAT"), &header)?;
-    disk::sync_dir(data_dir)?;
-    for name in store_file_names().filter(|name| !["LOCK", "FORMAT.part"].contains(name)) {
-        if data_dir.join(name).exists() {
-            fs::rename(data_dir.join(name), target.join(name))?;
-        }
-    }
-    disk::sync_dir(data_dir)?;
-    fs::rename(header, target.join("FORMAT"))?;
-    disk::sync_dir(&target)
 }
 
 /// Removes the flag file, and also the archive directory if it contains no store.

@@ -14,11 +14,12 @@
 //! While a store is being created, its header is in `FORMAT.part`. A directory with `FORMAT.part`
 //! but without `FORMAT` was never used, and its store is created again.
 
-use super::archive::{ARCHIVE_DIR, REJOIN_DIR, undo_interrupted_recovery};
+use super::archive::{ARCHIVE_DIR, undo_interrupted_recovery};
 use super::database::Database;
 use super::error::{OpenError, StoreError};
 use super::files::{DirectoryLock, HEADER_FILES, STORE_FILES, lock};
 use super::marker::Marker;
+use super::rejoin::{REJOIN_DIR, has_retired_store, move_retired_store};
 use super::{DataSettings, disk};
 use curfew_model::domain::{ClusterId, StoreUuid};
 use std::fs::{self, DirBuilder, Permissions};
@@ -74,12 +75,17 @@ impl Directory {
         create_private_dir(path)?;
         undo_interrupted_recovery(path)?;
         check_not_shared(path)?;
-        check_no_unrelated_files(path)?;
+        if !has_retired_store(path) {
+            check_no_unrelated_files(path)?;
+        }
         let directory = Self(Arc::new(DirectoryInner {
             path: path.clone(),
             has_latest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
+        move_retired_store(path).map_err(|error| {
+            OpenError::io("move the old store to", &path.join(REJOIN_DIR), error)
+        })?;
         let header = read_header(&directory.format_path())?;
         if header.is_some_and(|(format, _)| format != FORMAT_VERSION) {
             directory

@@ -31,6 +31,7 @@ mod history;
 mod log;
 mod maintenance;
 mod marker;
+mod rejoin;
 mod row;
 mod settings;
 mod snapshots;
@@ -45,7 +46,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{ArchivedStore, REJOIN_DIR, set_aside_for_rejoin, undo_interrupted_recovery};
+pub use archive::{ArchivedStore, undo_interrupted_recovery};
 pub use builder::StoreBuilder;
 pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant};
 pub use disk::{DataSyncer, Syncer};
@@ -56,6 +57,7 @@ pub use files::is_in_use;
 pub use health::{Health, RESERVED_BYTES, Stats};
 pub use history::HistoryFile;
 pub use log::{Log, LogBounds};
+pub use rejoin::{REJOIN_DIR, retire_store};
 pub use row::MEMBERSHIP_BYTES_MAX;
 pub use row::{SnapshotMeta, TablesMeta};
 pub use settings::DataSettings;

@@ -93,6 +93,7 @@ fn dead_machines_are_replaced_whichever_starts_first() {
         "CURFEW__CLUSTER__JOIN",
         &format!("{:?}", [cluster.peer(5)]),
     );
+    fs::write(cluster.data_dir(1).join("notes.txt"), "an operator's file").unwrap();
     cluster.start(1);
     wait_for_members(&cluster, &[4, 5, 6], &[1]);
     assert!(cluster.data_dir(1).join("before-rejoin/FORMAT").exists());

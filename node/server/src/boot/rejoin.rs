@@ -4,7 +4,7 @@ use super::Node;
 use super::error::fail;
 use crate::config::{ClusterMetadata, JoinSettings, MEMBERS_MAX};
 use curfew_consensus::raft::Restart;
-use curfew_store::{REJOIN_DIR, set_aside_for_rejoin};
+use curfew_store::{REJOIN_DIR, retire_store};
 use curfew_telemetry::{FlushOnDrop, log_format};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -37,7 +37,7 @@ pub(super) async fn restart(node: Node, restart: Restart) -> u8 {
     // The settings come first, because they keep an empty node from forming a new cluster.
     let mut result = ClusterMetadata::remove(&path).and_then(|()| settings.save(&path));
     if matches!(restart, Restart::Replaced(_)) {
-        result = result.and_then(|()| set_aside_for_rejoin(&path));
+        result = result.and_then(|()| retire_store(&path));
     }
     if let Err(error) = result {
         return fail(
