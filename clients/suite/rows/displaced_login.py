@@ -195,3 +195,32 @@ def value_is_recovered_after_many_other_changes(shop: Shop) -> None:
     browser.run(("set", "cart", "milk"), *(("set", f"key{number}", number) for number in range(33)))
     browser.receive(late)
     assert browser.run(GET_CART) == "milk"
+
+
+@row("sessions")
+def data_that_the_login_handler_stored_is_recovered(shop: Shop) -> None:
+    for is_delayed in (True, False):
+        browser = Browser(shop, headers=FETCH)
+        late = delayed_login(shop, browser) if is_delayed else None
+        browser.run(("login", shop.user), SET_CART)
+        session_id = stored(shop, browser.cookies[LOGIN])["session"]["session_id"]
+        browser.receive(late or shop.ask(data_request(("login", shop.user)), FETCH))
+        assert browser.run(GET_CART) == "tea" and not shop.is_active(session_id)
+        shop.revoke()
+
+
+@row("sessions")
+def change_of_user_ends_a_displaced_login(shop: Shop) -> None:
+    browser, token = without_login_cookie(shop, SET_CART)
+    session_id = stored(shop, token)["session"]["session_id"]
+    browser.run(("login", shop.user))
+    browser.run(("login", f"{shop.user}-next"))
+    assert not shop.is_active(session_id)
+
+
+@row("sessions")
+def data_does_not_return_after_another_users_login(shop: Shop) -> None:
+    browser, _ = without_login_cookie(shop, SET_CART)
+    browser.run(("login", f"{shop.user}-next"))
+    browser.run(("login", shop.user))
+    assert browser.run(GET_CART) is None

@@ -220,6 +220,7 @@ export class RequestSession {
       if (fields.audience == null) checker.checkAudience(started.session.audience);
       if (this.hasUnknownToken) await revokeRejected(this.#services, previous.filter(({ isCookie }) => isCookie), NEW_LOGIN_REASON).catch(ignoreMissingScope);
       await revokeRetired(this.#services, this.#cookies.retired, NEW_LOGIN_REASON);
+      if (actor === undefined && this.#isOtherUser(userId)) await this.#dataStore.displaced.revoke(this.#login, NEW_LOGIN_REASON);
       await this.#dataStore.endAnonymousSession(NEW_LOGIN_REASON, request.inherit_data ? null : request.visitor_token);
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
@@ -532,8 +533,7 @@ export class RequestSession {
     const marked = revocation === null ? possiblyMarked(this.#services, [...this.#presented, ...refresh.revocable.map(fromRefreshToken)]) : [];
     const kept = await this.#withoutWatch(async () => {
       if (revocation !== null) await this.#services.client.revoke(revocation);
-      const login = this.#login;
-      if (login !== null && found.length > 0 && login.session.claims.act === undefined) await this.#dataStore.displaced.revoke(login.session.userId, login.credential.value);
+      await this.#dataStore.displaced.revoke(this.#login, "logout");
       await revokePresented(this.#services, this.#presented, "logout");
       await revokeRetired(this.#services, retired, "logout");
       await revokeRejected(this.#services, this.#presented);

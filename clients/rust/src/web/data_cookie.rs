@@ -7,7 +7,7 @@ use super::cookie::max_age;
 use super::session::{Context, DataState};
 use crate::client::SessionInfo;
 use crate::client::data::{Entries, Snapshot};
-use crate::{Error, User, lock};
+use crate::{Error, Revoke, User, lock};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -29,6 +29,17 @@ impl Context {
         tokens
     }
 
+    /// Revokes the other logins that the browser has for this login's user.
+    pub(super) async fn revoke_displaced(&self, user: &User, reason: &str) -> Result<(), Error> {
+        if user.uses_cookie && user.actor().is_none() {
+            for token in self.displaced_tokens(user) {
+                let revoke = Revoke::token(&token).reason(reason);
+                self.checker.client.revoke(revoke).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn recorded_tokens(&self, user: &User) -> Vec<String> {
         self.data_cookies(user)
             .into_iter()
@@ -45,12 +56,11 @@ impl Context {
         session: &SessionInfo,
         had_data: bool,
     ) -> Result<(), Error> {
-        if (had_data || session.login_mark().is_some())
-            && self.tracks_logouts()
-            && user.actor().is_none()
-        {
+        if self.tracks_logouts() && user.actor().is_none() {
             self.prune_data_cookies(user, token, KEPT_MAX);
-            self.record_token(user, token, session)?;
+            if had_data || session.login_mark().is_some() {
+                self.record_token(user, token, session)?;
+            }
         }
         Ok(())
     }
@@ -62,8 +72,10 @@ impl Context {
         snapshot: &Snapshot,
         entries: &Entries,
     ) -> Result<(), Error> {
-        if uses_data_cookie(user, state) && self.tracks_logouts() {
-            let kept = if state.is_merge_pending { KEPT_MAX } else { 0 };
+        if user.uses_cookie && user.actor().is_none() && self.tracks_logouts() {
+            // A login that this request has created has not merged the others yet.
+            let keeps_others = state.is_merge_pending || state.ignores_request;
+            let kept = if keeps_others { KEPT_MAX } else { 0 };
             self.prune_data_cookies(user, &user.credential, kept);
             if !entries.is_empty() {
                 self.record_token(user, &user.credential, &snapshot.session)?;

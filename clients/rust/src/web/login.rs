@@ -53,6 +53,9 @@ impl Session {
         if let Some(old) = &replaced {
             login.0["replaces_token"] = json!(old.credential);
         }
+        let other_user = current
+            .clone()
+            .filter(|user| login.0["user_id"] != user.id());
         context.leave_placeholder().await;
         let mark = context.inherit_data(&mut login, current, &mut data).await?;
         let ends_anonymous = login.0.get("visitor_token").is_some();
@@ -72,6 +75,9 @@ impl Session {
             }
         }
         context.revoke(&previous, NEW_LOGIN_REASON).await?;
+        if let Some(user) = other_user {
+            context.revoke_displaced(&user, NEW_LOGIN_REASON).await?;
+        }
         context.end_anonymous(&mut data, NEW_LOGIN_REASON).await?;
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
@@ -95,17 +101,8 @@ impl Session {
         let cookies = self.0.cookies.find_revocable(&self.0.request);
         let tokens: Vec<&str> = cookies.iter().map(|&(_, token)| token).collect();
         let marked = self.0.possibly_marked(&presented, &tokens);
-        if let Ok(Some(user)) = self.user().await
-            && user.uses_cookie
-            && user.actor().is_none()
-        {
-            for token in self.0.displaced_tokens(&user) {
-                self.0
-                    .checker
-                    .client
-                    .revoke(Revoke::token(&token).reason("logout"))
-                    .await?;
-            }
+        if let Ok(Some(user)) = self.user().await {
+            self.0.revoke_displaced(&user, "logout").await?;
         }
         let revoked = self.0.revoke_at_logout(&presented).await?;
         self.0.revoke_duplicates(marked, "logout", None).await?;

@@ -1,5 +1,6 @@
 import type { SessionShape } from "../../client/api.js";
 import type { CookieState } from "../cookies/cookie-state.js";
+import type { Login } from "../identity/checker.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { markOf } from "./repeated-login.js";
@@ -8,6 +9,8 @@ const KEPT_MAX = 3;
 
 /** Keeps track of the logins that have a browser's data. */
 export class DisplacedLogins {
+  /** The token that this response puts in the browser's login cookie. */
+  newToken: string | undefined;
   readonly #services: Services;
   readonly #request: WebRequest;
   readonly #cookies: CookieState;
@@ -36,11 +39,14 @@ export class DisplacedLogins {
   recordNewToken(token: string, session: SessionShape, replacedToken: string | null = null): void {
     if (!this.#cookies.logout.isTracked || session.actor != null) return;
     const hasData = markOf(session) !== undefined || (replacedToken !== null && this.find(session.user_id, token).includes(replacedToken));
-    if (hasData) this.record(token, session, { hasData, keepsOthers: true });
+    this.newToken = token;
+    this.record(token, session, { hasData, keepsOthers: true });
   }
 
-  async revoke(userId: string, ownToken: string): Promise<void> {
-    for (const session_token of this.find(userId, ownToken)) await this.#services.client.revoke({ session_token, reason: "logout" });
+  /** Revokes the other logins that the browser has for this login's user. */
+  async revoke(login: Login | null, reason: string): Promise<void> {
+    if (login === null || this.#cookies.found.length === 0 || login.session.claims.act !== undefined) return;
+    for (const session_token of this.find(login.session.userId, login.credential.value)) await this.#services.client.revoke({ session_token, reason });
   }
 
   /** A cookie is valid for one user until the next logout. */

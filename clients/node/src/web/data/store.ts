@@ -212,8 +212,10 @@ export class DataStore {
   }
 
   #recordLocation(login: Credential | null, stored: SessionAnswer | null, entries: Entries): void {
-    if (login === null || stored === null || !this.#isInBrowser(login, stored)) return;
-    this.displaced.record(login.value, stored.session, { hasData: entries.size > 0, keepsOthers: this.#isMergePending });
+    if (login === null || stored === null || !this.#cookies.logout.isTracked) return;
+    if (login.value !== this.displaced.newToken && !this.#isOwnCookie(login, stored)) return;
+    const keepsOthers = this.#isMergePending || !this.#isInBrowser(login, stored);
+    this.displaced.record(login.value, stored.session, { hasData: entries.size > 0, keepsOthers });
   }
 
   #loadDisplaced(token: string): Promise<SessionAnswer | null> {

@@ -144,6 +144,8 @@ class AsyncSession(Visitor):
                 self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_over=False))
             self._refresh_tokens.clear()
         await self._revoke_retired_tokens(REPLACED)
+        if has_other_user and "actor" not in fields and self.state.identity is not None:
+            await self._data_store.revoke_displaced(self.state.identity, REPLACED)
         consumed_token = None if "inherit_data" in fields else fields.get("visitor_token")
         await self._data_store.end_anonymous_session(REPLACED, consumed_token)
         if "refresh_token" in response:
@@ -296,7 +298,7 @@ class AsyncSession(Visitor):
         marked = self._possibly_marked(identity.token if identity else None, *state.tokens, bearer, refresh_token)
         await self._revoke_refresh_cookies()
         if identity is not None:
-            await self._data_store.revoke_displaced(identity)
+            await self._data_store.revoke_displaced(identity, "logout")
             await client.revoke(session_id=identity.session.session_id, reason="logout")
         revoked = (identity.token, identity.jwt) if identity else ()
         for credential in [

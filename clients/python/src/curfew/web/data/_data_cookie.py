@@ -44,7 +44,7 @@ class DataCookies:
         """Returns the newest token first."""
         return [token for _, _, token in reversed(self.found) if token and token != own]
 
-    def record(self, token: str, session: Session, *, keeps_others: bool) -> dict[str, str]:
+    def record(self, token: str, session: Session, *, has_data: bool, keeps_others: bool) -> dict[str, str]:
         """Returns the ``Set-Cookie`` headers by name. Each token has its own, so that no response overwrites one."""
         kept = [token, *self.other_tokens(token)[: KEPT_MAX if keeps_others else 0]]
         headers = {
@@ -52,7 +52,7 @@ class DataCookies:
             for name, suffix, found in self.found
             if found not in kept
         }
-        if token not in self.other_tokens(None):
+        if has_data and token not in self.other_tokens(None):
             nonce = os.urandom(NONCE_BYTES)
             value = base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, token.encode(), self._owner))
             cookie = self._with_suffix(f"-data-{short_hash(token)}")

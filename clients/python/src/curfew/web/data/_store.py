@@ -162,16 +162,20 @@ class DataStore:
 
     def record_new_token(self, token: str, session: Session, replaced_token: str | None = None) -> None:
         """Lets a later login find the data that carried over to this token, even if no data call comes first."""
-        if not (logout := self._logout_cookie).is_tracked or session.get("actor"):
-            return
-        cookie = DataCookies(self._web, self.state.request, session["user_id"] or "", logout.latest_ms)
-        if mark_of(session) is not None or replaced_token in cookie.other_tokens(token):
-            self._data.cookies |= cookie.record(token, session, keeps_others=True)
+        if (cookie := self._cookies_for(session)) is not None:
+            has_data = mark_of(session) is not None or replaced_token in cookie.other_tokens(token)
+            self._data.cookies |= cookie.record(token, session, has_data=has_data, keeps_others=True)
 
-    async def revoke_displaced(self, identity: Identity) -> None:
-        """Ends the browser's other logins at a logout."""
+    async def revoke_displaced(self, identity: Identity, reason: str) -> None:
+        """Revokes the other logins that the browser has for this login's user."""
         for token in cookie.other_tokens(identity.token) if (cookie := self._data_cookie(identity)) else ():
-            await self._nodes.client.revoke(session_token=token, reason="logout")
+            await self._nodes.client.revoke(session_token=token, reason=reason)
+
+    def _cookies_for(self, session: Session) -> DataCookies | None:
+        """Returns ``None`` for an impersonation, and for a client that gets no data cookies."""
+        if not (logout := self._logout_cookie).is_tracked or session.get("actor"):
+            return None
+        return DataCookies(self._web, self.state.request, session["user_id"] or "", logout.latest_ms)
 
     def _delete_cookies(self) -> None:
         self._data.cookies |= {name: self._cookie.delete(self.state.request, name) for name in self._data.cookie_names}
@@ -252,11 +256,13 @@ class DataStore:
     def _record_location(
         self, identity: Identity | None, stored: SessionAnswer | None, entries: dict[str, str]
     ) -> None:
-        if identity is None or identity.token is None or stored is None or not self._logout_cookie.is_tracked:
+        if identity is None or identity.token is None or stored is None or not self.state.by_cookie:
             return
-        if (cookie := self._data_cookie(identity)) and (cookie.found or entries):
-            data = self._data
-            data.cookies |= cookie.record(identity.token, stored["session"], keeps_others=data.is_merge_pending)
+        data, session = self._data, stored["session"]
+        if (cookie := self._cookies_for(session)) is not None:
+            # A login that this request has created has not merged the others yet.
+            keeps_others = data.is_merge_pending or data.login_token is None
+            data.cookies |= cookie.record(identity.token, session, has_data=bool(entries), keeps_others=keeps_others)
 
     async def _load_displaced(self, identity: Identity) -> SessionAnswer | None:
         try:
