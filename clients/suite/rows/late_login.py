@@ -322,6 +322,52 @@ def late_refresh_cookie_is_rejected(shop: Shop) -> None:
     rotation.post(shop, "refresh", browser.headers).expect(200)
 
 
+def displace_and_log_out(shop: Shop, browser: Browser) -> None:
+    """Logs out after another user's login has overwritten the cookies, which leaves the first session active."""
+    browser.receive(shop.ask(data_request(("login", f"{shop.user}-next")), PAGE)).expect(200)
+    browser.run(("logout",))
+
+
+@row("sessions")
+def late_extension_or_step_up_cannot_undo_a_logout(shop: Shop) -> None:
+    for request in ("POST /extend?seconds=3600", "POST /factor"):
+        browser = Browser(shop, headers=PAGE)
+        browser.run(("login", shop.user))
+        late = shop.ask(request, browser.headers).expect(200)
+        displace_and_log_out(shop, browser)
+        expect_no_login(shop, browser, late)
+        # The logout doesn't affect a later login's extension.
+        browser.run(("login", shop.user))
+        browser.ask(request).expect(200)
+        browser.ask("GET /me").expect(200)
+        shop.revoke()
+
+
+@row("sessions")
+def late_cookie_update_cannot_undo_a_logout(shop: Shop) -> None:
+    session = shop.start(ttl_seconds=600)
+    shop.call("POST", "/v1/sessions/authenticate", {"session_token": session.token, "extend_seconds": 3600})
+    browser = Browser(shop, {LOGIN: session.token}, PAGE)
+    late = shop.ask("GET /me", browser.headers).expect(200)
+    displace_and_log_out(shop, browser)
+    browser.receive(late)
+    browser.ask("GET /me").expect(401)
+
+
+@row("sessions", "rotation")
+def late_rotation_cannot_undo_a_logout(shop: Shop) -> None:
+    for action in ("refresh", "factor"):
+        browser = Browser(shop, headers=PAGE)
+        jwt = browser.receive(rotation.post(shop, "login", PAGE, mode="cookie")).expect(200).json["jwt"]
+        browser.cookies[rotation.COOKIE] = rotation.backdated(browser.cookies[rotation.COOKIE])
+        late = rotation.post(shop, action, browser.headers | (bearer(jwt) if action == "factor" else {})).expect(200)
+        browser.receive(rotation.post(shop, "login", PAGE, mode="cookie")).expect(200)
+        browser.receive(rotation.post(shop, "logout", browser.headers)).expect(200)
+        browser.receive(late)
+        rotation.expect_rejection(rotation.post(shop, "refresh", browser.headers), "session_revoked")
+        shop.revoke()
+
+
 @row("sessions", "network", alone=True)
 def outage_does_not_admit_a_late_login(shop: Shop) -> None:
     session = shop.start()

@@ -289,7 +289,7 @@ export class RequestSession {
       const token = this.#requireToken();
       this.#cookies.assertWritable();
       const extended = await client.authenticate({ session_token: token, extend_seconds: seconds });
-      if (this.#isInCookie(extended.session.session_id)) this.#setCookie(token, extended.session);
+      if (this.#isInCookie(extended.session.session_id)) this.#resendCookie(token, extended.session);
       this.#setLogin(token, checker.cacheJwt(token, extended));
     });
   }
@@ -325,8 +325,10 @@ export class RequestSession {
   /** @hidden Internal. Returns the cookie to set. Adapters call this just before sending the headers. */
   cookieAtBegin(cacheControl?: number | string | string[]): Cookie | null {
     const isShared = isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead);
-    const token = this.#login?.credential.value;
-    if (this.#wasRead && !isShared && token !== undefined) this.#cookies.extend(token, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
+    if (this.#wasRead && !isShared && this.#login !== null) {
+      const token = this.#login.credential.value;
+      this.#cookies.extend(token, this.#login.session.sessionId, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
+    }
     return this.#cookies.finalize(isShared);
   }
 
@@ -447,7 +449,7 @@ export class RequestSession {
         if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced", STEP_UP_MESSAGE);
         // The old token is now invalid, so set the cookie before the reload, which can fail.
         if (this.#isInCookie(session.sessionId)) {
-          this.#setCookie(token, changed.session);
+          this.#resendCookie(token, changed.session);
           this.#dataStore.displaced.recordNewToken(token, changed.session, previousToken);
         }
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
@@ -465,7 +467,10 @@ export class RequestSession {
       try {
         const { active, session, successor } = await this.#services.checker.refresh(token);
         await this.#cookies.logout.rejectLateLogin(token, active.sessionId);
-        if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
+        if (successor !== null) {
+          this.#cookies.refresh.replace(name, successor, session);
+          this.#cookies.logout.recordResend(session.session_id, session);
+        }
         this.#setRotatingLogin(active);
         return;
       } catch (error) {
@@ -480,6 +485,7 @@ export class RequestSession {
   async #finishStepUp(token: string, session: SessionShape): Promise<void> {
     this.#hasIssuedTokens = true;
     this.#cookies.refresh.deliver(token, session);
+    if (this.refreshToken === null) this.#cookies.logout.recordResend(session.session_id, session);
     try {
       const { active, successor } = await this.#services.checker.refresh(token);
       if (successor !== null) this.#cookies.refresh.deliver(successor, session);
@@ -512,6 +518,11 @@ export class RequestSession {
   #setCookie(token: string, session: SessionShape): void {
     this.#services.checker.cookieExpiries.markSent(cacheKey(token), session);
     this.#cookies.set(token, session);
+  }
+
+  #resendCookie(token: string, session: SessionShape): void {
+    this.#setCookie(token, session);
+    this.#cookies.logout.recordResend(session.session_id, session);
   }
 
   #setLogin(token: string | null, session: ActiveSession): void {

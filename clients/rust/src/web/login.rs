@@ -198,6 +198,7 @@ impl Session {
         // The old token is now invalid, so set the cookie before the next call, which can fail.
         if user.uses_cookie && changed.session_token.is_some() {
             self.0.set_cookie(token, &changed)?;
+            self.0.record_resend(&changed.session)?;
             let had_data = self
                 .0
                 .recorded_tokens(&user)
@@ -217,6 +218,7 @@ impl Session {
         let response = self.0.checker.client.extend(&user.credential, ttl).await?;
         if user.uses_cookie {
             self.0.set_cookie(&user.credential, &response)?;
+            self.0.record_resend(&response.session)?;
         }
         Ok(())
     }

@@ -100,9 +100,25 @@ impl Context {
             self.set_logout(time_ms);
             time_ms += 1;
         }
+        self.set_login_time(time_ms, session)
+    }
+
+    /// Dates a response that sends a session's cookie again, because it can arrive after a logout
+    /// just like a login.
+    pub(super) fn record_resend(&self, session: &SessionInfo) -> Result<(), Error> {
         let name = self.cookies.name_with_suffix(&self.request, LOGIN_SUFFIX);
+        // A login in the same request keeps its own time.
+        if !self.tracks_logouts() || lock(&self.state).time_cookies.contains_key(&name) {
+            return Ok(());
+        }
+        let now_ms = self.checker.verifier.core().now_ms();
+        let time_ms = now_ms.saturating_sub(LOGIN_DELAY_MS);
+        self.set_login_time(time_ms.max(self.latest_logout_ms() + 1), session)
+    }
+
+    fn set_login_time(&self, time_ms: u64, session: &SessionInfo) -> Result<(), Error> {
         self.set_time_cookie(
-            name,
+            self.cookies.name_with_suffix(&self.request, LOGIN_SUFFIX),
             &format!("{time_ms}.{}", session.session_id),
             max_age(session)?,
         );

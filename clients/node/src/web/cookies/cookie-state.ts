@@ -127,11 +127,13 @@ export class CookieState {
   }
 
   /** Extends the cookie's lifetime, unless the response already changes the cookie. */
-  extend(token: string, takePendingMaxAge: () => number | null): void {
+  extend(token: string, sessionId: string, takePendingMaxAge: () => number | null): void {
     const found = this.#found.find((candidate) => candidate.token === token);
     if (found === undefined || this.#pendingCookie !== null) return;
     const seconds = takePendingMaxAge();
-    if (seconds !== null) this.#pendingCookie = this.#cookie.extend(this.#request, found, seconds);
+    if (seconds === null) return;
+    this.#pendingCookie = this.#cookie.extend(this.#request, found, seconds);
+    this.logout.recordResend(sessionId, seconds);
   }
 
   remove(): void {

@@ -23,6 +23,8 @@ export class LogoutCookie {
   readonly #request: WebRequest;
   readonly #response: WebResponse;
   #found: FoundCookie[] | null = null;
+  /** Whether this response already dates a login. */
+  #hasLoginTime = false;
 
   constructor(services: Services, request: WebRequest, response: WebResponse) {
     this.#services = services;
@@ -88,7 +90,16 @@ export class LogoutCookie {
     // This request's own logout is as old as its login, and must not hide another tab's.
     for (const { name } of own) this.#change(this.#services.logoutCookie.remove(this.#request, name));
     if (own.length > 0) for (const cookie of this.#create(timeMs++)) this.#change(cookie);
+    this.#hasLoginTime = true;
     this.#change(this.#services.loginTimeCookie.create(this.#request, `${timeMs}.${session.session_id}`, session));
+  }
+
+  /** Dates a response that sends a session's cookie again, because it can arrive after a logout just like a login. */
+  recordResend(sessionId: string, lifetime: SessionShape | number): void {
+    const { loginTimeCookie, verifier } = this.#services;
+    if (!this.isTracked || this.#hasLoginTime || loginTimeCookie.find(this.#request).some((cookie) => this.#response.hasAddedCookie?.(cookie))) return;
+    const value = `${Math.max(Math.floor(verifier.core.nowMs()) - LOGIN_DELAY_MS, this.latestMs + 1)}.${sessionId}`;
+    this.#change(typeof lifetime === "number" ? loginTimeCookie.createWithMaxAge(this.#request, value, lifetime) : loginTimeCookie.create(this.#request, value, lifetime));
   }
 
   /** Revokes a cookie's session and throws `LoginRequired` if the logout should have ended that session. */

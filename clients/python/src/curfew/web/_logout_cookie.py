@@ -122,9 +122,19 @@ class LogoutCookie:
         if own:  # This request's own logout is as old as its login, and must not hide another tab's.
             self._set(time_ms)
             time_ms += 1
-        value = f"{time_ms}.{session['session_id']}"
-        header = self._login_cookie.set(self._state.request, value, cookie_max_age(session))
+        header = self._login_time_header(time_ms, session["session_id"], cookie_max_age(session))
         self._state.logout_cookies[header.partition("=")[0]] = header
+
+    def record_resend(self, session_id: str, max_age_seconds: int | None, estimated_now: float) -> None:
+        """Dates a response that sends a session's cookie again, because it can arrive after a logout like a login."""
+        if self.is_tracked:
+            time_ms = max(int(estimated_now * 1000) - LOGIN_DELAY_MS, self.latest_ms + 1)
+            header = self._login_time_header(time_ms, session_id, max_age_seconds)
+            # A login in the same request keeps its own time.
+            self._state.logout_cookies.setdefault(header.partition("=")[0], header)
+
+    def _login_time_header(self, time_ms: int, session_id: str, max_age_seconds: int | None) -> str:
+        return self._login_cookie.set(self._state.request, f"{time_ms}.{session_id}", max_age_seconds)
 
     async def reject_late_login(self, token: str, identity: Identity) -> None:
         """Revokes a cookie's session and raises ``TokenRefused`` if the logout should have ended that session."""

@@ -232,16 +232,21 @@ class Web(WebSettings):
                 state.by_cookie = True
                 state.refused = None
                 state.tokens = {token: name, **state.tokens}
-                state.extended_cookie = functools.partial(self._extended_cookie, state.request, token, name)
+                state.extended_cookie = functools.partial(self._extended_cookie, nodes, identity, token, name)
                 return
         # The login cookie keeps the next user from inheriting a leftover anonymous session.
         if all_ended and not dataclasses.replace(self.cookie, is_anonymous=True).found(state.request):
             self.delete_cookie(state)
             state.is_tidying = True
 
-    def _extended_cookie(self, request: WebRequest, token: str, name: str) -> str | None:
-        seconds = self.identifier.cookie_ends.take_due(key_of(token))
-        return None if seconds is None else self.cookie.set(request, token, seconds, name)
+    def _extended_cookie(
+        self, nodes: Nodes, identity: Identity, token: str, name: str, state: LoginState
+    ) -> str | None:
+        if (seconds := self.identifier.cookie_ends.take_due(key_of(token))) is None:
+            return None
+        logout_cookie = LogoutCookie(self.cookie, self.identifier, state, nodes)
+        logout_cookie.record_resend(identity.session.session_id, seconds, self.request_verifier.now())
+        return self.cookie.set(state.request, token, seconds, name)
 
     async def _bearer(self, request: WebRequest, nodes: Nodes) -> str | None:
         """Returns the Curfew credential in ``Authorization``. Other values are left to the application."""

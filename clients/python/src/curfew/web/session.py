@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator, Coroutine, Iterable, Mapping
 
     from .._typing import Unpack
-    from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer
+    from ..types import AcrName, ChangeRequest, FactorRequest, Session, SessionAnswer
     from .app import Web
     from .identity import Identity
     from .nodes import Nodes
@@ -254,6 +254,7 @@ class AsyncSession(Visitor):
             if "refresh_token" in response:
                 # Keep the cookie's name, because a leftover token would later look like a stolen copy.
                 self._refresh_tokens.set_cookie(name, response["refresh_token"], response["session"])
+                self._record_resend(response["session"])
             return identity
         raise rejection
 
@@ -386,6 +387,7 @@ class AsyncSession(Visitor):
         self.state.identity = self.web.identifier.fresh(token, response)
         if self.state.by_cookie:
             self._set_cookie({**response, "session_token": token})
+            self._record_resend(response["session"])
 
     @Noted
     async def add_factor(self, method: str) -> None:
@@ -414,6 +416,7 @@ class AsyncSession(Visitor):
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(response)
+                self._record_resend(response["session"])
                 self._data_store.record_new_token(response["session_token"], response["session"], identity.token)
         elif "session_token" in response:
             # With only a JWT, it wasn't known until now that the session has a token to replace.
@@ -423,6 +426,8 @@ class AsyncSession(Visitor):
     async def _finish_step_up(self, changed: SessionAnswer) -> None:
         """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
         self._refresh_tokens.deliver(changed["refresh_token"], changed["session"])
+        if self.state.refresh_token is None:
+            self._record_resend(changed["session"])
         with contextlib.suppress(Unavailable):
             identity, response = await self.web.identifier.refresh(self._nodes, changed["refresh_token"])
             if "refresh_token" in response:
@@ -539,6 +544,10 @@ class AsyncSession(Visitor):
         session = response["session"]
         self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
         self.web.set_cookie(self.state, token, cookie_max_age(session))
+
+    def _record_resend(self, session: Session) -> None:
+        now = self.web.request_verifier.now()
+        self._logout_cookie.record_resend(session["session_id"], cookie_max_age(session), now)
 
     def _login_fields(self, options: LoginOptions) -> Any:
         request = self.state.request

@@ -75,7 +75,7 @@ class LoginState:
     """Maps each session token to its cookie name. The active session's token comes first."""
     retired_tokens: list[str] = field(default_factory=list, repr=False)
     """Tokens under the cookie's previous name. They don't authenticate, and a login or logout revokes them."""
-    extended_cookie: Callable[[], str | None] | None = field(default=None, repr=False)
+    extended_cookie: Callable[[LoginState], str | None] | None = field(default=None, repr=False)
     """Returns a ``Set-Cookie`` value if the session now outlasts its cookie."""
     bearer: str | None = field(default=None, repr=False)
     """The Curfew credential in ``Authorization``, if its session may be active."""
@@ -162,7 +162,7 @@ class LoginState:
         cookie = self.cookie_for(header("cache-control") or "") if self.is_tidying else self.set_cookie
         is_private = self.was_read_for_user and not caching.is_public(header("cache-control") or "")
         if cookie is None and is_private and self.by_cookie and self.extended_cookie is not None:
-            cookie = self.extended_cookie()
+            cookie = self.extended_cookie(self)
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
         cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
         if self.data is not None:
