@@ -210,6 +210,23 @@ def data_that_the_login_handler_stored_is_recovered(shop: Shop) -> None:
 
 
 @row("sessions")
+def data_is_recovered_if_the_same_request_replaced_the_token(shop: Shop) -> None:
+    login = ("login", shop.user)
+    for requests in (
+        [[SET_CART, login]],
+        [[login, SET_CART, login]],
+        [[login, SET_CART, ("factor",)]],
+        [[login], [SET_CART, ("factor",)]],
+    ):
+        browser = Browser(shop, headers=FETCH)
+        for steps in requests:
+            browser.run(*steps)
+        browser.receive(shop.ask(data_request(login), FETCH)).expect(200)
+        assert browser.run(GET_CART) == "tea", requests
+        shop.revoke()
+
+
+@row("sessions")
 def change_of_user_ends_a_displaced_login(shop: Shop) -> None:
     browser, token = without_login_cookie(shop, SET_CART)
     session_id = stored(shop, token)["session"]["session_id"]

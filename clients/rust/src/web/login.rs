@@ -59,6 +59,7 @@ impl Session {
         context.leave_placeholder().await;
         let mark = context.inherit_data(&mut login, current, &mut data).await?;
         let ends_anonymous = login.0.get("visitor_token").is_some();
+        let has_data = ends_anonymous || login.0.get("data").is_some();
         let age_ms = context.checker.boot_ms().saturating_sub(context.started_ms);
         let response = context.checker.client.start_with_data(login, mark).await?;
         if ends_anonymous {
@@ -83,7 +84,7 @@ impl Session {
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
         context.record_login(&response.session, age_ms)?;
-        context.record_new_token(&user, token, &response.session, false)?;
+        context.record_new_token(&user, token, &response.session, has_data)?;
         context
             .revoke_duplicates(marked, NEW_LOGIN_REASON, response.session.login_mark())
             .await?;
@@ -199,11 +200,13 @@ impl Session {
         if user.uses_cookie && changed.session_token.is_some() {
             self.0.set_cookie(token, &changed)?;
             self.0.record_resend(&changed.session)?;
-            let had_data = self
-                .0
-                .recorded_tokens(&user)
-                .iter()
-                .any(|old| *old == *user.credential);
+            let data = self.0.lock_data().await;
+            let recorded = self.0.recorded_tokens(&user);
+            let had_data = data
+                .entries
+                .as_ref()
+                .is_some_and(|entries| !entries.is_empty())
+                || recorded.iter().any(|old| *old == *user.credential);
             self.0
                 .record_new_token(&user, token, &changed.session, had_data)?;
         }

@@ -11,6 +11,8 @@ const KEPT_MAX = 3;
 export class DisplacedLogins {
   /** The token that this response puts in the browser's login cookie. */
   newToken: string | undefined;
+  /** The last token that this request found to have data. */
+  #tokenWithData: string | undefined;
   readonly #services: Services;
   readonly #request: WebRequest;
   readonly #cookies: CookieState;
@@ -32,13 +34,14 @@ export class DisplacedLogins {
     const found = dataCookie.find(this.#request, owner);
     const kept = new Set<string | undefined>([token, ...(keepsOthers ? this.find(session.user_id, token).slice(0, KEPT_MAX) : [])]);
     for (const { name } of found.filter((cookie) => !kept.has(cookie.token))) this.#cookies.setDataCookie(dataCookie.remove(this.#request, name));
+    if (hasData) this.#tokenWithData = token;
     if (hasData && !found.some((cookie) => cookie.token === token)) this.#cookies.setDataCookie(dataCookie.create(this.#request, owner, token, session));
   }
 
   /** Lets a later login find the data that carried over to this token, even if no data call comes first. */
   recordNewToken(token: string, session: SessionShape, replacedToken: string | null = null): void {
     if (!this.#cookies.logout.isTracked || session.actor != null) return;
-    const hasData = markOf(session) !== undefined || (replacedToken !== null && this.find(session.user_id, token).includes(replacedToken));
+    const hasData = markOf(session) !== undefined || (replacedToken !== null && [this.#tokenWithData, ...this.find(session.user_id, token)].includes(replacedToken));
     this.newToken = token;
     this.record(token, session, { hasData, keepsOthers: true });
   }

@@ -163,7 +163,8 @@ class DataStore:
     def record_new_token(self, token: str, session: Session, replaced_token: str | None = None) -> None:
         """Lets a later login find the data that carried over to this token, even if no data call comes first."""
         if (cookie := self._cookies_for(session)) is not None:
-            has_data = mark_of(session) is not None or replaced_token in cookie.other_tokens(token)
+            _, entries = self._data.cache or (None, {})
+            has_data = bool(entries) or mark_of(session) is not None or replaced_token in cookie.other_tokens(token)
             self._data.cookies |= cookie.record(token, session, has_data=has_data, keeps_others=True)
 
     async def revoke_displaced(self, identity: Identity, reason: str) -> None:
