@@ -7,6 +7,7 @@ environment variables, or log URLs.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import encodings.idna  # noqa: F401 - see Sender
 import functools
 import ssl
@@ -21,11 +22,12 @@ from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
 
 CONNECT_SECONDS_MAX = 1.0
 BODY_MAX = 16 * 1024 * 1024
 KEEP_ALIVE_SECONDS = 30.0
+KEEP_ALIVE_MAX = 20
 
 
 class NodeError(Exception):
@@ -156,18 +158,19 @@ def _preload_transport_modules() -> None:
 
 
 class _LoopConnections(NamedTuple):
-    transports: dict[str | None, httpx.AsyncHTTPTransport]
-    """Keyed by CA."""
+    idle: dict[str | None, list[httpx.AsyncHTTPTransport]]
+    """The transports that no request is using, by CA."""
     closer: AsyncGenerator[None, None]
 
 
-async def _close_with_loop(transports: Mapping[str | None, httpx.AsyncHTTPTransport]) -> AsyncGenerator[None, None]:
+async def _close_with_loop(idle: dict[str | None, list[httpx.AsyncHTTPTransport]]) -> AsyncGenerator[None, None]:
     """Closes the transports at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
     try:
         yield
     finally:
-        for transport in list(transports.values()):
-            await transport.aclose()
+        while idle:
+            for transport in idle.popitem()[1]:
+                await transport.aclose()
 
 
 class AsyncSender:
@@ -181,15 +184,15 @@ class AsyncSender:
     async def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         ca = self._ca.value
-        transport = await self._transport(ca)
-        body = _BodyBuffer(request.timeout)
         try:
-            response = await transport.handle_async_request(request.build())
-            try:
-                async for chunk in response.aiter_raw():
-                    body.add(chunk)
-            finally:
-                await response.aclose()
+            async with self._borrow_transport(ca) as transport:
+                body = _BodyBuffer(request.timeout)
+                response = await transport.handle_async_request(request.build())
+                try:
+                    async for chunk in response.aiter_raw():
+                        body.add(chunk)
+                finally:
+                    await response.aclose()
         except httpx.TransportError as error:
             if _is_untrusted(error) and self._ca.reload(ca):
                 return await self.send(request)
@@ -201,22 +204,38 @@ class AsyncSender:
         if connections := self._loops.get().pop(asyncio.get_running_loop(), None):
             await connections.closer.aclose()
 
-    async def _transport(self, ca: str | None) -> httpx.AsyncHTTPTransport:
+    @contextlib.asynccontextmanager
+    async def _borrow_transport(self, ca: str | None) -> AsyncIterator[httpx.AsyncHTTPTransport]:
+        """Gives a request exclusive use of a transport.
+
+        A shared transport offers one idle connection to all waiting requests, so a request can keep losing the race.
+        """
+        idle = await self._idle_transports()
+        spares = idle.setdefault(ca, [])
+        transport = spares.pop() if spares else httpx.AsyncHTTPTransport(self._context(), limits=_LIMITS)
+        try:
+            yield transport
+        finally:
+            if ca in idle and len(spares) < KEEP_ALIVE_MAX:
+                spares.append(transport)
+            else:
+                await transport.aclose()
+
+    async def _idle_transports(self) -> dict[str | None, list[httpx.AsyncHTTPTransport]]:
         loop = asyncio.get_running_loop()
         loops = self._loops.get()
         if loop not in loops:
             for closed_loop in [other_loop for other_loop in list(loops) if other_loop.is_closed()]:
                 loops.pop(closed_loop, None)
-            transports: dict[str | None, httpx.AsyncHTTPTransport] = {}
-            loops[loop] = _LoopConnections(transports, _close_with_loop(transports))
+            idle: dict[str | None, list[httpx.AsyncHTTPTransport]] = {}
+            loops[loop] = _LoopConnections(idle, _close_with_loop(idle))
             await anext(loops[loop].closer)
-        transports = loops[loop].transports
-        if ca not in transports:
-            transports[ca] = httpx.AsyncHTTPTransport(self._context(), limits=_LIMITS)
-        return transports[ca]
+        return loops[loop].idle
 
 
-_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=KEEP_ALIVE_SECONDS)
+_LIMITS = httpx.Limits(
+    max_connections=None, max_keepalive_connections=KEEP_ALIVE_MAX, keepalive_expiry=KEEP_ALIVE_SECONDS
+)
 
 
 def read(response: httpx.Response, idle_timeout: float) -> Iterator[bytes]:
