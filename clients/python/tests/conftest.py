@@ -1,11 +1,15 @@
 from __future__ import annotations
 
+import inspect
 import os
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import cluster as clusters
 import pytest
 from servers import Server, serve_shop
+
+from curfew.web.state import LoginState
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,6 +36,16 @@ def shop(cluster: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) ->
     """A shared server that runs web/apps/shop.py."""
     with serve_shop(tmp_path_factory.mktemp("shop"), cluster) as server:
         yield server
+
+
+@pytest.fixture
+def missing_await() -> Iterator[None]:
+    """Closes the calls that a test never awaits. Python would otherwise warn in whichever test collects them."""
+    with patch.object(LoginState, "note_call", autospec=True, side_effect=LoginState.note_call) as note_call:
+        yield
+    for _, call in (noted.args for noted in note_call.call_args_list):
+        if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
+            call.close()
 
 
 @pytest.fixture(autouse=True)

@@ -297,7 +297,7 @@ def test_permission_above_its_api_view_fails() -> None:
         permission_classes([require(acr="aal2")])(api_view()(lambda request: Response()))
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("missing_await")
 @pytest.mark.parametrize("page", ["/ninja/misplaced", "/ninja/unawaited", "/api/uncalled", "/api/decorator"])
 def test_misplaced_guard_is_an_error(curfew: StandIn, page: str) -> None:
     assert Client(raise_request_exception=False).get(page).status_code == 500

@@ -75,7 +75,7 @@ def test_guard_error_does_not_propagate_to_the_server(cluster: Cluster) -> None:
         assert client.get("/").json()["code"] == "token_missing"
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("missing_await")
 def test_require_without_await_fails_the_request(cluster: Cluster) -> None:
     async def pay(request: Request) -> PlainTextResponse:
         session_of(request.scope).require(acr="aal2")  # type: ignore[unused-coroutine]

@@ -44,7 +44,7 @@ def test_decorator_called_with_a_request_fails(guard: Any) -> None:
                 decorator(argument)
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("missing_await")
 @pytest.mark.parametrize("call", ["login bob", "logout", "logout_everywhere", "add_factor otp", "change", "require"])
 def test_call_without_await_is_an_error(curfew: StandIn, call: str) -> None:
     async def view(request: Request) -> PlainTextResponse:
@@ -211,7 +211,7 @@ def test_user_parameter_that_client_could_supply_is_rejected(view: Any, place: s
         pass
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.usefixtures("missing_await")
 def test_stream_stops_at_require_without_await(curfew: StandIn) -> None:
     async def view(request: Request) -> StreamingResponse:
         async def parts() -> AsyncIterator[str]:
