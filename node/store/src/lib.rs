@@ -3,7 +3,7 @@
 //! This is the only crate that uses sled, and it owns the store's files. It works with bytes and
 //! log indexes, knows nothing about sessions or Raft, and does its blocking work on its own
 //! threads, so it needs no async runtime. Each record's on-disk layout is documented in the file
-//! that defines it, where a test compares the encoding with golden bytes. `directory.rs` describes
+//! that defines it, where a test compares the encoding with golden bytes. `directory` describes
 //! the data directory.
 //!
 //! - An append is acknowledged only after a sync, and one sync covers many appends.
@@ -31,7 +31,6 @@ mod history;
 mod log;
 mod maintenance;
 mod marker;
-mod rejoin;
 mod row;
 mod settings;
 mod snapshots;
@@ -48,7 +47,9 @@ mod tests;
 
 pub use archive::{ArchivedStore, undo_interrupted_recovery};
 pub use builder::StoreBuilder;
-pub use directory::{Identity, belongs_to_cluster, check_owner, check_vacant};
+pub use directory::{
+    Identity, REJOIN_DIR, belongs_to_cluster, check_owner, check_vacant, retire_store,
+};
 pub use disk::{DataSyncer, Syncer};
 pub use entry::LogPos;
 pub use entry::{LogEntry, Payload, Vote};
@@ -57,7 +58,6 @@ pub use files::is_in_use;
 pub use health::{Health, RESERVED_BYTES, Stats};
 pub use history::HistoryFile;
 pub use log::{Log, LogBounds};
-pub use rejoin::{REJOIN_DIR, retire_store};
 pub use row::MEMBERSHIP_BYTES_MAX;
 pub use row::{SnapshotMeta, TablesMeta};
 pub use settings::DataSettings;

@@ -3,8 +3,8 @@
 //! A process can't move its own store, because its threads keep writing to the old paths. It only
 //! retires the store by renaming the header, and the next process moves the files.
 
-use super::disk;
-use super::files::STORE_FILES;
+use crate::disk;
+use crate::files::STORE_FILES;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -25,13 +25,13 @@ pub fn retire_store(data_dir: &Path) -> io::Result<()> {
     disk::rename(&data_dir.join("FORMAT"), &data_dir.join(RETIRED_HEADER))
 }
 
-pub(crate) fn has_retired_store(data_dir: &Path) -> bool {
+pub(super) fn has_retired_store(data_dir: &Path) -> bool {
     data_dir.join(RETIRED_HEADER).exists() && !data_dir.join("FORMAT").exists()
 }
 
 /// Moves a retired store, if there is one, to [`REJOIN_DIR`]. The caller must hold the directory's
 /// lock. The header moves last, so that the next startup resumes an interrupted move.
-pub(crate) fn move_retired_store(data_dir: &Path) -> io::Result<()> {
+pub(super) fn move_retired_store(data_dir: &Path) -> io::Result<()> {
     if !has_retired_store(data_dir) {
         return Ok(());
     }

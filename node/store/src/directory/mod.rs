@@ -14,14 +14,18 @@
 //! While a store is being created, its header is in `FORMAT.part`. A directory with `FORMAT.part`
 //! but without `FORMAT` was never used, and its store is created again.
 
+mod rejoin;
+
+pub use rejoin::{REJOIN_DIR, retire_store};
+
 use super::archive::{ARCHIVE_DIR, undo_interrupted_recovery};
 use super::database::Database;
 use super::error::{OpenError, StoreError};
 use super::files::{DirectoryLock, HEADER_FILES, STORE_FILES, lock};
 use super::marker::Marker;
-use super::rejoin::{REJOIN_DIR, has_retired_store, move_retired_store};
 use super::{DataSettings, disk};
 use curfew_model::domain::{ClusterId, StoreUuid};
+use rejoin::{has_retired_store, move_retired_store};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
