@@ -212,12 +212,13 @@ def data_that_the_login_handler_stored_is_recovered(shop: Shop) -> None:
 @row("sessions")
 def data_is_recovered_if_the_same_request_replaced_the_token(shop: Shop) -> None:
     login = ("login", shop.user)
-    for requests in (
+    cases: list[list[list[Step]]] = [
         [[SET_CART, login]],
         [[login, SET_CART, login]],
         [[login, SET_CART, ("factor",)]],
         [[login], [SET_CART, ("factor",)]],
-    ):
+    ]
+    for requests in cases:
         browser = Browser(shop, headers=FETCH)
         for steps in requests:
             browser.run(*steps)
