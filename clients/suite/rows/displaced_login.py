@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 from rows.data import GET_CART, LOGIN, SET_CART, Browser, Step, data_request, stored, with_cart
@@ -125,25 +126,36 @@ def late_data_cookie_undoes_no_write(shop: Shop) -> None:
 
 @row("sessions")
 def data_that_carried_over_is_recovered_without_a_data_call(shop: Shop) -> None:
-    login = data_request(("login", shop.user))
-    write = data_request(SET_CART)
-    for requests in ((write, login), (login, write, login), (login, write, "POST /factor")):
+    login, factor = ("login", shop.user), ("factor",)
+    cases: list[list[list[Step]]] = [
+        [[SET_CART], [login]],
+        [[login], [SET_CART], [login]],
+        [[login], [SET_CART], [factor]],
+        [[SET_CART, login]],
+        [[login, SET_CART, login]],
+        [[login, SET_CART, factor]],
+        [[login], [SET_CART, factor]],
+    ]
+    for requests, last_steps in itertools.product(cases, ([], [factor])):
         browser = Browser(shop, headers=FETCH)
-        for request in requests:
-            browser.ask(request).expect(200)
-        browser.receive(shop.ask(login, FETCH)).expect(200)
-        browser.ask("POST /factor").expect(200)
+        for steps in requests:
+            browser.run(*steps)
+        browser.receive(shop.ask(data_request(login), FETCH)).expect(200)
+        for step in last_steps:
+            browser.run(step)
         assert browser.run(GET_CART) == "tea", requests
         shop.revoke()
 
 
 @row("sessions")
-def logout_ends_a_displaced_login(shop: Shop) -> None:
-    browser, token = without_login_cookie(shop, SET_CART)
-    session_id = stored(shop, token)["session"]["session_id"]
-    browser.run(("login", shop.user))
-    browser.run(("logout",))
-    assert not shop.is_active(session_id)
+def logout_or_change_of_user_ends_a_displaced_login(shop: Shop) -> None:
+    for request in ("POST /logout", "POST /devices?end={}", data_request(("login", f"{shop.user}-next"))):
+        browser, token = without_login_cookie(shop, SET_CART)
+        session_id = stored(shop, token)["session"]["session_id"]
+        browser.run(("login", shop.user))
+        own_id = stored(shop, browser.cookies[LOGIN])["session"]["session_id"]
+        assert browser.ask(request.format(own_id)).status < 400
+        assert not shop.is_active(session_id), request
 
 
 @row("sessions")
@@ -210,30 +222,31 @@ def data_that_the_login_handler_stored_is_recovered(shop: Shop) -> None:
 
 
 @row("sessions")
-def data_is_recovered_if_the_same_request_replaced_the_token(shop: Shop) -> None:
-    login = ("login", shop.user)
-    cases: list[list[list[Step]]] = [
-        [[SET_CART, login]],
-        [[login, SET_CART, login]],
-        [[login, SET_CART, ("factor",)]],
-        [[login], [SET_CART, ("factor",)]],
-    ]
-    for requests in cases:
-        browser = Browser(shop, headers=FETCH)
-        for steps in requests:
-            browser.run(*steps)
+def logging_out_other_devices_keeps_a_displaced_logins_data(shop: Shop) -> None:
+    login, logout_others = ("login", shop.user), ("logout-others",)
+    for requests in (
+        [data_request(login), data_request(logout_others)],
+        [data_request(login), "POST /devices?end=others"],
+        [data_request(login), data_request(("factor",), logout_others)],
+        [data_request(login, logout_others)],
+    ):
+        browser, _ = without_login_cookie(shop, SET_CART)
+        other = shop.start()
+        for request in requests:
+            assert browser.ask(request).status < 400
+        assert not shop.is_active(other.session_id)
         browser.receive(shop.ask(data_request(login), FETCH)).expect(200)
         assert browser.run(GET_CART) == "tea", requests
         shop.revoke()
 
 
 @row("sessions")
-def change_of_user_ends_a_displaced_login(shop: Shop) -> None:
-    browser, token = without_login_cookie(shop, SET_CART)
+def failed_merge_does_not_prevent_logging_out_other_devices(shop: Shop) -> None:
+    browser, token = without_login_cookie(shop, ("fill", "cart", 40_000))
     session_id = stored(shop, token)["session"]["session_id"]
-    browser.run(("login", shop.user))
-    browser.run(("login", f"{shop.user}-next"))
-    assert not shop.is_active(session_id)
+    browser.run(("login", shop.user), ("fill", "note", 40_000))
+    browser.run(("logout-others",))
+    assert not shop.is_active(session_id) and len(browser.run(("get", "note"))) == 40_000
 
 
 @row("sessions")

@@ -276,8 +276,9 @@ export class RequestSession {
       this.#rejectImpersonation();
       await this.#services.checker.confirm(credential);
       const reason = "logout everywhere";
-      if (options.keepThis) await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
-      else await this.#logOut({ user_id, reason });
+      if (!options.keepThis) return this.#logOut({ user_id, reason });
+      await this.#dataStore.recoverDisplaced(user_id);
+      await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
     });
   }
 
@@ -318,7 +319,9 @@ export class RequestSession {
     return this.#withErrorHandling(async () => {
       checkOptions("endDevice", which, ["session_id", "others"]);
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
-      await revokeDevices(this.#services.client, this.#requireUserToken(), which);
+      const token = this.#requireUserToken();
+      await this.#dataStore.recoverDisplaced(this.#requireLogin().session.userId);
+      await revokeDevices(this.#services.client, token, which);
     });
   }
 

@@ -39,6 +39,7 @@ async function data({ session, query }) {
     fill: (key, length) => session.data.set(key, "x".repeat(length)),
     login: (user) => session.login(user),
     logout: () => session.logout(),
+    "logout-others": () => session.logoutEverywhere({ keepThis: true }),
     factor: () => session.addFactor("otp"),
     wait: (ms) => sleep(ms),
     revoke: async (session_id) => void (await client().revoke({ session_id })),

@@ -54,6 +54,7 @@ def data_steps(session: Any, query: Mapping[str, Any], sleep: Any, revoke: Any) 
         "fill": lambda key, length: session.data.set(key, "x" * length),
         "login": session.login,
         "logout": session.logout,
+        "logout-others": lambda: session.logout_everywhere(keep_this=True),
         "factor": lambda: session.add_factor("otp"),
         "wait": lambda ms: sleep(ms / 1000),
         "revoke": revoke,

@@ -32,6 +32,7 @@ async fn run_step(curfew: &Curfew, session: &Session, step: &Value) -> Result<Va
         "fill" => data.set(key, "x".repeat(number(2) as usize)).await?,
         "login" => drop(session.login(Login::new(key).factor("pwd")).await?),
         "logout" => session.logout().await?,
+        "logout-others" => session.logout_others().await?,
         "factor" => drop(session.add_factor("otp").await?),
         "wait" => sleep(Duration::from_millis(number(1))).await,
         "revoke" => {

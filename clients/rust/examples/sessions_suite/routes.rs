@@ -139,12 +139,15 @@ pub(crate) async fn open(
         "/logout-everywhere" if parameters.keep == 1 => session.logout_others().await?,
         "/logout-everywhere" => session.logout_everywhere().await?,
         "/factor" => drop(session.add_factor("otp").await?),
-        "/devices" if parameters.end.is_some() => {
-            for device in &session.devices().await?[1..] {
-                session.logout_device(&device.session_id).await?;
+        "/devices" => match parameters.end.as_deref() {
+            Some("others") => {
+                for device in &session.devices().await?[1..] {
+                    session.logout_device(&device.session_id).await?;
+                }
             }
-        }
-        "/devices" => return Ok(text(&[JSON], json!(session.devices().await?))),
+            Some(session_id) => session.logout_device(session_id).await?,
+            None => return Ok(text(&[JSON], json!(session.devices().await?))),
+        },
         "/guard" => {
             let options = serde_json::from_str::<GuardOptions>(&parameters.options);
             return Ok(text(&[], options.map_or("refused", |_| "made")));

@@ -169,6 +169,7 @@ impl Session {
     pub async fn logout_others(&self) -> Result<(), Error> {
         let user = self.require_user().await?.require_owner()?;
         let user = user.confirm().await?;
+        self.0.recover_displaced(&user).await;
         let revoke = Revoke::user(user.id()).except(user.session_id());
         self.0
             .checker

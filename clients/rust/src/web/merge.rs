@@ -50,15 +50,38 @@ impl Context {
         state: &mut DataState,
     ) -> Result<Snapshot, Error> {
         if uses_data_cookie(user, state) && !state.has_merged {
-            for token in self.displaced_tokens(user) {
-                state.is_merge_pending |= !self.try_merge(Source::Displaced(&token), user).await?;
-            }
+            self.merge_displaced(user, state).await?;
             if let Some((_, token)) = self.cookies.find_anonymous(&self.request) {
                 self.try_merge(Source::Anonymous(token), user).await?;
             }
             state.has_merged = true;
         }
         user.read_data().await
+    }
+
+    /// Call this before logging out other devices, which would delete a displaced login's data. It
+    /// never prevents that logout.
+    pub(super) async fn recover_displaced(&self, user: &User) {
+        if !user.uses_cookie || self.displaced_tokens(user).is_empty() {
+            return;
+        }
+        let recover = async {
+            let mut state = self.lock_data().await;
+            state.entries = None;
+            self.merge_displaced(user, &mut state).await?;
+            let snapshot = user.read_data().await?;
+            self.record_location(user, &state, &snapshot, &snapshot.entries()?)
+        };
+        if let Err(error) = Box::pin(recover).await {
+            warn_about_failed_merge(&error);
+        }
+    }
+
+    async fn merge_displaced(&self, user: &User, state: &mut DataState) -> Result<(), Error> {
+        for token in self.displaced_tokens(user) {
+            state.is_merge_pending |= !self.try_merge(Source::Displaced(&token), user).await?;
+        }
+        Ok(())
     }
 
     /// Reads the data of a login that has only a JWT. A node can't replace that session atomically,
@@ -86,9 +109,7 @@ impl Context {
     async fn try_merge(&self, source: Source<'_>, user: &User) -> Result<bool, Error> {
         match Box::pin(self.merge(source, user)).await {
             Err(error) if PERMANENT_CODES.contains(&error.code()) => {
-                warn(format_args!(
-                    "cannot merge the session data from before a login: {error}"
-                ));
+                warn_about_failed_merge(&error);
                 Ok(false)
             }
             result => result.map(|()| true),
@@ -155,6 +176,12 @@ impl Context {
         }
         Ok(true)
     }
+}
+
+fn warn_about_failed_merge(error: &Error) {
+    warn(format_args!(
+        "cannot merge the session data from before a login: {error}"
+    ));
 }
 
 fn can_merge(source: &SessionInfo, login: &SessionInfo) -> bool {

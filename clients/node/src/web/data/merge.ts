@@ -16,7 +16,7 @@ export const SEAL_KEY = "curfew:sealed";
 
 type Load = () => Promise<SessionAnswer | null>;
 
-interface Target {
+export interface Target {
   readonly client: Client;
   readonly logoutMs: number;
   readonly loadLogin: Load;
@@ -41,13 +41,17 @@ export async function merge({ client, logoutMs, loadLogin }: Target, loadSource:
       return true;
     } catch (error) {
       if (hasCode(error, "session_data_too_large", "session_data_invalid", "insufficient_scope")) {
-        process.emitWarning(`Curfew cannot merge the session data from before a login: ${String(error)}`);
+        warnAboutFailedMerge(error);
         return false;
       }
       if (!hasCode(error, "version_mismatch", "session_ended", "session_not_found")) throw error;
     }
   }
   throw conflictError();
+}
+
+export function warnAboutFailedMerge(error: unknown): void {
+  process.emitWarning(`Curfew cannot merge the session data from before a login: ${String(error)}`);
 }
 
 function canMerge(source: SessionShape, login: SessionShape): boolean {

@@ -12,7 +12,7 @@ import { addChanges, shortHash } from "./changes.js";
 import { DisplacedLogins } from "./displaced-logins.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { CONFLICT_TIMEOUT_MS, conflictError, hasCode, sessionEndedError, throwSaveError } from "./errors.js";
-import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY } from "./merge.js";
+import { isSealed, LOGOUT_ATTRIBUTE, merge, SEAL_KEY, type Target, warnAboutFailedMerge } from "./merge.js";
 
 const BACKOFF_MS = { min: 5, max: 250 };
 /** If a sealed login is still active after this time, the login that was replacing it has failed. */
@@ -162,6 +162,19 @@ export class DataStore {
     });
   }
 
+  /** Call this before logging out other devices, which would delete a displaced login's data. It never prevents that logout. */
+  recoverDisplaced(userId: string): Promise<void> {
+    return this.#enqueue(async (login) => {
+      if (login === null || ![this.#loginToken, this.displaced.newToken].includes(login.value)) return;
+      const tokens = this.displaced.find(userId, login.value);
+      if (tokens.length === 0) return;
+      this.clearCache();
+      await this.#mergeDisplaced(login, tokens, false);
+      const stored = await this.#load(login);
+      this.#recordLocation(login, stored, decodeEntries(stored?.data));
+    }).catch(warnAboutFailedMerge);
+  }
+
   get #anonymousToken(): string | undefined {
     return this.#isCrossSite ? undefined : this.#cookies.anonymous.token;
   }
@@ -188,18 +201,24 @@ export class DataStore {
 
   /** Includes the data that the browser stored in other sessions before it received this login's cookie. */
   async #fetchLogin(login: Credential, keepsDisplaced: boolean): Promise<SessionAnswer | null> {
-    const loadLogin = (): Promise<SessionAnswer | null> => this.#load(login);
-    const stored = await loadLogin();
+    const stored = await this.#load(login);
     if (this.#hasMerged || stored === null || !this.#isOwnCookie(login, stored)) return stored;
-    const target = { client: this.#services.client, logoutMs: this.#cookies.logout.latestMs, loadLogin };
     const tokens = this.displaced.find(stored.session.user_id, login.value);
+    await this.#mergeDisplaced(login, tokens, keepsDisplaced);
+    await merge(this.#mergeTarget(login), () => this.#load(null));
+    this.#hasMerged = !(keepsDisplaced && this.#isMergePending);
+    return tokens.length > 0 || this.#anonymousToken !== undefined ? this.#load(login) : stored;
+  }
+
+  async #mergeDisplaced(login: Credential, tokens: readonly string[], keepsDisplaced: boolean): Promise<void> {
     this.#isMergePending = false;
     for (const token of tokens) {
-      if (!(await merge(target, () => this.#loadDisplaced(token), keepsDisplaced))) this.#isMergePending = true;
+      if (!(await merge(this.#mergeTarget(login), () => this.#loadDisplaced(token), keepsDisplaced))) this.#isMergePending = true;
     }
-    await merge(target, () => this.#load(null));
-    this.#hasMerged = !(keepsDisplaced && this.#isMergePending);
-    return tokens.length > 0 || this.#anonymousToken !== undefined ? loadLogin() : stored;
+  }
+
+  #mergeTarget(login: Credential): Target {
+    return { client: this.#services.client, logoutMs: this.#cookies.logout.latestMs, loadLogin: () => this.#load(login) };
   }
 
   #isOwnCookie(login: Credential | null, { session }: SessionAnswer): boolean {

@@ -38,9 +38,7 @@ async def devices(session: AsyncSession, body: bytes) -> Answer:
     selection = _selection_from_body(body, request.header("content-type") or "") or _selection_from_query(request.path)
     if selection is None:
         return Answer(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_NO_STORE})
-    result = await session.ask("POST", "/v1/devices/end", selection, bearer=token)
-    if selection.get("session_id") == session.session_id:
-        await session.finish_logout(token)
+    result = await session.end_devices(selection, token)
     if request.wants_html:
         return Answer(303, headers={"Location": request.path.partition("?")[0], **_NO_STORE})
     return _json_response(result)

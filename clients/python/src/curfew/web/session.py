@@ -169,10 +169,15 @@ class AsyncSession(Visitor):
         candidates = dict.fromkeys(filter(None, (*credentials, *self._refresh_tokens.revocable)))
         return [value for value in candidates if not self.web.identifier.cookie_ends.is_unmarked(key_of(value))]
 
-    async def finish_logout(self, token: str) -> None:
-        """Internal. Completes a logout after the devices page has revoked this session."""
-        await revoke_duplicates(self._nodes, self._possibly_marked(token), "logout")
-        await self._record_logout()
+    async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
+        """Internal. Logs out the devices that the user has selected on the devices page."""
+        is_own_device = selection.get("session_id") == self.session_id
+        if not is_own_device:
+            await self._data_store.recover_displaced(self.state.logged_in())
+        result = await self.ask("POST", "/v1/devices/end", selection, bearer=token)
+        if is_own_device:
+            await self.logout()
+        return result
 
     async def _record_logout(self, refresh_token: str | None = None) -> None:
         state = self.state
@@ -339,6 +344,7 @@ class AsyncSession(Visitor):
         user_id = identity.session.user_id
         session_id = identity.session.session_id
         if keep_this:
+            await self._data_store.recover_displaced(identity)
             await self._nodes.client.revoke(user_id=user_id, except_session_id=session_id, reason="logout everywhere")
         else:
             await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")

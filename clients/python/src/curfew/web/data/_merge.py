@@ -56,10 +56,14 @@ async def merge(nodes: Nodes, logout_ms: int, load_source: Load, load_login: Loa
                 continue
             if error.code not in ("session_data_too_large", "session_data_invalid", "insufficient_scope"):
                 raise
-            _log.warning("cannot merge the session data from before a login: %s", error)
+            warn_about_failed_merge(error)
             return False
         return True
     raise conflict_error()
+
+
+def warn_about_failed_merge(error: CurfewError) -> None:
+    _log.warning("cannot merge the session data from before a login: %s", error)
 
 
 def _can_merge(source: Session, login: Session) -> bool:

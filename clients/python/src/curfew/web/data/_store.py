@@ -25,7 +25,7 @@ from ._changes import add_changes, short_hash
 from ._data_cookie import DataCookies
 from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
-from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge
+from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge, warn_about_failed_merge
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -172,6 +172,23 @@ class DataStore:
         for token in cookie.other_tokens(identity.token) if (cookie := self._data_cookie(identity)) else ():
             await self._nodes.client.revoke(session_token=token, reason=reason)
 
+    async def recover_displaced(self, identity: Identity) -> None:
+        """Call this before logging out other devices, which would delete a displaced login's data.
+
+        It never prevents that logout.
+        """
+        cookie = DataCookies(self._web, self.state.request, identity.session.user_id, self._logout_cookie.latest_ms)
+        if not self.state.by_cookie or not (tokens := cookie.other_tokens(identity.token)):
+            return
+        try:
+            async with self._exclusive():
+                self._data.cache = None
+                await self._merge_displaced(identity, tokens)
+                stored = await self._load(identity)
+                self._record_location(identity, stored, decode_entries(stored))
+        except CurfewError as error:
+            warn_about_failed_merge(error)
+
     def _cookies_for(self, session: Session) -> DataCookies | None:
         """Returns ``None`` for an impersonation, and for a client that gets no data cookies."""
         if not (logout := self._logout_cookie).is_tracked or session.get("actor"):
@@ -241,12 +258,15 @@ class DataStore:
         """Moves the data that the browser stored in other sessions before it received this login's cookie."""
         if self._data.has_merged or (cookie := self._data_cookie(identity)) is None:
             return
+        await self._merge_displaced(identity, cookie.other_tokens(identity.token))
+        await merge(self._nodes, self._logout_cookie.latest_ms, lambda: self._load(None), lambda: self._load(identity))
+        self._data.has_merged = True
+
+    async def _merge_displaced(self, identity: Identity, tokens: list[str]) -> None:
         logout_ms, load_login = self._logout_cookie.latest_ms, functools.partial(self._load, identity)
-        for token in cookie.other_tokens(identity.token):
+        for token in tokens:
             load_displaced = functools.partial(self._load_displaced, dataclasses.replace(identity, token=token))
             self._data.is_merge_pending |= not await merge(self._nodes, logout_ms, load_displaced, load_login)
-        await merge(self._nodes, logout_ms, lambda: self._load(None), load_login)
-        self._data.has_merged = True
 
     def _data_cookie(self, identity: Identity) -> DataCookies | None:
         """Returns ``None`` unless the login is the browser's own, and came with this request."""
