@@ -5,9 +5,11 @@ from __future__ import annotations
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 
+from proxy import Fault
 from rows.data import GET_CART, LOGIN, SET_CART, Browser, Step, data_request, stored, with_cart
 from rows.late_login import FETCH, delayed_login
 from rows.login_data import append_until_rejected
+from rows.trouble import fail
 from shop import Shop, row
 from wire import until
 
@@ -135,6 +137,9 @@ def data_that_carried_over_is_recovered_without_a_data_call(shop: Shop) -> None:
         [[login, SET_CART, login]],
         [[login, SET_CART, factor]],
         [[login], [SET_CART, factor]],
+        [[SET_CART, login, factor]],
+        [[login], [SET_CART], [factor, factor]],
+        [[login], [SET_CART], [login, login]],
     ]
     for requests, last_steps in itertools.product(cases, ([], [factor])):
         browser = Browser(shop, headers=FETCH)
@@ -247,6 +252,16 @@ def failed_merge_does_not_prevent_logging_out_other_devices(shop: Shop) -> None:
     browser.run(("login", shop.user), ("fill", "note", 40_000))
     browser.run(("logout-others",))
     assert not shop.is_active(session_id) and len(browser.run(("get", "note"))) == 40_000
+
+
+@row("sessions", "network", alone=True)
+def failing_saves_do_not_prevent_logging_out_other_devices(shop: Shop) -> None:
+    browser, _ = without_login_cookie(shop, SET_CART)
+    browser.run(("login", shop.user))
+    other = shop.start()
+    fail(shop, Fault.NO_SAVES, Fault.NO_SAVES)
+    browser.run(("logout-others",))
+    assert not shop.is_active(other.session_id)
 
 
 @row("sessions")

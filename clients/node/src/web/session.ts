@@ -234,7 +234,7 @@ export class RequestSession {
         this.#setCookie(started.session_token, started.session);
       }
       if (rotation !== "body") this.#cookies.logout.recordLogin(started.session, ageMs);
-      if (started.refresh_token == null) this.#dataStore.displaced.recordNewToken(started.session_token, started.session);
+      if (started.refresh_token == null) this.#dataStore.displaced.recordNewToken(started.session_token, started.session, (request.data ?? request.visitor_token) != null);
       await revokeDuplicates(this.#services, marked, NEW_LOGIN_REASON, markOf(started.session));
     });
   }
@@ -453,7 +453,8 @@ export class RequestSession {
         // The old token is now invalid, so set the cookie before the reload, which can fail.
         if (this.#isInCookie(session.sessionId)) {
           this.#resendCookie(token, changed.session);
-          this.#dataStore.displaced.recordNewToken(token, changed.session, previousToken);
+          const { displaced } = this.#dataStore;
+          displaced.recordNewToken(token, changed.session, previousToken !== null && displaced.hasCookie(session.userId, previousToken));
         }
         this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
         // With only a JWT, it wasn't known until now that the session has a token to replace.

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 /// Reads don't need a leader, so they don't have to outlast an election.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const LOGOUT_PATHS: [&str; 2] = ["/v1/sessions/revoke", "/v1/devices/end"];
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -47,9 +48,10 @@ pub(super) struct Failover {
     preferred: AtomicUsize,
     /// The position of the latest write. Reads send it, so that they see that write on any node.
     position: Mutex<Option<Position>>,
-    /// Separate, because a cluster with full disks still serves reads.
+    /// Separate, because a cluster that rejects other writes may still serve reads and logouts.
     reads: Breaker,
     writes: Breaker,
+    logouts: Breaker,
 }
 
 /// A call, and what its attempts have revealed so far.
@@ -114,6 +116,7 @@ impl Failover {
             position: Mutex::default(),
             reads: Breaker::default(),
             writes: Breaker::default(),
+            logouts: Breaker::default(),
         })
     }
 
@@ -122,13 +125,17 @@ impl Failover {
         let read_probe = self.reads.admit(now()).await?;
         let is_read_outage = read_probe.is_some();
         let needs_confirmation = call.request.body["confirm"] == "everywhere";
+        let is_logout = LOGOUT_PATHS.contains(&call.request.path);
+        let writes = if is_logout {
+            &self.logouts
+        } else {
+            &self.writes
+        };
         let (breaker, probe, timeout) = match call.access {
             Access::Read => (&self.reads, read_probe, READ_TIMEOUT),
-            Access::Write if !is_read_outage => {
-                (&self.writes, self.writes.admit(now()).await?, WRITE_TIMEOUT)
-            }
-            Access::Write if needs_confirmation => (&self.writes, read_probe, WRITE_TIMEOUT),
-            Access::Write => (&self.writes, read_probe, READ_TIMEOUT),
+            Access::Write if !is_read_outage => (writes, writes.admit(now()).await?, WRITE_TIMEOUT),
+            Access::Write if needs_confirmation => (writes, read_probe, WRITE_TIMEOUT),
+            Access::Write => (writes, read_probe, READ_TIMEOUT),
         };
         let deadline = now() + timeout;
         let nodes = self.http.nodes();

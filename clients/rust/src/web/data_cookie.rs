@@ -40,7 +40,20 @@ impl Context {
         Ok(())
     }
 
-    pub(super) fn recorded_tokens(&self, user: &User) -> Vec<String> {
+    /// Whether the request or its response has a cookie for this login's token.
+    pub(super) fn has_data_cookie(&self, user: &User) -> bool {
+        let name = self.data_cookie_name(&user.credential);
+        let is_pending = (lock(&self.state).data_cookies.iter()).any(|set| set.starts_with(&name));
+        is_pending || self.is_recorded(user, &user.credential)
+    }
+
+    fn is_recorded(&self, user: &User, token: &str) -> bool {
+        self.recorded_tokens(user)
+            .iter()
+            .any(|found| found == token)
+    }
+
+    fn recorded_tokens(&self, user: &User) -> Vec<String> {
         self.data_cookies(user)
             .into_iter()
             .filter_map(|(_, token)| token)
@@ -113,18 +126,18 @@ impl Context {
 
     /// Each token has its own cookie, so that no response overwrites one.
     fn record_token(&self, user: &User, token: &str, session: &SessionInfo) -> Result<(), Error> {
-        if !self
-            .recorded_tokens(user)
-            .iter()
-            .any(|found| found == token)
-        {
-            let name = self.cookies.name_with_suffix(&self.request, SUFFIX) + &short_hash(token);
+        if !self.is_recorded(user, token) {
+            let name = self.data_cookie_name(token);
             let value = self
                 .encrypt(user, token)
                 .ok_or_else(|| Error::invalid_data("cannot encrypt the data cookie"))?;
             self.set_data_cookie(&name, &value, max_age(session)?);
         }
         Ok(())
+    }
+
+    fn data_cookie_name(&self, token: &str) -> String {
+        self.cookies.name_with_suffix(&self.request, SUFFIX) + &short_hash(token)
     }
 
     fn set_data_cookie(&self, name: &str, value: &str, max_age: Option<i64>) {

@@ -201,13 +201,9 @@ impl Session {
         if user.uses_cookie && changed.session_token.is_some() {
             self.0.set_cookie(token, &changed)?;
             self.0.record_resend(&changed.session)?;
-            let data = self.0.lock_data().await;
-            let recorded = self.0.recorded_tokens(&user);
-            let had_data = data
-                .entries
-                .as_ref()
-                .is_some_and(|entries| !entries.is_empty())
-                || recorded.iter().any(|old| *old == *user.credential);
+            // Wait for a concurrent data call, which may add the cookie.
+            let _data = self.0.lock_data().await;
+            let had_data = self.0.has_data_cookie(&user);
             self.0
                 .record_new_token(&user, token, &changed.session, had_data)?;
         }

@@ -38,12 +38,16 @@ export class DisplacedLogins {
     if (hasData && !found.some((cookie) => cookie.token === token)) this.#cookies.setDataCookie(dataCookie.create(this.#request, owner, token, session));
   }
 
+  /** Whether the request or its response has a cookie for this token. */
+  hasCookie(userId: string, token: string): boolean {
+    return token === this.#tokenWithData || this.find(userId, "").includes(token);
+  }
+
   /** Lets a later login find the data that carried over to this token, even if no data call comes first. */
-  recordNewToken(token: string, session: SessionShape, replacedToken: string | null = null): void {
+  recordNewToken(token: string, session: SessionShape, hadData: boolean): void {
     if (!this.#cookies.logout.isTracked || session.actor != null) return;
-    const hasData = markOf(session) !== undefined || (replacedToken !== null && [this.#tokenWithData, ...this.find(session.user_id, token)].includes(replacedToken));
     this.newToken = token;
-    this.record(token, session, { hasData, keepsOthers: true });
+    this.record(token, session, { hasData: hadData || markOf(session) !== undefined, keepsOthers: true });
   }
 
   /** Revokes the other logins that the browser has for this login's user. */

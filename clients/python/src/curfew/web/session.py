@@ -161,7 +161,8 @@ class AsyncSession(Visitor):
         if options.get("rotation") != "body":
             self._logout_cookie.record_login(response["session"], age_seconds)
         if "refresh_token" not in response:
-            self._data_store.record_new_token(response["session_token"], response["session"])
+            has_data = bool(fields.get("data") or fields.get("visitor_token"))
+            self._data_store.record_new_token(response["session_token"], response["session"], has_data=has_data)
         await revoke_duplicates(self._nodes, marked, REPLACED, mark_of(response["session"]))
 
     def _possibly_marked(self, *credentials: str | None) -> list[str]:
@@ -423,7 +424,8 @@ class AsyncSession(Visitor):
             if self.state.by_cookie:
                 self._set_cookie(response)
                 self._record_resend(response["session"])
-                self._data_store.record_new_token(response["session_token"], response["session"], identity.token)
+                has_data = self._data_store.has_data_cookie(identity.token, response["session"])
+                self._data_store.record_new_token(response["session_token"], response["session"], has_data=has_data)
         elif "session_token" in response:
             # With only a JWT, it wasn't known until now that the session has a token to replace.
             await self._nodes.client.change(identity.session.session_id, apply="now")

@@ -26,6 +26,10 @@ KEPT_MAX = 3
 _NAME = re.compile(r"(.+)(-data-[0-9a-f]{8})")
 
 
+def cookie_suffix(token: str) -> str:
+    return f"-data-{short_hash(token)}"
+
+
 class DataCookies:
     """Each contains an encrypted session token, which only the same user's login can read, until the next logout."""
 
@@ -55,7 +59,7 @@ class DataCookies:
         if has_data and token not in self.other_tokens(None):
             nonce = os.urandom(NONCE_BYTES)
             value = base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, token.encode(), self._owner))
-            cookie = self._with_suffix(f"-data-{short_hash(token)}")
+            cookie = self._with_suffix(cookie_suffix(token))
             header = cookie.set(self._request, value.decode().rstrip("="), cookie_max_age(session))
             headers[cookie.name(self._request)] = header
         return headers

@@ -22,7 +22,7 @@ from ..cookie import generation_of
 from ..cookie_ends import max_age_of
 from ..state import DataState
 from ._changes import add_changes, short_hash
-from ._data_cookie import DataCookies
+from ._data_cookie import DataCookies, cookie_suffix
 from ._entries import decode_entries, encode_value
 from ._errors import CONFLICT_TIMEOUT_SECONDS, conflict_error, report_oversized_data, session_ended_error
 from ._merge import LOGOUT_ATTRIBUTE, SEAL_KEY, is_sealed, merge, warn_about_failed_merge
@@ -160,11 +160,16 @@ class DataStore:
             self._data.was_active = False
             self._delete_cookies()
 
-    def record_new_token(self, token: str, session: Session, replaced_token: str | None = None) -> None:
+    def has_data_cookie(self, token: str, session: Session) -> bool:
+        """Whether the request or its response has a cookie for this token."""
+        cookie = self._cookies_for(session)
+        is_pending = any(name.endswith(cookie_suffix(token)) for name in self._data.cookies)
+        return is_pending or (cookie is not None and token in cookie.other_tokens(None))
+
+    def record_new_token(self, token: str, session: Session, *, has_data: bool) -> None:
         """Lets a later login find the data that carried over to this token, even if no data call comes first."""
         if (cookie := self._cookies_for(session)) is not None:
-            _, entries = self._data.cache or (None, {})
-            has_data = bool(entries) or mark_of(session) is not None or replaced_token in cookie.other_tokens(token)
+            has_data |= mark_of(session) is not None
             self._data.cookies |= cookie.record(token, session, has_data=has_data, keeps_others=True)
 
     async def revoke_displaced(self, identity: Identity, reason: str) -> None:
