@@ -18,7 +18,7 @@ class Fault(enum.Enum):
     NO_FEED = enum.auto()
     """The node answers all but the routes of the feed."""
     NO_SAVES = enum.auto()
-    """The node answers everything except writes of session data."""
+    """Writes of session data hang, and everything else works."""
     HOLDS_CHECKS = enum.auto()
     """Session checks reach the node only after the fault ends. The feed keeps working."""
     WRONG_KEY = enum.auto()
@@ -71,6 +71,7 @@ class Proxy:
                 if self._fault is Fault.DOWN or (self._fault is Fault.NO_FEED and b" /v1/revocations" in data):
                     break
                 if self._fault is Fault.NO_SAVES and data.startswith(b"PUT /v1/sessions/"):
+                    await self._changed.wait()
                     break
                 if self._fault is Fault.HOLDS_CHECKS and b" /v1/sessions/authenticate" in data:
                     self.held_checks += 1
