@@ -13,7 +13,7 @@ usage() { sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//p}' "$0"; }
 # Stops the driver and everything that it started, which are all in one process group.
 finish() {
     trap '' HUP INT TERM
-    [[ -z "$driver" ]] || kill -KILL -- "-$driver" 2>/dev/null || true
+    [[ -z "$driver" ]] || { kill -KILL -- "-$driver" && wait "$driver"; } 2>/dev/null || true
     if [[ -z "$folder" ]]; then
         return
     elif "$keep" || "$failed"; then

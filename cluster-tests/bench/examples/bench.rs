@@ -4,6 +4,7 @@ use clap::Parser as _;
 use cluster_bench::machine::disk;
 use cluster_bench::{BenchOptions, BenchReport, fleet, watchdog};
 use std::error::Error;
+use std::fs::File;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -42,7 +43,12 @@ fn check_preconditions(options: &BenchOptions) -> Result<(), String> {
     }
     disk::detect_file_system(&options.dir)?.check_durable()?;
     match options.json.as_deref() {
-        Some(file) if file != "-" => std::fs::write(file, "{}\n")
+        // Keep an earlier result until this run has finished.
+        Some(file) if file != "-" => File::options()
+            .append(true)
+            .create(true)
+            .open(file)
+            .map(drop)
             .map_err(|error| format!("--json {} cannot be written: {error}", file.display())),
         _ => Ok(()),
     }

@@ -69,7 +69,7 @@ impl BenchOptions {
         } else {
             0
         };
-        Duration::from_secs(900 + self.rounds() * 400 + self.sessions() / 1_000 + scale_seconds)
+        Duration::from_secs(900 + self.rounds() * 520 + self.sessions() / 1_000 + scale_seconds)
     }
 
     pub(crate) fn benchmarks(&self) -> Vec<Benchmark> {

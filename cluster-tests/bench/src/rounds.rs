@@ -42,10 +42,14 @@ pub(crate) struct Rounds<T> {
 }
 
 impl Bench<'_> {
-    /// Returns a long warm-up trial for write benchmarks, because snapshot and compaction costs
-    /// appear only under sustained load.
+    /// The costs of checkpoints, snapshots, and compaction appear only under load this long.
+    pub(crate) fn sustained_seconds(&self) -> u64 {
+        self.options.size(60, 3)
+    }
+
+    /// Returns a long warm-up trial for Curfew's side of a write benchmark.
     pub(crate) fn sustained_trial(&self) -> Trial {
-        let seconds = self.options.size(60, 3);
+        let seconds = self.sustained_seconds();
         self.progress.print(&format!("  {seconds} s of load"));
         Trial {
             side: Side::Curfew,

@@ -79,7 +79,11 @@ impl<'a> ClusterPair<'a> {
     ) -> Result<Rounds<Throughput<JobResult>>, BenchError> {
         let servers = [self.nodes.pids(), self.etcd.pids()];
         self.bench.alternate_load(peer_name, &servers, |trial| {
-            self.run(trial.side, workload, clients, trial.seconds)
+            let seconds = match workload {
+                Workload::Login if trial.round > 0 => self.bench.sustained_seconds(),
+                _ => trial.seconds,
+            };
+            self.run(trial.side, workload, clients, seconds)
         })
     }
 

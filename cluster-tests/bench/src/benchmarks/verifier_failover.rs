@@ -23,7 +23,8 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     let verifiers = (bench.options.verifiers.unwrap_or(default_count)).next_multiple_of(PROCESSES);
     let mut times_ms = Vec::new();
     let mut stale = Vec::new();
-    for _ in 0..bench.options.rounds() {
+    for round in 1..=bench.options.rounds() {
+        bench.progress.print(&format!("  round {round}"));
         let (kill, status) = kill_leader(bench, verifiers)?;
         let failover_us = status.last_moved_us;
         let failover_us =
