@@ -10,5 +10,6 @@ mod deadlines;
 mod drain;
 mod join_by_invitation;
 mod multi_region;
+mod regeneration;
 mod rolling_upgrade;
 mod soak;

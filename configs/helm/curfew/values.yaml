@@ -72,7 +72,7 @@ storage:
   className: ""
 
 # A node holds all sessions in memory, and 1Gi is enough for 250,000 sessions of 1 kB each. See docs/run/hardware.md.
-# If you also set a memory limit, `curfew doctor` suggests a `sessions_max` that fits within it.
+# Set a memory limit too, so that the cluster rejects new sessions before a pod runs out of memory.
 # If a limit is below the default request, the chart lowers the request to that limit.
 resources:
   requests: { cpu: 100m, memory: 1Gi }

@@ -190,6 +190,7 @@ fn start_command(session_id: SessionId) -> Command {
         actor: None,
         rotation: false,
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     })
 }
 

@@ -117,6 +117,20 @@ impl<'a> LogoutEvidence<'a> {
         )
     }
 
+    /// Reports a recent login that may have been given the wrong maximum age.
+    pub fn check_max_age(&self, now: Timestamp) -> Option<Finding> {
+        let at = self.store.behavior.age_uncertain_at?;
+        let title = format!(
+            "{}: at {at}, Curfew could not tell a regenerated session ID from a new login",
+            self.name
+        );
+        let effect = "That session may have restarted its maximum age, or inherited the age of the user's other device.";
+        let finding = Check::MaxAgeUncertain.finding(title, effect).step(
+            "Make the application delete the old session with `session_regenerate_id(true)`, and call that at every login too. In CodeIgniter 4, set `regenerateDestroy`. This finding remains for a day.",
+        );
+        (now.ms_since(at) < EVIDENCE_MS).then_some(finding)
+    }
+
     fn safe_logout_finding(&self) -> Finding {
         let claim = if self.reuses_keys() {
             let quarantine = format_seconds(self.store.quarantine_ms);

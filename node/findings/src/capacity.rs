@@ -1,9 +1,8 @@
 //! Findings about the capacity limits.
 
 use super::check::{Check, Finding, Level};
-use curfew_state::{Capacity, Resource};
+use curfew_state::{CAPACITY_WARNING_PERCENT, Capacity, Resource};
 
-const WARNING_PERCENT: u64 = 80;
 /// Writes have different sizes, so a limit in bytes is never used up exactly.
 const FULL_PERCENT: u64 = 99;
 
@@ -20,11 +19,11 @@ pub(super) fn check_capacity(
         max,
         ..
     } = *capacity;
-    let percent = used.saturating_mul(100) / max.max(1);
+    let percent = capacity.percent();
     let check = match (resource, remaining_logins) {
         (Resource::Sessions, Some(0)) => Check::SessionsFull,
         (Resource::Sessions, Some(_)) => Check::SessionsAlmostFull,
-        _ if percent >= WARNING_PERCENT => Check::CapacityLow,
+        _ if percent >= CAPACITY_WARNING_PERCENT => Check::CapacityLow,
         _ => return None,
     };
     let (unit, rejected, remedy) = describe(resource);
@@ -54,6 +53,7 @@ pub(super) fn check_capacity(
     }
     Some(finding.with_summary(match resource {
         Resource::Sessions => "Too many sessions",
+        Resource::Memory => "Low memory",
         _ => "Low capacity",
     }))
 }
@@ -91,6 +91,12 @@ fn describe(resource: Resource) -> (&'static str, &'static str, &'static str) {
             "logouts",
             "Pause any job that revokes sessions one at a time, and use `curfew session revoke \
              --application NAME` instead. Each record expires shortly after the JWT lifetime.",
+        ),
+        Resource::Memory => (
+            "bytes",
+            "new logins and writes that add data",
+            "Add memory to every voter, because the smallest one sets the limit. Otherwise, store \
+             less data, use shorter lifetimes, or lower `audit_entries_max`.",
         ),
     }
 }

@@ -252,9 +252,8 @@ checks! {
         /// The cluster has several members, but only one of them keeps its archive and its data
         /// directory on separate file systems.
         BackupOnOneNode "backup_on_one_node" Warning;
-        /// According to the [sizing formula](../run/hardware.md#memory), a member would run out of
-        /// memory if the cluster reached `sessions_max`. The estimate uses the current average
-        /// session size, with a minimum of 1 KiB.
+        /// A member has too little [memory](../run/hardware.md#memory) for the data that the cluster
+        /// already holds.
         MemoryShort "memory_short" Warning;
         /// A member's `[policy]` section or `cluster.issuer` differs from the cluster's policy.
         /// These settings apply only when a cluster forms.
@@ -286,6 +285,9 @@ checks! {
         /// or was restored from a remember-me cookie after a revocation. The finding remains for a
         /// day or until the application's settings change, and for as long as that login is active.
         LoginReturned "login_returned" Warning;
+        /// Within the last day, Curfew couldn't tell whether a new PHP session ID was a new login,
+        /// so that session's [maximum age](../concepts/sessions.md#maximum-age) may be wrong.
+        MaxAgeUncertain "max_age_uncertain" Warning;
         /// At least one of the first 10,000 non-session keys contains a login in the session format
         /// of a known web framework.
         LoginsArePlain "logins_are_plain" Warning;

@@ -4,21 +4,15 @@ use super::check::{Check, Finding};
 use super::formatting::{CONFIGURE_BACKUP_HINT, format_nodes};
 use curfew_consensus::raft::{MemberStatus, ProductionReadiness};
 use curfew_model::domain::NodeId;
+use curfew_state::required_node_memory;
 use std::collections::BTreeSet;
-
-/// Fixed and per-session memory overhead, from the formula in docs/run/hardware.md.
-const BASE_BYTES: u64 = 350_000_000;
-const INDEX_BYTES: u64 = 400;
-/// The share of memory that a proposed limit uses, leaving headroom for the OS and larger sessions.
-const PROPOSED_PERCENT: u64 = 80;
 
 const SAVE_SECRETS_HINT: &str = "On that machine, run `sudo curfew secret save --out FOLDER`. Store the folder separately from the nodes and the backups. Afterward, pass `--key-file FOLDER/root.key` to `curfew doctor` and other commands.";
 
 pub struct ProductionChecker<'a> {
     pub members: &'a [MemberStatus],
-    pub sessions_max: u64,
-    /// Estimates the total session size for a given session limit.
-    pub session_bytes: &'a dyn Fn(u64) -> u64,
+    /// The estimated memory of the state.
+    pub state_bytes: u64,
 }
 
 impl ProductionChecker<'_> {
@@ -116,39 +110,24 @@ impl ProductionChecker<'_> {
         Some(finding.step(CONFIGURE_BACKUP_HINT))
     }
 
+    /// The capacity limit protects the voters, unless one of them has lost memory since.
     fn check_memory(&self) -> Option<Finding> {
         let memory_sizes = self
             .readiness_reports()
             .filter_map(|(id, report)| Some((report.memory_bytes?, id)));
         let (memory, id) = memory_sizes.min()?;
-        let needed = self.required_memory(self.sessions_max);
-        (needed > memory).then(|| {
-            let title = format!(
-                "Node {id} has {} of memory, but `sessions_max` = {} needs {}",
-                format_gigabytes(memory),
-                self.sessions_max,
-                format_gigabytes(needed)
-            );
-            let effect = "As sessions accumulate, the node would run out of memory and be killed before reaching the limit.";
-            let remedy = match self.suggest_session_limit(memory / 100 * PROPOSED_PERCENT) {
-                Some(limit) => format!("Run `curfew policy set sessions_max={limit}`, or add memory to the machines."),
-                None => "Add memory to the machines.".to_owned(),
-            };
-            Check::MemoryShort.finding(title, effect).step(remedy)
-        })
-    }
-
-    fn required_memory(&self, sessions: u64) -> u64 {
-        2 * (self.session_bytes)(sessions) + INDEX_BYTES * sessions + BASE_BYTES
-    }
-
-    /// Returns the highest round session limit that fits in `memory`.
-    fn suggest_session_limit(&self, memory: u64) -> Option<u64> {
-        let candidates =
-            (2..7).flat_map(|zeros| (10..100).map(move |digits| digits * 10_u64.pow(zeros)));
-        candidates
-            .take_while(|limit| self.required_memory(*limit) <= memory)
-            .last()
+        let needed = required_node_memory(self.state_bytes, memory)?;
+        let title = format!(
+            "Node {id} has {} MiB of memory, but the cluster's data needs {} MiB",
+            memory >> 20,
+            needed.div_ceil(1 << 20)
+        );
+        let effect = "The node may run out of memory and be killed, especially during a snapshot or a backup.";
+        Some(
+            Check::MemoryShort
+                .finding(title, effect)
+                .step("Give the node more memory."),
+        )
     }
 
     fn check_root_key(&self) -> Option<Finding> {
@@ -194,9 +173,4 @@ pub fn replace_systemd_steps(findings: &mut [Finding]) {
                 + " In a container, follow docs/run/containers.md#replace-the-root-api-key instead.";
         }
     }
-}
-
-fn format_gigabytes(bytes: u64) -> String {
-    let tenths = bytes / 100_000_000;
-    format!("{}.{} GB", tenths / 10, tenths % 10)
 }

@@ -578,11 +578,10 @@ fn reports_archive_lag_and_gaps_on_any_member() {
 
 #[test]
 fn production_requires_two_off_disk_backups_and_enough_memory() {
-    let check = |status: &ClusterStatus, sessions_max| {
+    let check = |status: &ClusterStatus, state_bytes| {
         let checker = ProductionChecker {
             members: &status.members,
-            sessions_max,
-            session_bytes: &|limit| limit * 1_024,
+            state_bytes,
         };
         assert_eq!(
             checker.ready_finding(),
@@ -597,17 +596,12 @@ fn production_requires_two_off_disk_backups_and_enough_memory() {
     health(&mut status, 1).production_readiness = None;
     assert_eq!(names(&check(&status, 1_000_000)), ["backup_on_own_disk"]);
 
-    let small = status_with_readiness(|readiness| readiness.memory_bytes = Some(1_000_000_000));
-    let findings = check(&small, 1_000_000);
+    let small = status_with_readiness(|readiness| readiness.memory_bytes = Some(1_024 << 20));
     assert_eq!(
-        findings[0].title,
-        "Node 2 has 1.0 GB of memory, but `sessions_max` = 1000000 needs 2.7 GB"
+        check(&small, 600 << 20)[0].title,
+        "Node 2 has 1024 MiB of memory, but the cluster's data needs 1264 MiB"
     );
-    assert!(
-        findings[0].remedy[0].contains("sessions_max=180000`"),
-        "{findings:?}"
-    );
-    assert_eq!(check(&small, 180_000), []);
+    assert_eq!(check(&small, 500 << 20), [], "a full cluster fits");
 }
 
 #[test]

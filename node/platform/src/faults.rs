@@ -18,6 +18,8 @@ pub struct Faults {
     pub peer_addresses: BTreeMap<u64, String>,
     /// Limits the peer protocol to this version, as in an older release.
     pub protocol: Option<u32>,
+    /// Overrides the memory limit that the node detects.
+    pub(crate) memory_bytes: Option<u64>,
     panicking_commands: Vec<String>,
     undecodable_commands: Vec<String>,
 }
@@ -42,24 +44,18 @@ impl Faults {
 
 /// Reads the faults from the environment variables `CURFEW_FAULT_WALL_OFFSET_FILE`,
 /// `CURFEW_FAULT_PEERS` (`2=127.0.0.1:9001,3=127.0.0.1:9002`), `CURFEW_FAULT_PROTOCOL`,
-/// `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
+/// `CURFEW_FAULT_MEMORY_BYTES`, `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
 ///
 /// # Errors
 /// If a value is malformed or fault injection is already enabled.
 pub fn enable() -> Result<(), String> {
-    let protocol = std::env::var("CURFEW_FAULT_PROTOCOL").ok();
-    let protocol = protocol
-        .map(|text| {
-            text.parse()
-                .map_err(|_| format!("CURFEW_FAULT_PROTOCOL: {text:?} is not a number"))
-        })
-        .transpose()?;
     let faults = Faults {
         wall_offset_file: std::env::var_os("CURFEW_FAULT_WALL_OFFSET_FILE").map(PathBuf::from),
         peer_addresses: parse_peer_addresses(
             &std::env::var("CURFEW_FAULT_PEERS").unwrap_or_default(),
         )?,
-        protocol,
+        protocol: read_env_number("CURFEW_FAULT_PROTOCOL")?,
+        memory_bytes: read_env_number("CURFEW_FAULT_MEMORY_BYTES")?,
         panicking_commands: read_env_list("CURFEW_FAULT_PANIC"),
         undecodable_commands: read_env_list("CURFEW_FAULT_UNDECODABLE"),
     };
@@ -76,6 +72,7 @@ pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
             .map(|(id, port)| (id, format!("127.0.0.1:{port}")))
             .collect(),
         protocol: None,
+        memory_bytes: None,
         panicking_commands: Vec::new(),
         undecodable_commands: Vec::new(),
     });
@@ -84,6 +81,14 @@ pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
 /// Returns the injected faults, or `None` if fault injection is disabled.
 pub fn enabled() -> Option<&'static Faults> {
     FAULTS.get()
+}
+
+fn read_env_number<T: std::str::FromStr>(variable: &str) -> Result<Option<T>, String> {
+    let parse = |text: String| {
+        text.parse()
+            .map_err(|_| format!("{variable}: {text:?} is not a number"))
+    };
+    std::env::var(variable).ok().map(parse).transpose()
 }
 
 fn read_env_list(variable: &str) -> Vec<String> {

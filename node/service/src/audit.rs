@@ -81,6 +81,14 @@ impl Service {
         // Omit IDs and the target from rejections and reads so that they can be aggregated.
         let (kind, target, reason) = match (rejection, &details) {
             (Some(_), _) => (AuditKind::Rejection, None, None),
+            // The request was malformed, so it has changed nothing and identifies no session.
+            (None, Some(details))
+                if details.kind == AuditKind::Revocation
+                    && details.target.is_none()
+                    && call.status == 400 =>
+            {
+                return;
+            }
             (None, Some(details)) => (details.kind, details.target.clone(), details.reason.clone()),
             (None, None) => return,
         };

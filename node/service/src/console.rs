@@ -102,6 +102,7 @@ impl ServiceCall<'_> {
             actor: None,
             rotation: false,
             sessions_per_user_max: None,
+            restrictions: Default::default(),
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

@@ -261,9 +261,9 @@ pub(crate) async fn validate_unexpired(
     call: ServiceCall<'_>,
     access: Access,
     level: ReadConsistency,
-    text: &str,
+    credential: &SessionCredential,
 ) -> Result<(ValidatedSession, VerifiedCredential), Problem> {
-    let credential = SessionCredential::parse(text)?.verify(call.service).await?;
+    let credential = credential.verify(call.service).await?;
     let validated = validate(call, access, level, &credential, &StepUp::default()).await?;
     match &credential {
         VerifiedCredential::Jwt(verified) if verified.expired => Err(Problem::new(

@@ -26,6 +26,7 @@ pub mod console;
 pub mod credential;
 pub mod custom_token;
 pub mod error;
+mod grant;
 pub mod json;
 pub mod jwt;
 pub mod lookup;

@@ -92,6 +92,12 @@ impl ApiScopes {
     pub const ALL: Self = Self(u32::MAX);
     pub const NONE: Self = Self(0);
 
+    /// Returns every scope that this release defines.
+    #[must_use]
+    pub fn known() -> Self {
+        ApiScope::ALL.into_iter().fold(Self::NONE, Self::with)
+    }
+
     /// Creates a set from a bitmask, preserving unknown bits.
     #[must_use]
     pub fn from_bits(bits: u32) -> Self {

@@ -2270,3 +2270,70 @@ fn usage_errors_point_to_the_right_command() {
         );
     }
 }
+
+#[test]
+fn policy_set_asks_before_it_shortens_sessions() {
+    let effects =
+        json!({"sessions_shortened": 12, "warnings": ["it shortens 12 existing sessions"]});
+    let response = json_response(
+        200,
+        &with_fields(
+            policy_response(2, &json!([{"name": "a", "from": 2, "to": 1}])),
+            effects,
+        ),
+    );
+    let (url, server) = spawn_server(vec![response; 5]);
+    let fixture = Fixture::new();
+    let args = ["policy", "set", "--preset", "aal3"];
+    let declined = fixture.run_with_input(&url, &args, &mut TerminalInput(b"no\n"));
+    assert!(
+        declined.code == 1 && declined.stderr.contains("will shorten: 12"),
+        "{declined:?}"
+    );
+    for output in [
+        fixture.run_with_input(&url, &args, &mut TerminalInput(b"yes\n")),
+        fixture.run_with_input(
+            &url,
+            &[&args[..], &["--yes"]].concat(),
+            &mut TerminalInput(b""),
+        ),
+        fixture.run(&url, &[&args[..], &["--json"]].concat(), ""),
+    ] {
+        assert!(
+            output.code == 0 && output.stderr.contains("warning: it shortens 12"),
+            "{output:?}"
+        );
+    }
+    let requests = server.join().unwrap();
+    let dry_runs: Vec<_> = requests
+        .iter()
+        .map(|request| request.body["dry_run"] == true)
+        .collect();
+    assert_eq!(dry_runs, [true, true, false, false, false]);
+}
+
+#[test]
+fn policy_saved_by_an_earlier_release_turns_later_settings_off() {
+    let names = curfew_model::domain::SETTINGS
+        .iter()
+        .map(|setting| setting.name);
+    let current: serde_json::Map<_, _> = names.map(|name| (name.to_owned(), json!(1))).collect();
+    let mut saved = current.clone();
+    let later =
+        json!({"session_max_age_seconds": null, "voters": null, "replace_after_seconds": 20});
+    saved.retain(|name, _| later.get(name).is_none());
+    saved.insert("audit_retention_seconds".to_owned(), json!(5));
+    let mut partial = saved.clone();
+    partial.remove("jwt_ttl_seconds");
+
+    let response = with_fields(policy_response(1, &json!([])), json!({"policy": current}));
+    let (url, server) = spawn_server(vec![json_response(200, &response); 3]);
+    for policy in [&saved, &partial] {
+        let file = json!({"policy": policy, "version": 1}).to_string();
+        let output = Fixture::new().run(&url, &["policy", "set", "--file", "-"], &file);
+        assert_eq!(output.code, 0, "{output:?}");
+    }
+    let requests = server.join().unwrap();
+    assert_eq!(requests[1].body, with_fields(saved.into(), later));
+    assert_eq!(requests[2].body, Value::from(partial));
+}

@@ -45,6 +45,7 @@ impl State {
             .finish(self.last_applied)
             .expect("the rows agree with each other");
         assert_eq!(loaded.digest(), self.digest(), "the digest is out of date");
+        assert_eq!(loaded.memory_bytes(), self.memory_bytes(), "memory");
         assert!(loaded.indexes == self.indexes, "an index misses a change");
         for rev in self.tables.links.keys_from(0) {
             assert!(

@@ -1,6 +1,7 @@
 //! Every row change passes through the ledger, so the digest, the rows to persist, and the events
 //! always match the in-memory state.
 
+use crate::capacity::memory::row_memory;
 use curfew_model::command::Event;
 use curfew_model::digest::Digest;
 use curfew_model::domain::RevocationEntry;
@@ -20,14 +21,17 @@ pub struct Row {
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
     pub(crate) digest: Digest,
+    /// The estimated memory of all rows.
+    pub(crate) memory_bytes: u64,
     rows: Vec<Row>,
     events: Vec<Event>,
 }
 
 impl Ledger {
-    pub(crate) fn new(digest: Digest) -> Self {
+    pub(crate) fn new(digest: Digest, memory_bytes: u64) -> Self {
         Self {
             digest,
+            memory_bytes,
             ..Self::default()
         }
     }
@@ -39,9 +43,11 @@ impl Ledger {
         }
         if let Some(old) = old {
             self.digest.remove(&key, old);
+            self.memory_bytes = self.memory_bytes.strict_sub(row_memory(&key, old));
         }
         if let Some(new) = &new {
             self.digest.add(&key, new);
+            self.memory_bytes += row_memory(&key, new);
         }
         self.rows.push(Row {
             key,

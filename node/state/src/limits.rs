@@ -195,21 +195,9 @@ impl State {
             .indexes
             .usage
             .held_by(application, Resource::SessionBytes);
-        let live = bytes.live + bytes.evictable;
+        let live = bytes.live + bytes.evictable();
         self.session_byte_limit()
             .is_some_and(|max| live.strict_sub(freed) >= max / 100 * APPLICATION_SHARE_PERCENT)
-    }
-
-    /// Estimates the total size of `sessions_max` sessions from the current average, assuming at
-    /// least 1 KiB each.
-    #[must_use]
-    pub fn projected_session_bytes(&self, sessions_max: u64) -> u64 {
-        let average = self.session_bytes() / (self.tables.sessions.len() as u64).max(1);
-        let limit = self.tables.session_byte_limit.singleton();
-        let budget = limit.map_or(SESSION_BUDGET_MIN_BYTES, |limit| limit.average);
-        let total = |per_session: u64| sessions_max.saturating_mul(per_session);
-        total(average.max(SESSION_BUDGET_MIN_BYTES))
-            .min(total(budget).max(SESSION_CAPACITY_MIN_BYTES))
     }
 
     pub(crate) fn session_byte_limit(&self) -> Option<u64> {

@@ -8,6 +8,7 @@ use super::ledger::Ledger;
 use super::rows::{AuditChain, ClusterMetadata, StateTables};
 use super::table::Record as _;
 use super::{Defaults, FrozenState, State};
+use crate::capacity::memory::row_memory;
 use crate::parallel::{Join, Workers};
 use curfew_model::codec::DecodeError;
 use curfew_model::digest::Digest;
@@ -39,6 +40,7 @@ pub enum LoadError {
 pub struct Loader {
     tables: StateTables,
     digest: Digest,
+    memory_bytes: u64,
     previous: StateTables,
     workers: Workers,
 }
@@ -80,7 +82,14 @@ impl Loader {
             self.digest.add(key, value);
         }
         self.tables.share_row(key, &self.previous);
+        self.memory_bytes += row_memory(key, value);
         Ok(())
+    }
+
+    /// Estimates the memory that a state with the rows added so far needs.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
     }
 
     /// Builds the state from the added rows. `last_applied` is the index of its last entry.
@@ -91,6 +100,7 @@ impl Loader {
         let Self {
             tables,
             digest,
+            memory_bytes,
             previous: _,
             workers,
         } = self;
@@ -98,16 +108,13 @@ impl Loader {
         let sessions = SessionIndexEntries::collect(&tables, workers)?;
         tables.data.validate(workers, |_| {})?;
         tables.links.validate(workers, |_| {})?;
+        tables.idempotent_writes.validate(workers, |_| {})?;
         let newest = [
             tables.sessions.last_key(),
             tables.revocations.values().next_back().map(|row| row.index),
             tables.cutoffs.values().next_back().map(|row| row.index),
             tables.outcomes.values().next_back().map(|row| row.index),
-            tables
-                .idempotent_writes
-                .values()
-                .next_back()
-                .map(|row| row.index),
+            tables.idempotent_writes.last_key(),
             tables.api_keys.values().next_back().map(|row| row.index),
             tables
                 .stale_acceptances
@@ -143,7 +150,7 @@ impl Loader {
             activity: Activity::new(tables.time.singleton().map(|time| time.last_at)),
             tables,
             indexes,
-            ledger: Ledger::new(digest),
+            ledger: Ledger::new(digest, memory_bytes),
             last_applied,
             defaults: Defaults::default(),
             policy_history: PolicyHistory::new(last_applied),

@@ -20,8 +20,6 @@ const CHANGE_COUNTERS: usize = 65_536;
 pub(crate) trait Record: Serialize + DeserializeOwned {
     /// The first byte of every key in this table. Tags are never reused.
     const TAG: u8;
-    /// The format level that most rows need. Finding a row's level otherwise takes a second pass.
-    const LEVEL_HINT: Option<u32> = None;
     /// The part of the key that orders the rows.
     type Key: RowKey;
 
@@ -58,26 +56,21 @@ impl<R: Record> Table<R> {
     pub(crate) fn put(&mut self, record: impl Into<Arc<R>>, ledger: &mut Ledger) {
         let record = record.into();
         let key = record.key();
-        let new = encode_row(&*record, R::LEVEL_HINT);
+        let new = encode_row(&*record, None);
         let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
         ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
     }
 
     pub(crate) fn remove(&mut self, key: R::Key, ledger: &mut Ledger) -> Option<Arc<R>> {
         let old = self.0.remove(key)?;
-        ledger.write(
-            encode_key::<R>(key),
-            Some(&encode_row(&*old, R::LEVEL_HINT)),
-            None,
-        );
+        ledger.write(encode_key::<R>(key), Some(&codec::encode(&*old)), None);
         Some(old)
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
-        self.0.iter().map(|(key, record)| {
-            let row = codec::with_encoded(&**record, R::LEVEL_HINT, |bytes, _| bytes.to_vec());
-            (encode_key::<R>(*key), row)
-        })
+        self.0
+            .iter()
+            .map(|(key, record)| (encode_key::<R>(*key), codec::encode(&**record)))
     }
 
     /// Loads a row produced by [`Table::rows`]. Rejects non-canonical encodings.
@@ -258,6 +251,10 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
     /// Returns the row's size in bytes, or 0 if it does not exist.
     pub(crate) fn row_size(&self, key: LogIndex) -> usize {
         self.rows.get(key).map_or(0, |row| row.len())
+    }
+
+    pub(crate) fn first_key(&self) -> Option<LogIndex> {
+        self.rows.iter().next().map(|(key, _)| *key)
     }
 
     pub(crate) fn last_key(&self) -> Option<LogIndex> {

@@ -424,3 +424,22 @@ fn aal3_cluster_gains_a_maximum_age_and_keeps_its_logins() {
     let policy = node.request_as(&root_key, "GET", "/admin/v1/policy", None);
     assert_eq!(policy.body["policy"]["session_max_age_seconds"], 43_200);
 }
+
+#[test]
+fn level_25_cluster_gains_a_memory_limit_and_keeps_its_logins() {
+    const ACTIVE: &str = "cft_D1AU-ZLmLwyRGr8D_C0S52fOcTJW9a56yVLTc6nbb8I";
+    const REVOKED: &str = "cft_N2azjFh4eVmftkNUupIV_4_n8nJMmYjoTSvTqgLU5EI";
+    let (node, root_key, _stopper) = open_fixture("level-25");
+    let authenticate = |token| {
+        let body = json!({"session_token": token});
+        node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body))
+    };
+    assert_revoked("level-25", REVOKED, &authenticate(REVOKED));
+    wait_until("the cluster has a memory limit", || {
+        let status = node.request_as(&root_key, "GET", "/admin/v1/cluster", None);
+        status.body["capacity"]
+            .to_string()
+            .contains("memory_max_bytes")
+    });
+    authenticate(ACTIVE).expect(200, "");
+}

@@ -20,4 +20,5 @@ mod reverse_proxy;
 mod scopes;
 mod sessions;
 mod shutdown;
+mod side_effects;
 mod sidecar;

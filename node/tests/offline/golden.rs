@@ -4,7 +4,7 @@
 use curfew_model::codec;
 use curfew_model::command::*;
 use curfew_model::domain::{StateLimit, *};
-use curfew_state::{LoadError, Loader, State};
+use curfew_state::{LoadError, Loader, ObservedBehavior, State, state_memory_max};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -226,6 +226,7 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         actor: None,
         rotation: false,
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     }
 }
 
@@ -537,7 +538,8 @@ fn commands_match_golden_bytes() {
         .chain(level_22_commands())
         .chain(level_23_commands(0))
         .chain(level_24_commands())
-        .chain(declaration_commands());
+        .chain(declaration_commands())
+        .chain(level_26_commands());
     assert_covers_all_variants::<Command>(
         "command",
         all_commands.map(|command| command.tag()).chain([42]),
@@ -1059,6 +1061,7 @@ fn stored_session_commands() -> Vec<Command> {
             is_remembered: false,
             is_login_lock: false,
             continues: None,
+            is_age_uncertain: false,
             value_digest: None,
         },
     };
@@ -1611,13 +1614,56 @@ fn level_25_shares_and_maximum_age_match_golden_bytes() {
     assert_golden("level-25.txt", &lines);
 }
 
+fn level_26_commands() -> Vec<Command> {
+    vec![
+        Command::RaiseLevel(26),
+        Command::SetMemory(512 << 20),
+        Command::NoteClosedKey(ClosedKey {
+            application: "shop".to_owned(),
+            user_id: Some("ada".to_owned()),
+            rev: 7,
+            is_deleted: true,
+        }),
+        Command::Start(Start {
+            sessions_per_user_max: Some(100),
+            restrictions: LoginRestrictions {
+                own_sessions: true,
+                cannot_revoke: false,
+            },
+            ..start(26, "ada")
+        }),
+    ]
+}
+
+/// The memory estimate decides which writes are rejected, so it is part of the format too.
+#[test]
+fn level_26_matches_golden_bytes() {
+    let mut state = populated_state();
+    let mut lines = apply_and_encode(&mut state, level_26_commands());
+    let write = WriteMetadata {
+        is_age_uncertain: true,
+        ..WriteMetadata::default()
+    };
+    let behavior = ObservedBehavior {
+        age_uncertain_at: Some(Timestamp(1_767_261_600_000)),
+        ..ObservedBehavior::default()
+    };
+    let memory = (state.memory_bytes(), state_memory_max(512 << 20));
+    lines.extend([
+        golden_line("write metadata", &write),
+        golden_line("observed behavior", &behavior),
+        golden_line("memory used and allowed", &memory),
+    ]);
+    assert_golden("level-26.txt", &lines);
+}
+
 /// Level 19 has no test here, because it changes only the directory layout, which
 /// `released/format-4` covers.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        25,
+        26,
         "a new level needs its own golden test"
     );
 }
@@ -1666,6 +1712,7 @@ fn outcomes_match_golden_bytes() {
         Rejection::ShareExceeded(StateLimit::Sessions),
         Rejection::SecretReused,
         Rejection::PreviousSecretValid,
+        Rejection::EvictionDenied,
     ];
     let replayed = ReplayedWrite {
         index: 7,
@@ -1981,7 +2028,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq(1..=38),
+        (0..=u8::MAX).filter(is_known).eq(1..=39),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

@@ -450,7 +450,7 @@ fn every_command_is_generated_and_takes_effect() {
     const IDEMPOTENCY_TAG: u8 = 13;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let mut counts: BTreeMap<_, _> = commands::NAMES.iter().map(|name| (*name, (0, 0))).collect();
-    let mut missing_tags: BTreeSet<u8> = (1..=38).collect();
+    let mut missing_tags: BTreeSet<u8> = (1..=39).collect();
     let logs = logs(LOG_STEPS_MAX);
     let is_rare = |(generated, effective): (u32, u32)| effective < 3 || effective * 10 < generated;
     for _ in 0..500 {
@@ -463,7 +463,9 @@ fn every_command_is_generated_and_takes_effect() {
             let (Some(applied), Some(request)) = (apply(&mut state, &entry), &entry.request) else {
                 continue;
             };
-            let mut has_effect = false;
+            // This command changes no rows. It only tells each node about a key.
+            let mut has_effect =
+                matches!(request.command, Command::NoteClosedKey(_)) && !applied.events.is_empty();
             for row in applied.rows {
                 let tag = row.key[0];
                 let value = row.value.map(|value| value.to_vec());

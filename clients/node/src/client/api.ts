@@ -184,7 +184,7 @@ export interface components {
              *
              *     With `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response is a stream of Server-Sent Events. If `Accept` also allows JSON, the node returns the regular response. While the request is in progress, `progress` events report which nodes and verifiers have acknowledged the revocation. The last event is either `ended`, which contains the regular response, or `problem`, which contains `status`, `code`, and `detail`. If neither event arrives, the connection has failed, and you should retry with the same `Idempotency-Key`.
              *
-             *     A node handles up to 256 requests with `"confirm": "everywhere"` at a time. Additional requests wait for up to a second and then fail with 503 before anything is revoked. If you are retrying a revocation that was already applied, the status is 504 instead.
+             *     A node confirms up to 256 revocations at a time. An additional one is still applied, and waits for up to a second. If it can't be confirmed, the status is 504, and you should retry with the same `Idempotency-Key`.
              */
             confirm?: components["schemas"]["Confirm"] | null;
             /** @description If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them from its local state. */
@@ -395,7 +395,7 @@ export interface components {
             session_token?: string | null;
             /**
              * Format: uint64
-             * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. While any member runs an earlier release, the node returns 400.
+             * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted, and an eviction without `sessions:revoke` fails with 403. While any member runs a release before 0.5.0, the node returns 400.
              */
             sessions_per_user_max?: number | null;
             /**

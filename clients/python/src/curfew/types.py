@@ -96,8 +96,9 @@ class StartRequest(TypedDict):
     sessions_per_user_max: NotRequired[int | None]
     """Limits the user's concurrent sessions, including this one. It applies only to this login and can
     only lower the policy's limit. The oldest sessions are evicted, unless the policy's
-    `sessions_per_user_mode` is `refuse`. While any member runs an earlier release, the node returns
-    400."""
+    `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted,
+    and an eviction without `sessions:revoke` fails with 403. While any member runs a release before
+    0.5.0, the node returns 400."""
     ttl_seconds: NotRequired[int | None]
     """The session's lifetime. The policy sets the default and the maximum."""
     visitor_token: NotRequired[str | None]
@@ -188,10 +189,9 @@ class RevokeRequest(TypedDict):
     request is in progress, `progress` events report which nodes and verifiers have acknowledged the
     revocation. The last event is either `ended`, which contains the regular response, or `problem`,
     which contains `status`, `code`, and `detail`. If neither event arrives, the connection has failed,
-    and you should retry with the same `Idempotency-Key`.  A node handles up to 256 requests with
-    `"confirm": "everywhere"` at a time. Additional requests wait for up to a second and then fail with
-    503 before anything is revoked. If you are retrying a revocation that was already applied, the
-    status is 504 instead."""
+    and you should retry with the same `Idempotency-Key`.  A node confirms up to 256 revocations at a
+    time. An additional one is still applied, and waits for up to a second. If it can't be confirmed,
+    the status is 504, and you should retry with the same `Idempotency-Key`."""
     dry_run: NotRequired[bool | None]
     """If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them
     from its local state."""

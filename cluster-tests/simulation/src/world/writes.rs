@@ -287,6 +287,7 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         link,
         rotation: params.user >= Some(FIRST_ROTATING_USER),
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     }
 }
 

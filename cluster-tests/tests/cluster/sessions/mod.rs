@@ -3,6 +3,7 @@
 mod idempotency;
 mod idle_timeout;
 mod impersonation;
+mod memory_limit;
 mod parallel_refreshes;
 mod policy;
 mod refresh_tokens;

@@ -41,7 +41,11 @@ const BUCKET_CHECK_MS: u64 = 60_000;
 /// Returns a function that starts tracking changes if this node is configured to archive them.
 pub fn change_tracker_factory(is_archiving: bool) -> fn(&State) -> Option<ChangeTracker> {
     if is_archiving {
-        |state| (!state.is_drill()).then(|| ChangeTracker::new(state, PENDING_ROWS_MAX))
+        |state| {
+            (!state.is_drill()).then(|| {
+                ChangeTracker::new(state, curfew_platform::memory::scale(PENDING_ROWS_MAX))
+            })
+        }
     } else {
         |_| None
     }

@@ -508,6 +508,7 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         actor: None,
         rotation: false,
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     })
 }
 

@@ -204,7 +204,12 @@ async function review(event) {
   };
   openDialog({
     title: 'Change the policy?',
-    content: h('ul', { class: 'card list' }, checked.answer.changed.map(difference)),
+    content: h(
+      'ul',
+      { class: 'card list' },
+      checked.answer.changed.map(difference),
+      (checked.answer.warnings ?? []).map((warning) => h('li', {}, h('strong', {}, 'Warning: '), `${warning}.`)),
+    ),
     button: 'Save',
     async act() {
       saved = await change('PATCH', PATH, checked.wanted, { 'If-Match': `"${checked.answer.version}"` });

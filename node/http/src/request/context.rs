@@ -48,6 +48,8 @@ pub struct HttpSettings {
     pub admin_has_tls: bool,
     /// Whether a container runtime or another supervisor takes the place of `curfew service`.
     pub has_external_supervisor: bool,
+    /// Whether `cluster.voters_file` is set.
+    pub has_voters_file: bool,
     /// This node's timing settings, used to validate policy changes.
     pub timing: NodeTiming,
     /// The fields in which applications store the user ID.
@@ -137,7 +139,7 @@ impl ApiContext {
                 logged_lifetime_caps: Mutex::default(),
                 rejections: RejectionCounts::default(),
                 key_locks: Default::default(),
-                closed_sessions: Default::default(),
+                login_closed_at: Default::default(),
                 outbound: OutboundClient::new(deps.outbound),
                 provider_keys: Default::default(),
                 provider_limits: Default::default(),

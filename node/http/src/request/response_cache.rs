@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use curfew_crypto::tokens::MintedJwt;
 use curfew_model::domain::{ActivePolicy, Keyring, Session, SessionId, Timestamp};
+use curfew_platform::memory;
 use curfew_service::credential::SessionCredential;
 use curfew_state::{SessionRow, State};
 use curfew_verifier::seen::Seen;
@@ -73,8 +74,8 @@ impl ResponseDependencies {
 impl Default for ResponseCache {
     fn default() -> Self {
         Self {
-            used: Seen::new(USED_ENTRIES_MAX),
-            new: Seen::new(NEW_ENTRIES_MAX),
+            used: Seen::new(memory::scale(USED_ENTRIES_MAX)),
+            new: Seen::new(memory::scale(NEW_ENTRIES_MAX)),
         }
     }
 }

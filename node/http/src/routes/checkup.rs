@@ -152,9 +152,11 @@ pub(super) async fn check_application(
         || was_rejected(RejectionKind::Copy)
         || was_rejected(RejectionKind::OldKey);
     let now = service.now();
-    let verdict = LogoutEvidence::new(&service.state(), name).verdict(now);
+    let evidence = LogoutEvidence::new(&service.state(), name);
+    let verdict = evidence.verdict(now);
     findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !has_logout_risk));
     findings.extend(logout_gaps);
+    findings.extend(evidence.check_max_age(now));
     for token in service.unlinked_tokens(name).await? {
         findings.push(logouts::unlinked_token_finding(
             &service.state(),
@@ -208,8 +210,7 @@ pub(super) async fn run_checks(
         let state = cluster.view().read();
         let production = ProductionChecker {
             members: &status.members,
-            sessions_max: state.policy().sessions_max,
-            session_bytes: &|limit| state.projected_session_bytes(limit),
+            state_bytes: state.memory_bytes(),
         };
         readiness_findings.extend(production.check_requirements());
         let now = checkup.now.0;
@@ -269,16 +270,6 @@ impl ApiKeyDetails {
         let missing_scopes = APPLICATION_SCOPES
             .into_iter()
             .filter(|scope| !caller.scopes.contains(*scope));
-        let expires_at = caller.api_key().and_then(|key| {
-            let previous_secrets = key
-                .previous
-                .iter()
-                .filter(|secret| Some(secret.hash) == caller.api_key_hash);
-            previous_secrets
-                .map(|secret| secret.until)
-                .chain(key.expires_at)
-                .min()
-        });
         let application = caller
             .scoped_application()
             .and_then(|name| state.application(name));
@@ -293,7 +284,7 @@ impl ApiKeyDetails {
             lacks: missing_scopes
                 .map(|scope| scope.name().to_owned())
                 .collect(),
-            expires_at: expires_at.map(AsText),
+            expires_at: caller.expires_at().map(AsText),
             audience: application.map(|application| application.audience.clone()),
             issuer: state.issuer().map(str::to_owned),
         }

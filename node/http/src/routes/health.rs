@@ -153,7 +153,7 @@ pub(crate) fn cluster_checker<'a>(
         application,
         logout_findings: logouts.check_health(),
         has_stored_sessions: !state.stored_counts().is_empty(),
-        capacity: state.capacity(cluster_now).into(),
+        capacity: state.capacity(cluster_now),
         remaining_login_capacity: state.login_capacity_if_low(cluster_now),
     }
 }

@@ -66,6 +66,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         "application shares of the capacity limits, logouts at those limits, maximum session age, \
          declarations, session limits for one login",
     ),
+    (
+        MEMORY_LEVEL,
+        "the memory limit, eviction across applications, the permissions of a login, closed keys",
+    ),
 ];
 
 /// The newest format level that predates level tracking. Only higher levels are written to the
@@ -133,6 +137,14 @@ pub const LOGIN_LIMIT_LEVEL: u32 = 25;
 pub const INHERITED_DATA_LEVEL: u32 = 25;
 /// From this level on, each member reports the peers whose handshakes were rejected.
 pub const REJECTED_PEERS_LEVEL: u32 = 25;
+/// From this level on, members report their memory, and the smallest voter's limits the state.
+pub const MEMORY_LEVEL: u32 = 26;
+/// From this level on, the unmodified anonymous sessions of all applications are evicted first.
+pub const EVICTION_CLASSES_LEVEL: u32 = 26;
+/// From this level on, a login evicts only the sessions that its caller could revoke.
+pub const LOGIN_PERMISSIONS_LEVEL: u32 = 26;
+/// From this level on, the log also records closed keys that did not change.
+pub const CLOSED_KEYS_LEVEL: u32 = 26;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

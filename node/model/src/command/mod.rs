@@ -191,6 +191,10 @@ tagged! {
         /// Records that the archive writer found the archive's latest state in this history.
         64 => ConfirmArchive since 24,
         65 => Declare(Declare) since 25,
+        /// Records the memory of the smallest voter, in bytes.
+        66 => SetMemory(u64) since 26,
+        /// Tells every node about a closed key that no other entry reveals. Changes no rows.
+        67 => NoteClosedKey(ClosedKey) since 26,
     }
 }
 
@@ -240,6 +244,7 @@ impl PeriodicTask {
             Command::RewrapSigningKeys(_) => &[Self::DeletePrivateKeys],
             Command::RaiseLevel(_) => &[Self::RaiseLevel],
             Command::BoundSessionBytes(_) => &[Self::BoundSessionBytes],
+            Command::SetMemory(_) => &[Self::RecordMemory],
             Command::ShareAuditLog => &[Self::ShareAuditLog],
             _ => &[],
         }
@@ -334,6 +339,18 @@ pub struct Start {
     /// Lowers the policy's per-user session limit for this login.
     #[serde(with = "Since::<25>")]
     pub sessions_per_user_max: Option<u64>,
+    /// What the caller may do to enforce `sessions_per_user_max`.
+    #[serde(with = "Since::<26>")]
+    pub restrictions: LoginRestrictions,
+}
+
+/// The restrictions of the API key that requested a lower per-user limit.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct LoginRestrictions {
+    /// Whether the limit applies only to the sessions of the caller's application.
+    pub own_sessions: bool,
+    /// Whether the login must be rejected instead of evicting a session.
+    pub cannot_revoke: bool,
 }
 
 /// Rotates a refresh token, or revokes its session if the token was reused. The outcome is the
@@ -897,6 +914,8 @@ tagged! {
         46 => SecretReused,
         /// The update would give an API key's previous secret more permissions.
         47 => PreviousSecretValid,
+        /// The login would have to evict a session, but its caller may not revoke sessions.
+        48 => EvictionDenied,
     }
 }
 
@@ -922,6 +941,8 @@ pub enum Event {
     ClockRecovered(Timestamp),
     /// A logout was applied, but something that came with it did not fit.
     DroppedAtLogout(DroppedItem),
+    /// The entry with this index closed a key. Emitted only while the policy has a maximum age.
+    KeyClosed(LogIndex, Box<ClosedKey>),
 }
 
 /// What a logout can do without if the cluster is full.

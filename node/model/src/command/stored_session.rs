@@ -80,6 +80,36 @@ pub struct WriteMetadata {
     /// The start index of the login that this value continues under a new key, if any.
     #[serde(with = "Since::<25>")]
     pub continues: Option<LogIndex>,
+    /// Whether the proposer could not be sure that `continues` is right.
+    #[serde(with = "Since::<26>")]
+    pub is_age_uncertain: bool,
+}
+
+/// A key that a PHP request has saved or deleted, which may be the first step of regenerating its
+/// session ID.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClosedKey {
+    pub application: String,
+    pub user_id: Option<String>,
+    /// The session's start index. If the request found no session, this is the next log index at
+    /// that time.
+    pub rev: LogIndex,
+    pub is_deleted: bool,
+}
+
+impl ClosedKey {
+    /// Returns `None` unless PHP may have stored the session. An empty value has no format, so it
+    /// could be PHP's.
+    #[must_use]
+    pub fn for_session(session: &Session, value: &[u8], is_deleted: bool) -> Option<Self> {
+        let is_php = session.stored_key?.writer == SessionWriter::ReadsBeforeWrite;
+        (is_php || value.is_empty()).then(|| Self {
+            application: session.client_id.clone(),
+            user_id: session.user_id.clone(),
+            rev: session.rev,
+            is_deleted,
+        })
+    }
 }
 
 tagged! {

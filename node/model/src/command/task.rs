@@ -66,6 +66,9 @@ tasks! {
     RaiseLevel "raise_level" [RaiseLevel],
     /// The cluster doesn't start enforcing the `session_bytes_max` limit.
     BoundSessionBytes "bound_session_bytes" [BoundSessionBytes],
+    /// The `memory_max_bytes` limit doesn't follow the memory of the voters, so **a node can run
+    /// out of memory**.
+    RecordMemory "record_memory" [SetMemory],
     /// The cluster doesn't start reserving a share of the audit log for each kind of entry.
     ShareAuditLog "share_audit_log" [ShareAuditLog],
     /// An idle cluster no longer records the time in its log. If you restart the cluster after 30

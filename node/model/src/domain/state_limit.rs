@@ -44,6 +44,8 @@ limits! {
     ApplicationBytes = "application_bytes_max",
     /// The total size of the data attached to all sessions.
     DataBytes = "data_total_max_bytes",
+    /// The memory that the state needs on each node.
+    Memory = "memory_max_bytes",
     /// The total size of one application's non-session values.
     NonSessionBytes = "plain_quota_bytes",
     AnonymousSessions = "visitors_max",

@@ -37,7 +37,7 @@ pub use recovery::restore::{
 
 use crate::config::{Config, ListenerCertificates};
 use crate::tasks::event_listener::{EventListener, SigningKeyWatcher};
-use crate::tasks::{certificate_issuer, metrics, production_readiness, voters_file};
+use crate::tasks::{certificate_issuer, memory, metrics, production_readiness, voters_file};
 use arc_swap::ArcSwapOption;
 use curfew_backup::tasks::BackupTasks;
 use curfew_connection::certificate_tracker::CertificateTracker;
@@ -193,7 +193,8 @@ impl Node {
             clock.clone(),
             feed_settings(&config, connection_limits),
         );
-        let (keys, event_listener) = load_signing_keys(&recovered.view, &data_dir.ring, &hub);
+        let (keys, event_listener) =
+            load_signing_keys(&recovered.view, &data_dir.ring, &hub, &clock);
         progress.set("starting Raft");
         let raft = DedicatedRuntime::new("raft")?;
         let handshakes = DedicatedRuntime::new("handshakes")?;
@@ -356,11 +357,15 @@ fn load_signing_keys(
     view: &View,
     ring: &Arc<SecretRing>,
     hub: &Hub,
+    clock: &Clock,
 ) -> (SigningKeySource, Arc<EventListener>) {
     let keys: SigningKeySource = Arc::new(ArcSwapOption::empty());
     let watch = SigningKeyWatcher::new(view.clone(), ring.clone(), keys.clone());
     watch.reload();
-    (keys, Arc::new(EventListener::new(hub.clone(), watch)))
+    (
+        keys,
+        Arc::new(EventListener::new(hub.clone(), watch, clock.clone())),
+    )
 }
 
 async fn start_cluster(
@@ -383,6 +388,7 @@ async fn start_tasks(
     data_dir: &DataDir,
 ) {
     runtime.spawn(cluster.clone().run_feed_heartbeats(hub.clone()));
+    runtime.spawn(memory::watch(cluster.clone()));
     let ring = data_dir.ring.clone();
     let path = data_dir.path.clone();
     recovery::recover_clock::start(runtime, cluster.clone(), ring, path.clone()).await;

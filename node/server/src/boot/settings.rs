@@ -73,6 +73,7 @@ pub(super) fn api_settings(config: &Config) -> curfew_http::HttpSettings {
         metrics_public: config.admin.metrics_public,
         api_is_proxied: config.api.behind_tls_proxy,
         has_external_supervisor: config.node.supervised || std::process::id() == 1,
+        has_voters_file: config.cluster.voters_file.is_some(),
         admin_is_proxied: config.admin.behind_tls_proxy,
         api_trusted_proxies: config.api.trusted_proxies.clone(),
         admin_trusted_proxies: config.admin.trusted_proxies.clone(),
@@ -132,7 +133,7 @@ pub(super) fn actor_settings(config: &Config) -> actors::ActorSettings {
     let section = &config.actors;
     actors::ActorSettings {
         workers: to_usize(section.workers),
-        live_max: to_usize(section.live_max),
+        live_max: curfew_platform::memory::scale(to_usize(section.live_max)),
         dormant_after: Duration::from_secs(section.dormant_after_seconds),
         mailbox_max: to_usize(section.mailbox_max),
         disabled_tasks: config.disabled_tasks(),

@@ -10,6 +10,7 @@ use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
 use curfew_model::command::Event;
 use curfew_model::domain::LogIndex;
+use curfew_platform::clock::Clock;
 use curfew_service::actors::Actors;
 use curfew_service::service::SigningKeySource;
 use curfew_state::View;
@@ -21,14 +22,16 @@ const LOG_TARGET: &str = "curfew_node::boot::listener";
 pub(crate) struct EventListener {
     hub: Hub,
     keys: SigningKeyWatcher,
+    clock: Clock,
     actors: OnceLock<Actors>,
 }
 
 impl EventListener {
-    pub(crate) fn new(hub: Hub, keys: SigningKeyWatcher) -> Self {
+    pub(crate) fn new(hub: Hub, keys: SigningKeyWatcher, clock: Clock) -> Self {
         Self {
             hub,
             keys,
+            clock,
             actors: OnceLock::new(),
         }
     }
@@ -53,9 +56,15 @@ impl Listener for EventListener {
             actors.on_events(events);
         }
         for event in events {
-            if let Event::DroppedAtLogout(item) = event {
-                let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
-                metrics::counter!(name, "item" => item.name()).increment(1);
+            match (event, self.actors.get()) {
+                (Event::DroppedAtLogout(item), _) => {
+                    let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
+                    metrics::counter!(name, "item" => item.name()).increment(1);
+                }
+                (Event::KeyClosed(index, key), Some(actors)) => {
+                    actors.on_key_closed(*index, key, self.clock.boot());
+                }
+                _ => {}
             }
         }
     }

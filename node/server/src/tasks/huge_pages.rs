@@ -5,6 +5,7 @@
 //! huge ones, which would undo the memory savings when sessions end.
 
 use curfew_platform::clock::wait;
+use curfew_platform::memory;
 use curfew_store::{Health, Stats};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,9 +26,10 @@ pub(crate) fn suspend() {
     IS_SUSPENDED.store(is_suspended, Ordering::Relaxed);
 }
 
-/// Undoes [`suspend`] while the state is large.
+/// Undoes [`suspend`] while the state is large, if the node has memory to spare.
 pub(crate) async fn enable_for_large_state(disk: Health) {
-    if !IS_SUSPENDED.load(Ordering::Relaxed) {
+    let is_memory_scarce = memory::limit().is_some_and(|bytes| bytes < memory::AMPLE_BYTES);
+    if is_memory_scarce || !IS_SUSPENDED.load(Ordering::Relaxed) {
         return;
     }
     let mut is_enabled = false;

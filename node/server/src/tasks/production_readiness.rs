@@ -7,11 +7,7 @@ use curfew_consensus::raft::Cluster;
 /// Records the readiness information. Whatever can change is checked again for each report.
 pub(crate) fn register(cluster: &Cluster, config: &Config) {
     let is_supervised = config.node.supervised || has_known_supervisor();
-    let memory_bytes = memory_bytes();
-    cluster.with_readiness(|readiness| {
-        readiness.is_supervised = is_supervised;
-        readiness.memory_bytes = memory_bytes;
-    });
+    cluster.with_readiness(|readiness| readiness.is_supervised = is_supervised);
     let root_key_path = config.node.data_dir.join(ROOT_KEY_FILE);
     let view = cluster.view().clone();
     let config = config.clone();
@@ -32,39 +28,4 @@ fn has_known_supervisor() -> bool {
         None => parent == 1 && env_var("INVOCATION_ID").is_some(),
     };
     is_under_systemd || pid == 1 || env_var("SUPERVISOR_ENABLED").is_some()
-}
-
-/// Returns total memory or the cgroup limit, whichever is lower. The systemd service cannot read
-/// /proc/meminfo.
-#[cfg(target_os = "linux")]
-fn memory_bytes() -> Option<u64> {
-    use std::fs::read_to_string;
-    use std::path::Path;
-
-    let system = rustix::system::sysinfo();
-    let cgroups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let cgroup = cgroups
-        .lines()
-        .find_map(|line| line.strip_prefix("0::/"))
-        .unwrap_or_default();
-    let files = Path::new(cgroup)
-        .ancestors()
-        .map(|group| group.join("memory.max"));
-    let limits = files
-        .chain(["memory/memory.limit_in_bytes".into()])
-        .filter_map(|file| {
-            read_to_string(Path::new("/sys/fs/cgroup").join(file))
-                .ok()?
-                .trim()
-                .parse()
-                .ok()
-        });
-    limits
-        .chain(system.totalram.checked_mul(system.mem_unit.into()))
-        .min()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn memory_bytes() -> Option<u64> {
-    None
 }

@@ -3,6 +3,7 @@
 
 use super::api_key_usage::{self, ApiKeyUsage};
 use super::audit::{self, AuditKind, AuditQueue};
+use super::closed_keys::ClosedKeys;
 use super::context::{ActorContext, ActorSettings};
 use super::error::ActorError;
 use super::job::{JobMessage, SessionJob};
@@ -21,11 +22,13 @@ use arc_swap::ArcSwapOption;
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{MintedJwt, PresentedJwt, SigningKeys};
+use curfew_model::command::ClosedKey;
 use curfew_model::command::{DisabledTasks, Event, Patch, PeriodicTask};
 use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
     Timestamp,
 };
+use curfew_platform::clock::BootTime;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
@@ -81,6 +84,7 @@ impl Actors {
             signed_jwts: SignedJwtCounter::new(),
             api_key_usage: ApiKeyUsage::default(),
             audit: AuditQueue::default(),
+            closed_keys: ClosedKeys::default(),
             sweep_generation: AtomicU64::new(0),
             revocation_notify: tokio::sync::Notify::new(),
         });
@@ -340,7 +344,8 @@ impl Actors {
                 Event::SigningKeys | Event::Policy { .. } => slots.invalidate_all(),
                 Event::SigningKeysRewrapped
                 | Event::ApiKeyRevoked(_)
-                | Event::DroppedAtLogout(_) => {}
+                | Event::DroppedAtLogout(_)
+                | Event::KeyClosed(..) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps
                     // that the actors hold. The sweep catches any actor that is just starting.
@@ -360,6 +365,15 @@ impl Actors {
                 }
             }
         }
+    }
+
+    /// Remembers a key that the entry at `index` closed.
+    pub fn on_key_closed(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
+        self.shared.closed_keys.push(index, key, now);
+    }
+
+    pub(crate) fn closed_keys(&self) -> &ClosedKeys {
+        &self.shared.closed_keys
     }
 
     /// Stops all session actors after a snapshot has replaced the state. They restart from the new

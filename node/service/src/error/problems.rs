@@ -5,6 +5,7 @@
 
 use crate::actors::ActorError;
 use crate::error::{Kind, Problem, RejectionCause};
+use crate::scope::ApiScope;
 use curfew_consensus::feed::{AckError, SubscribeError};
 use curfew_consensus::propose::{NotApplied, ProposeError};
 use curfew_consensus::raft::{BarrierError, CatchUpError, InitError, MembershipError, RewrapError};
@@ -434,6 +435,18 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         Rejection::PreviousSecretValid => Problem::new(
             Kind::Conflict,
             "a key cannot gain permissions while its previous secret is valid; change the scopes before the secret, wait for the overlap to end, or set overlap_seconds to 0",
+        ),
+        Rejection::EvictionDenied => {
+            let scope = ApiScope::SessionsRevoke.name();
+            Problem::insufficient_scope(scope).with_detail(format!(
+                "the user has reached this login's sessions_per_user_max, and evicting a session requires the scope {scope}; no changes were made"
+            ))
+        }
+        Rejection::Overloaded(limit @ StateLimit::Memory) => Problem::new(
+            Kind::Overloaded,
+            format!(
+                "the limit {limit} has been reached; no changes were made. Add memory to the nodes, or run `curfew doctor` for other remedies"
+            ),
         ),
         Rejection::Overloaded(limit) => Problem::new(
             Kind::Overloaded,

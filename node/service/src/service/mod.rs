@@ -1,14 +1,11 @@
 //! The node components that the service depends on.
 
-pub(crate) mod closed_sessions;
-
 use super::provider_keys::ProviderKeys;
 use crate::actors::Actors;
 use crate::error::{Kind, Problem, problems};
 use crate::outbound::OutboundClient;
 use crate::rejections::RejectionCounts;
 use arc_swap::ArcSwapOption;
-use closed_sessions::ClosedSessions;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
@@ -40,7 +37,8 @@ pub struct Service {
     pub logged_lifetime_caps: Mutex<BTreeSet<(String, &'static str)>>,
     pub rejections: RejectionCounts,
     pub key_locks: KeyLocks,
-    pub closed_sessions: ClosedSessions,
+    /// When a client of this node last saved or deleted a login that it had read.
+    pub login_closed_at: Mutex<Option<BootTime>>,
     pub outbound: OutboundClient,
     pub provider_keys: ProviderKeys,
     pub provider_limits: ProviderLimits,

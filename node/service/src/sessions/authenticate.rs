@@ -114,7 +114,7 @@ impl ServiceCall<'_> {
         self,
         access: Access,
         level: ReadConsistency,
-        credential: &str,
+        credential: &SessionCredential,
     ) -> Result<(ValidatedSession, VerifiedCredential), Problem> {
         self.caller.require_scope(ApiScope::SessionsRead)?;
         let found = validate_unexpired(self, access, level, credential).await?;

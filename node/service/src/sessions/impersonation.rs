@@ -5,7 +5,7 @@ use crate::audit::redact_credential;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
-use crate::credential::{ensure_active, validate_unexpired};
+use crate::credential::{SessionCredential, ensure_active, validate_unexpired};
 use crate::error::{Kind, Problem};
 use crate::lookup;
 use curfew_model::domain::{Actor, Session};
@@ -88,10 +88,13 @@ impl ServiceCall<'_> {
         let id = match reference {
             ActorSession::Id(id) => lookup::parse_session_id(id)?,
             ActorSession::Credential(text) => {
-                return Ok(validate_unexpired(self, Access::Sessions, level, text)
-                    .await?
-                    .0
-                    .session);
+                let credential = SessionCredential::parse(text)?;
+                return Ok(
+                    validate_unexpired(self, Access::Sessions, level, &credential)
+                        .await?
+                        .0
+                        .session,
+                );
             }
         };
         let active = level.run_query(self, |state, now| {

@@ -80,9 +80,38 @@ impl ServiceCall<'_> {
         }
         self.authorize_revocation(target)?;
         self.ensure_within_deadline()?;
-        match self.plan_revocation(target).await? {
-            RevokePlan::Entry(selector) => self.revoke(selector, reason).await,
-            RevokePlan::Search(search) => search.revoke(self, reason).await,
+        let result = match self.plan_revocation(target).await {
+            Ok(RevokePlan::Entry(selector)) => self.revoke(selector, reason).await,
+            Ok(RevokePlan::Search(search)) => search.revoke(self, reason).await,
+            Err(problem) => Err(problem),
+        };
+        let may_have_revoked = match &result {
+            Ok(write) => write.count > Some(0),
+            Err(problem) => problem.kind() == Kind::OutcomeUnknown,
+        };
+        if !may_have_revoked {
+            self.omit_from_audit_if_unknown(target);
+        }
+        result
+    }
+
+    /// Keeps a call that has changed nothing out of the audit log if its credential is unknown.
+    /// Anyone can cause such calls by sending a cookie, and they would push out real revocations.
+    pub fn omit_from_audit_if_unknown(self, target: &RevokeTarget) {
+        let state = self.state();
+        let is_known = match target {
+            RevokeTarget::Token(hash) => state.session_to_revoke(hash).is_some(),
+            RevokeTarget::Jwt(jwt) => {
+                unverified_session_id(jwt).is_some_and(|id| state.session(&id).is_some())
+            }
+            RevokeTarget::Id(_)
+            | RevokeTarget::Version(..)
+            | RevokeTarget::User(..)
+            | RevokeTarget::IssuedBefore(_)
+            | RevokeTarget::Application(_) => true,
+        };
+        if !is_known {
+            self.audit.discard();
         }
     }
 
@@ -117,6 +146,7 @@ impl ServiceCall<'_> {
     pub async fn revoke_credential(self, text: &str) -> Result<Option<AppliedWrite>, Problem> {
         self.caller.require_scope(ApiScope::SessionsRevoke)?;
         let Some(found) = self.find_session_by_credential(text).await? else {
+            self.audit.discard();
             return Ok(None);
         };
         self.audit.begin(AuditKind::Revocation, self.caller);

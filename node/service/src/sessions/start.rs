@@ -15,10 +15,11 @@ use crate::service::Service;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{MintParams, MintedJwt, hash_session_secret};
 use curfew_model::codec::{
-    APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL, LOGIN_LIMIT_LEVEL, ROTATION_LEVEL,
+    APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL, LOGIN_LIMIT_LEVEL, LOGIN_PERMISSIONS_LEVEL,
+    ROTATION_LEVEL,
 };
 use curfew_model::command::{
-    Command, ImpersonationRequest, Outcome, PreviousLogin, Rejection, Start,
+    Command, ImpersonationRequest, LoginRestrictions, Outcome, PreviousLogin, Rejection, Start,
 };
 use curfew_model::domain::{Blob, Factor, Policy, Session, SessionStatus, Timestamp, TokenHash};
 use curfew_platform::random;
@@ -92,12 +93,13 @@ impl ServiceCall<'_> {
             self.require_format_level(INHERITED_DATA_LEVEL, "inherit_data")
                 .await?;
         }
-        if let Some(token) = &request.replaced_token {
+        let replaced = request.replaced_token.map(RevokeTarget::Token);
+        if let Some(target) = &replaced {
             self.ensure_can_replace()?;
-            let target = RevokeTarget::Token(*token).describe(&self.state());
             self.audit.begin(AuditKind::Revocation, self.caller);
+            let description = target.describe(&self.state());
             self.audit
-                .set_target(Some(target), Some("replaced by a login"));
+                .set_target(Some(description), Some("replaced by a login"));
         }
         request.audience = self.resolve_audience(request.audience)?;
         let actor = match actor.zip(request.user_id.as_deref()) {
@@ -108,6 +110,12 @@ impl ServiceCall<'_> {
             Some(id_token) => Some(self.build_provider_link(id_token).await?),
             None => None,
         };
+        let restrictions = match request.sessions_per_user_max {
+            Some(_) if self.state().has_level(LOGIN_PERMISSIONS_LEVEL) => {
+                self.caller.login_restrictions()
+            }
+            _ => LoginRestrictions::default(),
+        };
         let generated_token = request.custom_token.is_none().then(random::token_bytes);
         let start = Start {
             actor: actor.as_ref().map(|actor| ImpersonationRequest {
@@ -115,6 +123,7 @@ impl ServiceCall<'_> {
                 reason: actor.reason.clone(),
             }),
             link,
+            restrictions,
             ..build_start_command(request, generated_token, context, self.caller)
         };
         let draft = Session {
@@ -126,6 +135,9 @@ impl ServiceCall<'_> {
         let applied = self
             .propose(Command::Start(start), generated_token.as_ref())
             .await?;
+        if let Some(target) = replaced.filter(|_| draft.actor.is_none()) {
+            self.omit_from_audit_if_unknown(&target);
+        }
         match applied.outcome {
             Outcome::Rejected(Rejection::AboveCap(cap_ms)) => {
                 return Err(policy_cap_error("a lifetime in seconds", cap_ms).mark_final());
@@ -284,6 +296,7 @@ fn build_start_command(
         actor: None,
         rotation: request.rotation,
         sessions_per_user_max: request.sessions_per_user_max,
+        restrictions: LoginRestrictions::default(),
     }
 }
 

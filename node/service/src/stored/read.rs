@@ -3,9 +3,9 @@
 use super::handle::fields_changed_error;
 use super::handle::{StoredSessions, hash_key, locked_key};
 use super::transaction_draft::StoredValue;
+use crate::actors::closed_keys::{Found, Read};
 use crate::error::Problem;
 use crate::scope::ApiScope;
-use crate::service::closed_sessions::Read;
 use curfew_model::command::{ApplicationRead, Command};
 use curfew_model::domain::TokenHash;
 
@@ -65,11 +65,12 @@ impl StoredSessions<'_> {
         };
         if let Some(reads) = self.recent_reads.filter(|_| locked_key(key).is_none()) {
             let index = session.as_ref().map_or(next_index, |session| session.rev);
-            let user = session
-                .as_ref()
-                .and_then(|session| session.user_id.as_deref());
-            let user = user.map(|user_id| self.hash_user(user_id));
-            reads.borrow_mut().record(token, Read { index, at, user });
+            let found = match &session {
+                None => Found::Nothing,
+                Some(session) if session.user_id.is_none() => Found::Anonymous,
+                Some(_) => Found::Login,
+            };
+            reads.borrow_mut().record(token, Read { index, at, found });
         }
         match session {
             Some(session) => self.touch(&session).await,

@@ -1,7 +1,7 @@
 //! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
 //! from a request that read the session before it was revoked.
 
-use crate::service::closed_sessions::Read;
+use crate::actors::closed_keys::Read;
 use curfew_model::domain::TokenHash;
 use std::collections::VecDeque;
 
@@ -35,6 +35,7 @@ impl RecentReads {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::closed_keys::Found;
     use curfew_platform::clock::BootTime;
 
     #[test]
@@ -44,7 +45,7 @@ mod tests {
         let read = |index| Read {
             index,
             at: BootTime::default(),
-            user: None,
+            found: Found::Nothing,
         };
         for n in 0..20 {
             reads.record(key(n), read(u64::from(n) + 1));

@@ -35,8 +35,9 @@ impl StoredSessions<'_> {
         }
         let read = tokens.first().and_then(|token| self.last_read(token));
         let mut removed = self.remove_sessions(&tokens).await?;
-        if let Some(read) = read {
-            self.record_close(read);
+        self.record_close(read);
+        if removed == 0 {
+            self.announce_empty_deletion(read).await;
         }
         if removed < tokens.len() as u64 {
             // After catching up, this node may classify some of these as non-session keys.

@@ -224,7 +224,7 @@ impl StoredSessions<'_> {
                 && watched.is_empty()
                 && writes.iter().all(|write| self.can_skip(write));
             let is_committed = match self
-                .write_transaction(Transaction { read_set, writes })
+                .write_transaction(Transaction { read_set, writes }, &mut starts)
                 .await
             {
                 Err(problem) if may_skip && problem.kind() == Kind::DiskFull => {
@@ -305,6 +305,7 @@ impl StoredSessions<'_> {
         if let Some(renamed) = &pending.renamed_from {
             put.condition = PutCondition::Moved;
             put.metadata.continues = renamed.continues;
+            put.metadata.is_age_uncertain = false;
             if put.metadata.is_unreadable {
                 put.user_id.clone_from(&renamed.user_id);
             }
@@ -345,15 +346,29 @@ impl StoredSessions<'_> {
             .collect()
     }
 
-    async fn write_transaction(self, transaction: Transaction) -> Result<bool, Problem> {
+    /// If the entry hits a limit, this still applies the logouts among the `later` writes.
+    async fn write_transaction(
+        self,
+        transaction: Transaction,
+        later: impl Iterator<Item = StoredWrite>,
+    ) -> Result<bool, Problem> {
+        let mut logouts = self.select_logouts(&transaction.writes);
         let total = transaction.writes.len() as u64;
         match self.write(Command::Transaction(transaction)).await {
             Ok(applied) if applied == total => Ok(true),
-            Ok(_) => Err(partial_write_error(
-                PARTIAL_WRITE_MESSAGE,
-                &Problem::invalid_field("a cluster limit has been reached"),
-            )),
+            Ok(_) => {
+                let cause = Problem::invalid_field("a cluster limit has been reached");
+                let problem = partial_write_error(PARTIAL_WRITE_MESSAGE, &cause);
+                Err(self.finish_logouts(later, problem).await)
+            }
             Err(problem) if problem.kind() == Kind::VersionMismatch => Ok(false),
+            Err(problem) if problem.is_storage_full() => {
+                // `apply` has tried the entry's own logouts, unless a full disk kept it out of the log.
+                logouts.retain(|_| problem.kind() == Kind::DiskFull);
+                Err(self
+                    .finish_logouts(logouts.into_iter().chain(later), problem)
+                    .await)
+            }
             Err(problem) => Err(map_key_conflict(problem)),
         }
     }
@@ -364,14 +379,40 @@ impl StoredSessions<'_> {
         writes: impl IntoIterator<Item = StoredWrite>,
     ) -> Result<(), Problem> {
         let clock = &self.call.service.clock;
-        for write in writes {
+        let mut writes = writes.into_iter();
+        while let Some(write) = writes.next() {
             let started = clock.boot();
-            self.write(write.into())
-                .await
-                .map_err(|problem| partial_write_error(PARTIAL_WRITE_MESSAGE, &problem))?;
+            if let Err(problem) = self.write(write.into()).await {
+                let problem = partial_write_error(PARTIAL_WRITE_MESSAGE, &problem);
+                return Err(self.finish_logouts(writes, problem).await);
+            }
             self.call.arrival.record_progress(started, clock.boot());
         }
         Ok(())
+    }
+
+    fn select_logouts(self, writes: &[StoredWrite]) -> Vec<StoredWrite> {
+        let now = self.call.now();
+        let state = self.call.state();
+        let logouts = writes.iter().filter(|write| state.is_logout(write, now));
+        logouts.cloned().collect()
+    }
+
+    /// Applies the logouts among the writes that follow a failed one, because no limit may prevent
+    /// a logout (G11). Returns the error to report.
+    async fn finish_logouts(
+        self,
+        writes: impl Iterator<Item = StoredWrite>,
+        mut problem: Problem,
+    ) -> Problem {
+        for logout in self.select_logouts(&writes.collect::<Vec<_>>()) {
+            match self.write(logout.into()).await {
+                Err(error) if error.kind() != Kind::OutcomeUnknown => {}
+                _ if problem.kind() == Kind::OutcomeUnknown => {}
+                _ => problem = partial_write_error(PARTIAL_WRITE_MESSAGE, &problem),
+            }
+        }
+        problem
     }
 }
 

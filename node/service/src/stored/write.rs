@@ -4,11 +4,14 @@ use super::handle::fields_changed_error;
 use super::handle::{Lifetime, StoredSessions, hash_key, locked_key, wrong_application_error};
 use super::transaction_draft::{ActiveSession, PendingValue};
 use super::value_reader::{ParsedValue, ValueReader};
+use crate::actors::closed_keys::Continuation;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use curfew_model::codec::{APPLICATIONS_LEVEL, FAIR_CAPACITY_LEVEL, QUARANTINE_LEVEL};
+use curfew_model::codec::{
+    APPLICATIONS_LEVEL, CLOSED_KEYS_LEVEL, FAIR_CAPACITY_LEVEL, QUARANTINE_LEVEL,
+};
 use curfew_model::command::{
     Command, ENDED_WITHOUT_SAVING, NonSessionChange, PutCondition, Rejection, RequestedLifetime,
     SetValue, StoreSession, ValueError, WriteMetadata,
@@ -163,9 +166,7 @@ impl StoredSessions<'_> {
         if is_late {
             self.report_late_write(key, last_dropped_save());
         }
-        if let Some(read) = self.last_read(&token).filter(|read| read.user.is_some()) {
-            self.record_close(read);
-        }
+        self.record_close(self.last_read(&token));
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }
 
@@ -279,6 +280,7 @@ impl StoredSessions<'_> {
         Ok(match &*current {
             current if !condition.is_met(current.is_some()) => Some(false),
             Some(current) if is_same(current) => {
+                self.announce_unchanged_save(current, value).await;
                 self.renew(current, lifetime).await?.then_some(true)
             }
             _ => None,
@@ -358,6 +360,12 @@ impl StoredSessions<'_> {
             .or_else(|| self.last_user(&token, inspection.status));
         let has_new_key =
             self.uses_new_key_at_login(&reader) || inspection.writer == Writer::NewKeyAtLogin;
+        let continuation = match (inspection.writer, &user_id) {
+            (Writer::ReadsBeforeWrite, Some(user_id)) => {
+                self.regenerated_login(&token, user_id, value)
+            }
+            _ => Continuation::default(),
+        };
         let metadata = WriteMetadata {
             reindexed_rev: self.reindexed_rev(key, &token),
             has_new_key_at_login: has_new_key,
@@ -371,12 +379,9 @@ impl StoredSessions<'_> {
             is_remembered: inspection.is_remembered
                 && self.call.state().has_level(QUARANTINE_LEVEL),
             is_login_lock: user_id.is_none() && self.is_login_lock(key, value),
-            continues: match (inspection.writer, &user_id) {
-                (Writer::ReadsBeforeWrite, Some(user_id)) => {
-                    self.regenerated_login(&token, user_id)
-                }
-                _ => None,
-            },
+            continues: continuation.login,
+            is_age_uncertain: continuation.is_uncertain
+                && self.call.state().has_level(CLOSED_KEYS_LEVEL),
             ..WriteMetadata::default()
         };
         let supports_metadata = self.call.state().has_level(APPLICATIONS_LEVEL);

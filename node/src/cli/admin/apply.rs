@@ -1,6 +1,7 @@
 //! `curfew apply`.
 
 use super::declaration_file::DeclarationFile;
+use super::policy::confirm_shortening;
 use crate::cli::Console;
 use crate::cli::args::ApplyArgs;
 use crate::cli::client::http::{NodeClient, NodeResponse};
@@ -15,10 +16,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), CliError> {
     let mut file = DeclarationFile::read(&args.file)?;
-    if let Some(fields) = file.body.as_object_mut() {
-        fields.insert("dry_run".to_owned(), args.dry_run.into());
+    if !args.dry_run && !args.yes && console.input.is_interactive() {
+        let preview: DeclarationResult = send(console, args, &mut file, true)?.parse()?;
+        confirm_shortening(console, preview.sessions_shortened)?;
     }
-    let response = send(console, args, &file).map_err(|error| file.locate(error))?;
+    let response = send(console, args, &mut file, args.dry_run)?;
     if args.target.json {
         return console.print(&response.text);
     }
@@ -46,8 +48,12 @@ pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), Cli
 fn send(
     console: &mut Console<'_>,
     args: &ApplyArgs,
-    file: &DeclarationFile,
+    file: &mut DeclarationFile,
+    is_dry_run: bool,
 ) -> Result<NodeResponse, CliError> {
+    if let Some(fields) = file.body.as_object_mut() {
+        fields.insert("dry_run".to_owned(), is_dry_run.into());
+    }
     let deadline = Deadline::after(Duration::from_secs(args.wait));
     // A node that is starting may not have written its CA file or root API key yet.
     let attempt = || {
@@ -64,7 +70,7 @@ fn send(
             response => return response,
         };
         if deadline.has_passed() || error.problem().is_some_and(|problem| problem.status < 500) {
-            return Err(error);
+            return Err(file.locate(error));
         }
         if !args.target.json {
             console.eprint(&format!("waiting: {error}"));

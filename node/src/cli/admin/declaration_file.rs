@@ -82,7 +82,9 @@ impl DeclarationFile {
                 return Ok(self.read_secret(item)?.trim().into());
             }
             // TOML has no null.
-            ["policy", _] if item.as_str() == Some("none") => return Ok(Value::Null),
+            ["policy", _] | ["api_keys", _, "expires_at"] if item.as_str() == Some("none") => {
+                return Ok(Value::Null);
+            }
             ["dry_run"] => return Err("use the --dry-run flag instead".to_owned()),
             _ => {}
         }

@@ -12,6 +12,7 @@ pub(crate) mod policy;
 pub(crate) mod providers;
 mod replace_secret;
 mod save_secrets;
+mod saved_policy;
 pub(crate) mod secret;
 pub(crate) mod signing_keys;
 pub(crate) mod webhooks;

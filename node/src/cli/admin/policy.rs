@@ -1,10 +1,12 @@
 //! `curfew policy get|settings|set|diff`.
 
+use super::saved_policy;
 use crate::cli::Console;
 use crate::cli::args::{PolicyArgs, PolicyChangeArgs, PolicyCommand, parse_duration};
-use crate::cli::client::http::NodeClient;
+use crate::cli::client::http::{NodeClient, NodeResponse};
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
+use crate::cli::terminal::prompt;
 use crate::cli::terminal::render::{self, escape_text, format_value};
 use curfew_http::types::{PolicyResponse, SettingList, SettingView};
 use curfew_service::json::parse_value;
@@ -25,8 +27,18 @@ pub(crate) fn run(console: &mut Console<'_>, args: PolicyArgs) -> Result<(), Cli
     match args.command {
         PolicyCommand::Get => get(console, &client, json),
         PolicyCommand::Settings => list_settings(console, &client, json),
-        PolicyCommand::Set { change, if_version } => {
-            set(console, &client, json, &change, if_version)
+        PolicyCommand::Set {
+            change,
+            if_version,
+            yes,
+        } => {
+            let body = build_body(console, &client, &change)?;
+            if !yes && console.input.is_interactive() {
+                let preview: PolicyResponse =
+                    dry_run(&client, body.clone(), if_version)?.parse()?;
+                confirm_shortening(console, preview.sessions_shortened)?;
+            }
+            set(console, &client, json, &body, if_version)
         }
         PolicyCommand::Diff { change } => diff(console, &client, json, &change),
     }
@@ -91,14 +103,15 @@ fn set(
     console: &mut Console<'_>,
     client: &NodeClient,
     json: bool,
-    change: &PolicyChangeArgs,
+    body: &Map<String, Value>,
     if_version: Option<u64>,
 ) -> Result<(), CliError> {
-    let response = client.put(PATH, &build_body(console, change)?, if_version)?;
+    let response = client.put(PATH, body, if_version)?;
+    let view = response.parse()?;
     if json {
+        show_warnings(console, &view);
         return console.print(&response.text);
     }
-    let view = response.parse()?;
     show_changes(console, &view)?;
     let version = view.version;
     let position = format_value(&view.position);
@@ -115,11 +128,8 @@ fn diff(
     json: bool,
     change: &PolicyChangeArgs,
 ) -> Result<(), CliError> {
-    let mut body = build_body(console, change)?;
-    body.insert("dry_run".to_owned(), json!(true));
-    let response = client
-        .put(PATH, &body, None)
-        .map_err(CliError::into_diff_error)?;
+    let body = build_body(console, client, change).map_err(CliError::into_diff_error)?;
+    let response = dry_run(client, body, None).map_err(CliError::into_diff_error)?;
     let view: PolicyResponse = response.parse().map_err(CliError::into_diff_error)?;
     if json {
         console.print(&response.text)?;
@@ -130,6 +140,33 @@ fn diff(
         Err(CliError::DifferencesFound)
     } else {
         Ok(())
+    }
+}
+
+fn dry_run(
+    client: &NodeClient,
+    mut body: Map<String, Value>,
+    if_version: Option<u64>,
+) -> Result<NodeResponse, CliError> {
+    body.insert("dry_run".to_owned(), json!(true));
+    client.put(PATH, &body, if_version)
+}
+
+/// Asks before a change that would shorten this many sessions.
+pub(super) fn confirm_shortening(
+    console: &mut Console<'_>,
+    count: Option<u64>,
+) -> Result<(), CliError> {
+    let Some(count) = count else { return Ok(()) };
+    let message = format!(
+        "Existing sessions that the new maximum age will shorten: {count}\nChanging the policy back won't restore their lifetimes."
+    );
+    prompt::confirm(console, &message)
+}
+
+fn show_warnings(console: &mut Console<'_>, response: &PolicyResponse) {
+    for warning in &response.warnings {
+        console.eprint(&escape_text(&format!("warning: {warning}")));
     }
 }
 
@@ -146,7 +183,9 @@ fn show_changes(console: &mut Console<'_>, response: &PolicyResponse) -> Result<
             ("is", |change| format_setting(&change.from)),
             ("wanted", |change| format_setting(&change.to)),
         ],
-    ))
+    ))?;
+    show_warnings(console, response);
+    Ok(())
 }
 
 /// Formats a setting the way `set` accepts it.
@@ -160,6 +199,7 @@ fn format_setting(value: &Value) -> String {
 /// Builds the request body. Settings from the command line override those from the file.
 fn build_body(
     console: &mut Console<'_>,
+    client: &NodeClient,
     change: &PolicyChangeArgs,
 ) -> Result<Map<String, Value>, CliError> {
     let mut body = change
@@ -170,6 +210,10 @@ fn build_body(
         .unwrap_or_default();
     if let Some(preset) = &change.preset {
         body.insert("preset".to_owned(), json!(preset));
+    }
+    if saved_policy::is_from_earlier_release(&body) {
+        let current: PolicyResponse = client.get(PATH)?.parse()?;
+        saved_policy::add_later_settings(&mut body, &current.policy);
     }
     let mut seen_names = BTreeSet::new();
     for pair in &change.settings {

@@ -10,6 +10,9 @@ pub(crate) struct ApplyArgs {
     /// Show the changes without making them
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Don't ask for confirmation before the policy shortens existing sessions
+    #[arg(long)]
+    pub(crate) yes: bool,
     /// Keep trying for this long while the cluster is starting, unavailable, or being upgraded
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = super::common::seconds(0..=86_400))]
     pub(crate) wait: u64,

@@ -20,13 +20,17 @@ pub(crate) enum PolicyCommand {
     Settings,
     /// Change one or more policy settings
     ///
-    /// Settings that you don't specify keep their current values.
+    /// Settings that you don't specify keep their current values. In a terminal, the command asks
+    /// before it irreversibly shortens existing sessions.
     Set {
         #[command(flatten)]
         change: PolicyChangeArgs,
         /// Apply the change only if the policy is still at this version
         #[arg(long, value_name = "N")]
         if_version: Option<u64>,
+        /// Don't ask for confirmation
+        #[arg(long)]
+        yes: bool,
     },
     /// Preview the changes that `set` would make
     ///

@@ -264,16 +264,15 @@ impl State {
         recovery: CompromiseRecovery,
         max: usize,
     ) -> (CompromiseRecovery, usize) {
-        let rows: Vec<Arc<IdempotentWrite>> = self
+        let rows: Vec<IdempotentWrite> = self
             .tables
             .idempotent_writes
             .range(recovery.purge_from..recovery.index)
             .take(max)
-            .cloned()
             .collect();
         for row in rows.iter().filter(|row| row.sealed.is_some()) {
             self.tables.idempotent_writes.put(
-                IdempotentWrite {
+                &IdempotentWrite {
                     sealed: None,
                     ..IdempotentWrite::clone(row)
                 },

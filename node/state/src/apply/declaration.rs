@@ -19,6 +19,7 @@ impl State {
             last_applied: self.last_applied,
             ..Self::default()
         };
+        draft.ledger.memory_bytes = self.memory_bytes();
         draft.tables.cluster = self.tables.cluster.clone();
         draft.tables.root_key = self.tables.root_key.clone();
         draft.tables.api_keys = self.tables.api_keys.clone();

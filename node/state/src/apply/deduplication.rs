@@ -14,7 +14,6 @@ use curfew_model::command::{
     ReplayedWrite, Request,
 };
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
-use std::sync::Arc;
 
 /// A command's ID and its creation time on the proposer's clock.
 #[derive(Clone, Copy)]
@@ -162,10 +161,7 @@ impl State {
         idempotency: Idempotency,
         command: Command,
     ) -> (LogIndex, Outcome) {
-        if let Some(original) = self
-            .find_idempotent_write(&idempotency.scope, entry.at)
-            .cloned()
-        {
+        if let Some(original) = self.find_idempotent_write(&idempotency.scope, entry.at) {
             if original.command_id == meta.id {
                 // This retry came from the proposing node rather than the client, so don't mark it
                 // as a replay.
@@ -173,12 +169,12 @@ impl State {
             }
             return self.replay_write(entry, &original, &idempotency);
         }
-        let has_room = self.ensure_idempotency_capacity(entry, &idempotency, &command);
-        if !(has_room || self.may_skip_idempotency_record(entry, &command)) {
-            return (
-                entry.index,
-                Outcome::Rejected(Rejection::TooManyIdempotentWrites),
-            );
+        let room = self.ensure_idempotency_capacity(entry, &idempotency, &command);
+        let has_room = room.is_ok();
+        if let Err(rejection) = room
+            && !self.may_skip_idempotency_record(entry, &command)
+        {
+            return (entry.index, Outcome::Rejected(rejection));
         }
         let (index, outcome) = self.dispatch(entry, meta, command);
         // If an earlier entry applied the command, it also stored the result.
@@ -241,8 +237,9 @@ impl State {
         self.indexes
             .usage
             .count_idempotency_records(&application, 1);
-        let previous = self.indexes.by_scope.insert(scope, entry.index);
-        assert_eq!(previous, None, "an idempotent write is recorded twice (G7)");
+        let is_new = self.idempotent_write(&scope).is_none();
+        assert!(is_new, "an idempotent write is recorded twice (G7)");
+        self.indexes.by_scope.insert(&scope, entry.index);
         let row = IdempotentWrite {
             index: entry.index,
             applied_at: entry.at,
@@ -253,26 +250,39 @@ impl State {
             sealed,
             application: application.into(),
         };
-        self.tables.idempotent_writes.put(row, &mut self.ledger);
+        self.tables.idempotent_writes.put(&row, &mut self.ledger);
     }
 
-    /// Frees space to record an idempotent write, and returns whether there is enough. Deletes any
-    /// expired record with the same idempotency key.
+    /// Frees space to record an idempotent write, or fails if there isn't enough. Deletes any expired
+    /// record with the same idempotency key.
     fn ensure_idempotency_capacity(
         &mut self,
         entry: Entry,
         idempotency: &Idempotency,
         command: &Command,
-    ) -> bool {
-        if let Some(index) = self.indexes.by_scope.get(&idempotency.scope).copied() {
-            self.remove_idempotent_write(index);
+    ) -> Result<(), Rejection> {
+        if let Some(expired) = self.idempotent_write(&idempotency.scope) {
+            self.remove_idempotent_write(expired.index);
         }
-        if !self.has_level(FAIR_CAPACITY_LEVEL) {
-            return self.ensure_idempotency_capacity_legacy(entry);
+        // An operator's remedy is rare and needs its record, so it gets one without memory too.
+        let is_remedy = || {
+            self.may_use_reserve(command, entry.at)
+                && !self.may_skip_idempotency_record(entry, command)
+        };
+        if !self.has_memory_for_idempotency_record() && !is_remedy() {
+            return Err(Rejection::Overloaded(StateLimit::Memory));
         }
-        let reserve = self.limit(Resource::IdempotencyRecords) * IDEMPOTENCY_RESERVE_PERCENT / 100;
-        let has_room = |reserve| self.has_idempotency_capacity(&idempotency.application, reserve);
-        has_room(0) || has_room(reserve) && self.may_use_reserve(command, entry.at)
+        let has_room = if self.has_level(FAIR_CAPACITY_LEVEL) {
+            let reserve =
+                self.limit(Resource::IdempotencyRecords) * IDEMPOTENCY_RESERVE_PERCENT / 100;
+            let fits = |reserve| self.has_idempotency_capacity(&idempotency.application, reserve);
+            fits(0) || fits(reserve) && self.may_use_reserve(command, entry.at)
+        } else {
+            self.ensure_idempotency_capacity_legacy(entry)
+        };
+        has_room
+            .then_some(())
+            .ok_or(Rejection::TooManyIdempotentWrites)
     }
 
     fn ensure_idempotency_capacity_legacy(&mut self, entry: Entry) -> bool {
@@ -281,9 +291,7 @@ impl State {
                 break;
             }
             let oldest = self
-                .tables
-                .idempotent_writes
-                .first()
+                .oldest_idempotent_write()
                 .filter(|row| row.is_older_than(IDEMPOTENCY_RETENTION_MIN_MS, entry.at))
                 .map(|row| row.index);
             if let Some(index) = oldest {
@@ -316,12 +324,7 @@ impl State {
             self.indexes
                 .usage
                 .count_idempotency_records(&row.application, -1);
-            let indexed = self.indexes.by_scope.remove(&row.scope);
-            assert_eq!(
-                indexed,
-                Some(row.index),
-                "idempotent write missing from the index"
-            );
+            self.indexes.by_scope.remove(&row.scope, row.index);
             if let (Some(_), StoredOutcome::Session(rev)) = (&row.sealed, row.outcome) {
                 self.record_pruned_token(rev);
             }
@@ -357,7 +360,7 @@ impl State {
         now: Timestamp,
     ) -> Option<IdempotencyMatch> {
         self.find_idempotent_write(&idempotency.scope, now)
-            .map(|row| self.match_idempotent_write(row, idempotency))
+            .map(|row| self.match_idempotent_write(&row, idempotency))
     }
 
     #[must_use]
@@ -369,12 +372,22 @@ impl State {
         &self,
         scope: &[u8; 32],
         now: Timestamp,
-    ) -> Option<&Arc<IdempotentWrite>> {
-        let row = self
-            .tables
-            .idempotent_writes
-            .get(*self.indexes.by_scope.get(scope)?)?;
-        (!row.is_older_than(self.idempotency_retention_ms(), now)).then_some(row)
+    ) -> Option<IdempotentWrite> {
+        self.idempotent_write(scope)
+            .filter(|row| !row.is_older_than(self.idempotency_retention_ms(), now))
+    }
+
+    /// Returns the record with this idempotency key, even if it has expired.
+    fn idempotent_write(&self, scope: &[u8; 32]) -> Option<IdempotentWrite> {
+        let candidates = self.indexes.by_scope.candidates(scope);
+        candidates
+            .filter_map(|index| self.tables.idempotent_writes.get(index))
+            .find(|row| row.scope == *scope)
+    }
+
+    fn oldest_idempotent_write(&self) -> Option<IdempotentWrite> {
+        let writes = &self.tables.idempotent_writes;
+        writes.get(writes.first_key()?)
     }
 
     pub(super) fn match_idempotent_write(
@@ -409,15 +422,13 @@ impl State {
         // Pruning starts well below the limit, so a table near its limit holds only needed records.
         let threshold =
             (self.limit(Resource::IdempotencyRecords) / 4 * 3).min(IDEMPOTENT_WRITES_MAX as u64);
-        let is_large = self.idempotent_write_count() > threshold;
+        let is_large = self.idempotent_write_count() > threshold || self.is_memory_above(75);
         let retention_ms = if is_large && self.has_level(FAIR_CAPACITY_LEVEL) {
             IDEMPOTENCY_RETENTION_MIN_MS
         } else {
             self.idempotency_retention_ms()
         };
-        self.tables
-            .idempotent_writes
-            .first()
+        self.oldest_idempotent_write()
             .filter(|row| row.is_older_than(retention_ms, now) || row.applied_at > now)
             .map(|row| row.index)
     }

@@ -251,6 +251,8 @@ impl State {
                 self.apply_once(entry, meta, |state| Ok(state.append_audit(records)))
             }
             Command::BoundSessionBytes(average) => with_index(self.limit_session_bytes(average)),
+            Command::SetMemory(bytes) => with_index(self.set_voter_memory(bytes)),
+            Command::NoteClosedKey(key) => with_index(self.announce_closed_key(key)),
             Command::ShareAuditLog => with_index(self.enable_fair_audit_pruning()),
             Command::BeginTimeline(id) => with_index(self.begin_timeline(id)),
             Command::ConfirmArchive => with_index(self.confirm_archive()),

@@ -63,13 +63,13 @@ impl State {
     }
 
     fn reseal_response_secret(&mut self, value: ResealedValue) -> Option<()> {
-        let row = self.tables.idempotent_writes.get(value.slot)?.clone();
+        let row = self.tables.idempotent_writes.get(value.slot)?;
         matches_old_nonce(row.sealed.as_ref(), &value).then_some(())?;
         let row = IdempotentWrite {
             sealed: Some(value.sealed),
-            ..IdempotentWrite::clone(&row)
+            ..row
         };
-        self.tables.idempotent_writes.put(row, &mut self.ledger);
+        self.tables.idempotent_writes.put(&row, &mut self.ledger);
         Some(())
     }
 }

@@ -24,48 +24,73 @@ pub struct Consumer {
     pub has_reached_share: bool,
 }
 
-impl State {
-    /// Returns the use of each limit.
+/// Operators are warned when this much of a limit is in use.
+pub const CAPACITY_WARNING_PERCENT: u64 = 80;
+
+impl Capacity {
     #[must_use]
-    pub fn capacity(&self, now: Timestamp) -> [Capacity; Resource::ALL.len()] {
+    pub fn percent(&self) -> u64 {
+        self.used.saturating_mul(100) / self.max.max(1)
+    }
+}
+
+impl State {
+    /// Returns the use of each limit. Memory is omitted until the leader has recorded it.
+    #[must_use]
+    pub fn capacity(&self, now: Timestamp) -> Vec<Capacity> {
+        let protected = self.count_protected_tombstones(now);
+        Resource::ALL
+            .into_iter()
+            .filter(|resource| *resource != Resource::Memory || self.is_limited(*resource))
+            .map(|resource| self.measure(resource, protected))
+            .collect()
+    }
+
+    /// Returns the use of memory, or `None` if it is too low to matter even with everything that a
+    /// login can evict. That is usually so, and much cheaper to find out.
+    #[must_use]
+    pub fn memory_capacity_if_low(&self, now: Timestamp) -> Option<Capacity> {
+        self.is_memory_above(CAPACITY_WARNING_PERCENT / 2)
+            .then(|| self.measure(Resource::Memory, self.count_protected_tombstones(now)))
+    }
+
+    fn measure(&self, resource: Resource, protected_tombstones: u64) -> Capacity {
         let usage = &self.indexes.usage;
         let tombstones = u128::from(usage.total(Resource::Sessions).ended.max(1));
-        let protected = u128::from(self.count_protected_tombstones(now));
         // Only the total number of protected tombstones is known, so assume that they are typical.
         let used_by = |amount: Amount| {
-            amount.live + (u128::from(amount.ended) * protected / tombstones) as u64
+            amount.live
+                + (u128::from(amount.ended) * u128::from(protected_tombstones) / tombstones) as u64
         };
-        Resource::ALL.map(|resource| {
-            let used = used_by(usage.total(resource));
-            let max = self.limit(resource);
-            let largest = if resource == Resource::Revocations {
-                find_largest(self.applications().map(|application| {
-                    (
-                        application.name.as_str(),
-                        usage.revocations_of(application.users),
-                    )
-                }))
-            } else {
-                find_largest(
-                    usage
-                        .applications(resource)
-                        .map(|(name, amount)| (name, used_by(amount))),
+        let used = used_by(self.total_use(resource));
+        let max = self.limit(resource);
+        let largest = if resource == Resource::Revocations {
+            find_largest(self.applications().map(|application| {
+                (
+                    application.name.as_str(),
+                    usage.revocations_of(application.users),
                 )
-            };
-            // Writes have different sizes, so an application stops slightly short of its share.
-            let free = max.saturating_sub(used + max.div_ceil(100));
-            let largest_consumer = largest.map(|(name, own)| Consumer {
-                application: name.to_owned(),
-                used: own,
-                has_reached_share: self.exceeds_share(name, Share::Normal, own, free),
-            });
-            Capacity {
-                resource,
-                used,
-                max,
-                largest_consumer,
-            }
-        })
+            }))
+        } else {
+            find_largest(
+                usage
+                    .applications(resource)
+                    .map(|(name, amount)| (name, used_by(amount))),
+            )
+        };
+        // Writes have different sizes, so an application stops slightly short of its share.
+        let free = max.saturating_sub(used + max.div_ceil(100));
+        let largest_consumer = largest.map(|(name, own)| Consumer {
+            application: name.to_owned(),
+            used: own,
+            has_reached_share: self.exceeds_share(name, Share::Normal, own, free),
+        });
+        Capacity {
+            resource,
+            used,
+            max,
+            largest_consumer,
+        }
     }
 }
 

@@ -33,7 +33,9 @@ impl State {
         self.indexes.usage.login_locks(application) < LOCKS_RESERVED
     }
 
-    pub(crate) fn is_logout(&self, write: &StoredWrite, now: Timestamp) -> bool {
+    /// Whether the write ends a session, or may end a login whose user is unknown.
+    #[must_use]
+    pub fn is_logout(&self, write: &StoredWrite, now: Timestamp) -> bool {
         match write {
             StoredWrite::NonSession(_) => false,
             StoredWrite::Store(put) if self.ends_login(put, now) => true,

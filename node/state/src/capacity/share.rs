@@ -53,22 +53,21 @@ impl State {
         resource: Resource,
         added: u64,
     ) -> Result<(), Rejection> {
-        if added == 0 || resource == Resource::SessionBytes && self.session_byte_limit().is_none() {
+        if added == 0 || !self.is_limited(resource) {
             return Ok(());
         }
         for _ in 0..TOMBSTONE_EVICTIONS_MAX {
-            let total = self.indexes.usage.total(resource);
+            let total = self.total_use(resource);
             let own = self.indexes.usage.held_by(application, resource).retained();
             let free = self.limit(resource).checked_sub(total.retained() + added);
             if !self.exceeds_share(application, Share::Normal, own, free.unwrap_or(0)) {
                 break;
             }
             let tombstone = self.tombstone_older_than(TOMBSTONE_RETENTION_MIN_MS, entry.at);
-            let limit = || StateLimit::from(resource.limit_name().to_owned());
             match tombstone.filter(|_| total.ended > 0) {
                 Some(rev) => self.remove_tombstone(rev),
-                None if free.is_none() => return Err(Rejection::Overloaded(limit())),
-                None => return Err(Rejection::ShareExceeded(limit())),
+                None if free.is_none() => return Err(Rejection::Overloaded(resource.into())),
+                None => return Err(Rejection::ShareExceeded(resource.into())),
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 //! all nodes agree on them.
 
 use super::Resource;
+use super::memory::{IDEMPOTENCY_RECORD_BYTES, PACKED_ROW_OVERHEAD_BYTES, SESSION_OVERHEAD_BYTES};
 use crate::collections::eviction_order::{AnonymousSessions, EvictionRank};
 use curfew_model::domain::{LogIndex, RevocationEntry, Session, UserGroup};
 use std::cmp::Reverse;
@@ -12,15 +13,19 @@ use std::collections::BTreeMap;
 pub(crate) struct Amount {
     /// Never freed to make room for a write.
     pub(crate) live: u64,
-    /// Used by anonymous sessions, which a write can evict.
-    pub(crate) evictable: u64,
+    /// Used by unmodified and by modified anonymous sessions, which a write can evict.
+    anonymous: [u64; 2],
     /// Used by tombstones, which a write can delete once they are old enough.
     pub(crate) ended: u64,
 }
 
 impl Amount {
     pub(crate) fn all(self) -> u64 {
-        self.retained() + self.evictable
+        self.retained() + self.evictable()
+    }
+
+    pub(crate) fn evictable(self) -> u64 {
+        self.anonymous.iter().sum()
     }
 
     pub(crate) fn retained(self) -> u64 {
@@ -30,8 +35,8 @@ impl Amount {
     fn part_for(&mut self, session: &Session) -> &mut u64 {
         if session.ended.is_some() {
             &mut self.ended
-        } else if eviction_rank(session).is_some() {
-            &mut self.evictable
+        } else if let Some(rank) = eviction_rank(session) {
+            &mut self.anonymous[usize::from(rank.is_modified)]
         } else {
             &mut self.live
         }
@@ -77,14 +82,34 @@ impl Usage {
             .unwrap_or(0)
     }
 
-    /// Lists the sessions that can be evicted, starting with the application whose anonymous
-    /// sessions use the most of `resource`.
+    /// Lists the sessions that can be evicted: all unmodified ones, and then the modified ones. Each
+    /// class starts with the application whose sessions in that class use the most of `resource`.
     pub(crate) fn eviction_order(&self, resource: Resource) -> impl Iterator<Item = LogIndex> {
+        [false, true].into_iter().flat_map(move |is_modified| {
+            self.largest_first(resource, move |amount| {
+                amount.anonymous[usize::from(is_modified)]
+            })
+            .flat_map(move |sessions| sessions.revs_in_class(is_modified))
+        })
+    }
+
+    /// The order below [`curfew_model::codec::EVICTION_CLASSES_LEVEL`]: one application at a time.
+    pub(crate) fn eviction_order_legacy(
+        &self,
+        resource: Resource,
+    ) -> impl Iterator<Item = LogIndex> {
+        self.largest_first(resource, Amount::evictable)
+            .flat_map(AnonymousSessions::revs)
+    }
+
+    fn largest_first<F: Fn(Amount) -> u64>(
+        &self,
+        resource: Resource,
+        size: F,
+    ) -> impl Iterator<Item = &AnonymousSessions> + use<'_, F> {
         let mut applications: Vec<_> = self.by_application.values().collect();
-        applications.sort_by_key(|usage| Reverse(usage.amounts[resource as usize].evictable));
-        applications
-            .into_iter()
-            .flat_map(|usage| usage.evictable.revs())
+        applications.sort_by_key(|usage| Reverse(size(usage.amounts[resource as usize])));
+        applications.into_iter().map(|usage| &usage.evictable)
     }
 
     /// Counts a session whose row has this many bytes.
@@ -104,9 +129,13 @@ impl Usage {
         index: fn(&mut AnonymousSessions, EvictionRank),
     ) {
         self.update(&session.client_id, |amounts| {
-            for (resource, size) in [(Resource::Sessions, 1), (Resource::SessionBytes, bytes)] {
+            for (resource, size) in [
+                (Resource::Sessions, 1),
+                (Resource::SessionBytes, bytes as u64),
+                (Resource::Memory, bytes as u64 + SESSION_OVERHEAD_BYTES),
+            ] {
                 let part = amounts[resource as usize].part_for(session);
-                *part = count(*part, size as u64);
+                *part = count(*part, size);
             }
         });
         if let Some(usage) = self.by_application.get_mut(&session.client_id) {
@@ -128,8 +157,24 @@ impl Usage {
             self.update(&session.client_id, |amounts| {
                 let part = amounts[Resource::DataBytes as usize].part_for(session);
                 *part = part.strict_sub(old_bytes as u64) + new_bytes as u64;
+                let part = amounts[Resource::Memory as usize].part_for(session);
+                *part = part.strict_sub(data_memory(old_bytes)) + data_memory(new_bytes);
             });
         }
+    }
+
+    /// Moves a session's data to the part that the changed session belongs to.
+    pub(crate) fn move_data(&mut self, old: &Session, new: &Session, bytes: usize) {
+        self.resize_data(old, bytes, 0);
+        self.resize_data(new, 0, bytes);
+    }
+
+    /// Charges memory that no write can free to an application.
+    pub(crate) fn count_memory(&mut self, application: &str, change: i64) {
+        self.update(application, |amounts| {
+            let part = &mut amounts[Resource::Memory as usize].live;
+            *part = part.strict_add_signed(change);
+        });
     }
 
     pub(crate) fn count_idempotency_records(&mut self, application: &str, change: i64) {
@@ -137,6 +182,7 @@ impl Usage {
             let part = &mut amounts[Resource::IdempotencyRecords as usize].live;
             *part = part.strict_add_signed(change);
         });
+        self.count_memory(application, change * IDEMPOTENCY_RECORD_BYTES as i64);
     }
 
     /// Adds the entry's records if `sign` is 1, and removes them if it is -1.
@@ -176,6 +222,14 @@ impl Usage {
         if usage.amounts == Amounts::default() {
             self.by_application.remove(application);
         }
+    }
+}
+
+/// Returns the memory of a data row of this size, where 0 means that there is no row.
+pub(crate) fn data_memory(row_bytes: usize) -> u64 {
+    match row_bytes {
+        0 => 0,
+        bytes => bytes as u64 + PACKED_ROW_OVERHEAD_BYTES,
     }
 }
 

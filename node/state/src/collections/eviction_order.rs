@@ -7,7 +7,7 @@ use curfew_model::domain::{LogIndex, Session};
 /// each of the two groups is ordered by age.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EvictionRank {
-    is_modified: bool,
+    pub(crate) is_modified: bool,
     pub(crate) rev: LogIndex,
 }
 
@@ -50,6 +50,11 @@ impl AnonymousSessions {
     /// Returns each session's `rev`, in eviction order.
     pub(crate) fn revs(&self) -> impl Iterator<Item = LogIndex> {
         self.iter_from(EvictionRank::default()).map(|rank| rank.rev)
+    }
+
+    /// Returns the `rev` of each modified or each unmodified session, oldest first.
+    pub(crate) fn revs_in_class(&self, is_modified: bool) -> impl Iterator<Item = LogIndex> {
+        self.0[usize::from(is_modified)].range(0, LogIndex::MAX)
     }
 
     /// Returns the ranks from `first` onward, in eviction order.

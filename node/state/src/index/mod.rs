@@ -39,7 +39,7 @@ pub(crate) struct Indexes {
     pub(crate) by_token: PrefixIndex,
     pub(crate) by_command: RandomKeyMap<CommandId>,
     /// Idempotent writes by the hash that identifies them.
-    pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
+    pub(crate) by_scope: PrefixIndex,
     pub(crate) usage: Usage,
     pub(crate) users: UserIndex,
     pub(crate) live: SessionBitmap,
@@ -130,15 +130,10 @@ impl Indexes {
         for entry in tables.revocations.values() {
             indexes.usage.count_revocations(entry, 1);
         }
-        for write in tables.idempotent_writes.values() {
-            indexes
-                .usage
-                .count_idempotency_records(&write.application, 1);
-            if indexes.by_scope.insert(write.scope, write.index).is_some() {
-                return Err(LoadError::Inconsistent(
-                    "two idempotent writes have the same name",
-                ));
-            }
+        indexes.index_idempotent_writes(tables)?;
+        for value in tables.non_session.values() {
+            let bytes = value.bytes().cast_signed();
+            indexes.usage.count_memory(&value.application, bytes);
         }
         for key in tables.api_keys.values() {
             indexes.api_keys.try_insert(key)?;
@@ -253,6 +248,30 @@ impl Indexes {
             .any(|rev| duplicates(rev, &self.by_token, |session| &session.token.0).contains(&true))
         {
             return Err(LoadError::Inconsistent("two sessions have the same token"));
+        }
+        Ok(())
+    }
+
+    fn index_idempotent_writes(&mut self, tables: &StateTables) -> Result<(), LoadError> {
+        let writes = &tables.idempotent_writes;
+        let entries = writes.range(..).map(|write| {
+            self.usage.count_idempotency_records(&write.application, 1);
+            (key_prefix(&write.scope), write.index)
+        });
+        self.by_scope = PrefixIndex::from_entries(entries.collect());
+        let mut colliding = self
+            .by_scope
+            .collisions()
+            .filter_map(|index| writes.get(index));
+        let has_duplicate = colliding.any(|write| {
+            let candidates = self.by_scope.candidates(&write.scope);
+            let mut others = candidates.filter_map(|index| writes.get(index));
+            others.any(|other| other.scope == write.scope && other.index != write.index)
+        });
+        if has_duplicate {
+            return Err(LoadError::Inconsistent(
+                "two idempotent writes have the same name",
+            ));
         }
         Ok(())
     }

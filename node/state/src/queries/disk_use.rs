@@ -65,6 +65,7 @@ impl State {
             // Usage tracking, and setting up applications.
             Command::Touch(_)
             | Command::NoteApiKeys(_)
+            | Command::NoteClosedKey(_)
             | Command::CreateApiKey(_)
             | Command::AddApplication(_)
             | Command::SetFields(_)
@@ -114,6 +115,7 @@ impl State {
             | Command::Reread(_)
             | Command::MoveKeys(_)
             | Command::BoundSessionBytes(_)
+            | Command::SetMemory(_)
             | Command::ShareAuditLog
             | Command::RaiseLevel(_)
             | Command::BeginTimeline(_)

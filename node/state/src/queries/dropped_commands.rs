@@ -146,6 +146,8 @@ impl State {
             | Command::RaiseLevel(_)
             | Command::BeginTimeline(_)
             | Command::ConfirmArchive
+            | Command::SetMemory(_)
+            | Command::NoteClosedKey(_)
             | Command::RenewStoredSession(_)
             | Command::NoteSessionRead(_)
             | Command::PutData(_)

@@ -67,6 +67,9 @@ pub struct ObservedBehavior {
     /// When a remember-me cookie last restored a login.
     #[serde(with = "Since::<24>")]
     pub remembered_at: Option<Timestamp>,
+    /// When a new key could last have been either a regenerated session ID or a new login.
+    #[serde(with = "Since::<26>")]
+    pub age_uncertain_at: Option<Timestamp>,
 }
 
 /// A count of dropped saves, with details about the most recent one.

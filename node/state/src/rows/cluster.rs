@@ -96,6 +96,22 @@ impl Record for SessionByteLimit {
     fn key(&self) {}
 }
 
+// Key space 39: the memory of the smallest voter (a single row). Without this row, memory is not
+// limited.
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct VoterMemory {
+    #[serde(with = "Since::<26>")]
+    pub(crate) bytes: u64,
+}
+
+impl Record for VoterMemory {
+    const TAG: u8 = 39;
+    type Key = ();
+
+    fn key(&self) {}
+}
+
 // Key space 3: the signing keys, with their private keys encrypted (a single row). Written at
 // initialization and on every key change.
 

@@ -14,7 +14,7 @@ pub(crate) use access::{AuditCounts, RootKey, UsedSecret};
 pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
 pub(crate) use application_stores::{Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
-pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit};
+pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit, VoterMemory};
 pub(crate) use outcomes::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 pub use sessions::SessionData;
 pub(crate) use sessions::{Cutoff, CutoffScope, UserCutoff, Watermarks};
@@ -47,7 +47,7 @@ pub(crate) struct StateTables {
     pub(crate) time: Table<ClusterTime>,
     pub(crate) watermarks: Table<Watermarks>,
     pub(crate) api_keys: Table<ApiKey>,
-    pub(crate) idempotent_writes: Table<IdempotentWrite>,
+    pub(crate) idempotent_writes: PackedTable<IdempotentWrite>,
     pub(crate) stale_acceptances: Table<StaleAcceptance>,
     pub(crate) invitations: Table<Invitation>,
     pub(crate) issuers: Table<Issuers>,
@@ -73,6 +73,7 @@ pub(crate) struct StateTables {
     pub(crate) non_session: Table<NonSessionValue>,
     pub(crate) early_expiries: Table<EarlyExpiry>,
     pub(crate) used_secrets: Table<UsedSecret>,
+    pub(crate) voter_memory: Table<VoterMemory>,
 }
 
 impl StateTables {
@@ -116,6 +117,7 @@ impl StateTables {
             .chain(self.non_session.rows())
             .chain(self.early_expiries.rows())
             .chain(self.used_secrets.rows())
+            .chain(self.voter_memory.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -135,6 +137,9 @@ impl StateTables {
         match key.first() {
             Some(&Session::TAG) => self.sessions.share_row(key, &previous.sessions),
             Some(&SessionData::TAG) => self.data.share_row(key, &previous.data),
+            Some(&IdempotentWrite::TAG) => self
+                .idempotent_writes
+                .share_row(key, &previous.idempotent_writes),
             _ => {}
         }
     }
@@ -180,6 +185,7 @@ impl StateTables {
             NonSessionValue::TAG => self.non_session.load(key, value),
             EarlyExpiry::TAG => self.early_expiries.load(key, value),
             UsedSecret::TAG => self.used_secrets.load(key, value),
+            VoterMemory::TAG => self.voter_memory.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -1,7 +1,7 @@
 //! The rows that store the results of writes, so that a retried write is applied only once.
 
 use crate::table::Record;
-use curfew_model::codec::{ByteArray, FAIR_CAPACITY_LEVEL, Since};
+use curfew_model::codec::{ByteArray, Since};
 use curfew_model::domain::{CommandId, LogIndex, SealedSecret, Timestamp};
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,6 @@ impl IdempotentWrite {
 
 impl Record for IdempotentWrite {
     const TAG: u8 = 13;
-    const LEVEL_HINT: Option<u32> = Some(FAIR_CAPACITY_LEVEL);
     type Key = LogIndex;
 
     fn key(&self) -> LogIndex {

@@ -7,17 +7,18 @@ use super::*;
 use crate::{Capacity, IDEMPOTENCY_RETENTION_MIN_MS, REVOCATIONS_MAX, Resource};
 use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{
-    DroppedItem, ENDED_WITHOUT_SAVING, EndStoredSession, RemoveCondition, StoreSession,
+    DroppedItem, ENDED_WITHOUT_SAVING, EndStoredSession, PutData, RemoveCondition, StoreSession,
     StoredWrite, Transaction,
 };
 use curfew_model::domain::{Blob, Idempotency};
 
 /// Every limit except the one on revocations.
-const RESOURCES: [Resource; 4] = [
+const RESOURCES: [Resource; 5] = [
     Resource::Sessions,
     Resource::SessionBytes,
     Resource::DataBytes,
     Resource::IdempotencyRecords,
+    Resource::Memory,
 ];
 
 impl TestEnv {
@@ -67,6 +68,7 @@ impl TestEnv {
         let mut login = self.new_login(application);
         match resource {
             Resource::SessionBytes => login.attributes = "x".repeat(1_900),
+            Resource::Memory => login.attributes = "x".repeat(400),
             Resource::DataBytes => login.data = Some(Blob([0; 900][..].into())),
             _ => {}
         }
@@ -80,9 +82,37 @@ impl TestEnv {
 
     /// Writes until the application is rejected, and returns the percentage of the limit in use.
     fn exhaust(&mut self, application: &str, resource: Resource) -> u64 {
+        if resource == Resource::Memory && self.state.voter_memory().is_none() {
+            self.limit_memory(150_000);
+        }
         assert!((0..300).any(|_| !self.consume(application, resource)));
         let capacity = self.capacity(resource);
         capacity.used * 100 / capacity.max
+    }
+
+    /// Sets `memory_max_bytes`, which is a sixteenth of a tiny node's memory.
+    fn limit_memory(&mut self, bytes: u64) {
+        self.run(Command::SetMemory(16 * bytes));
+    }
+
+    fn start_visitor(&mut self, application: &str, data_bytes: usize) -> Arc<Session> {
+        let visitor = Start {
+            user_id: None,
+            data: Some(Blob(vec![0; data_bytes].into())),
+            ..self.new_login(application)
+        };
+        match self.run(Command::Start(visitor)) {
+            Outcome::Session(session) => session,
+            other => panic!("expected a session, got {other:?}"),
+        }
+    }
+
+    fn put_data(&mut self, session: &Session, bytes: usize) -> Outcome {
+        self.run(Command::PutData(PutData {
+            session_id: session.id,
+            expected_version: None,
+            data: Blob(vec![1; bytes].into()),
+        }))
     }
 
     fn capacity(&self, resource: Resource) -> Capacity {
@@ -250,6 +280,9 @@ fn largest_consumer_is_rejected_first() {
 fn two_growing_applications_leave_room_for_a_third() {
     for resource in RESOURCES {
         let mut env = TestEnv::with_small_limits(&["shop", "blog", "wiki"]);
+        if resource == Resource::Memory {
+            env.limit_memory(150_000);
+        }
         while env.consume("shop", resource) | env.consume("blog", resource) {}
         assert!(
             (0..3).all(|_| env.consume("wiki", resource)),
@@ -336,4 +369,97 @@ fn steady_idempotent_writes_outlast_the_retry_window() {
         assert!(env.consume("shop", Resource::IdempotencyRecords));
         assert_eq!(env.state.idempotent_write_count(), written.min(151));
     }
+}
+
+#[test]
+fn unmodified_sessions_of_all_applications_are_evicted_first() {
+    let mut env = TestEnv::with_small_limits(&["shop", "blog", "wiki"]);
+    let carts: Vec<_> = (0..150).map(|_| env.start_visitor("shop", 10)).collect();
+    for cart in &carts {
+        env.put_data(cart, 20);
+    }
+    let fewer_unmodified = env.start_visitor("wiki", 10);
+    for _ in 0..400 {
+        env.start_visitor("blog", 10);
+    }
+    let is_kept = |session: &Arc<Session>| env.state.session(&session.id).is_some();
+    assert!(carts.iter().all(is_kept) && is_kept(&fewer_unmodified));
+    env.state.assert_consistent();
+}
+
+#[test]
+fn each_class_starts_with_its_own_largest_consumer() {
+    let mut env = TestEnv::with_small_limits(&["shop", "blog"]);
+    let [shop, blog] =
+        [("shop", 10), ("blog", 500)].map(|(name, bytes)| env.start_visitor(name, bytes));
+    let [shop_cart, blog_cart] = [("shop", 9_000), ("blog", 10)].map(|(name, bytes)| {
+        let cart = env.start_visitor(name, 1);
+        env.put_data(&cart, bytes);
+        cart
+    });
+    for resource in [Resource::DataBytes, Resource::Memory] {
+        let order: Vec<_> = env.state.eviction_order(resource).collect();
+        assert_eq!(order, [blog.rev, shop.rev, shop_cart.rev, blog_cart.rev]);
+    }
+}
+
+#[test]
+fn logins_evict_anonymous_sessions_to_stay_within_memory() {
+    let mut env = TestEnv::with_small_limits(&["shop"]);
+    env.limit_memory(60_000);
+    for _ in 0..100 {
+        env.start_visitor("shop", 1_000);
+        assert!(env.state.memory_bytes() <= 60_000);
+    }
+    assert!(env.capacity(Resource::Memory).percent() < 10);
+    assert!(env.exhaust("shop", Resource::Memory) >= 97);
+    assert!(env.state.anonymous_session_count() <= 1);
+    env.state.assert_consistent();
+}
+
+#[test]
+fn full_memory_rejects_growth_until_there_is_room_again() {
+    let mut env = TestEnv::with_small_limits(&["shop"]);
+    let session = env.start("ada", 1);
+    env.put_data(&session, 5_000);
+    env.exhaust("shop", Resource::Memory);
+    let full = Outcome::Rejected(Rejection::Overloaded(StateLimit::Memory));
+    let grown = Patch {
+        attributes: Some("x".repeat(3_000)),
+        ..patch(&session)
+    };
+    assert_eq!(env.run(Command::Patch(grown)), full);
+    assert_eq!(env.put_data(&session, 8_000), full);
+    assert_eq!(env.put_data(&session, 5_000), Outcome::Count(2));
+
+    // Idempotency records have a reserve, but don't grow without bound.
+    env.exhaust("shop", Resource::IdempotencyRecords);
+    assert!((104..=106).contains(&env.capacity(Resource::Memory).percent()));
+    let remedy = env.with_new_idempotency_key("shop", Command::ShareAuditLog);
+    assert_eq!(env.apply_request(remedy).outcome, Outcome::Done);
+
+    env.revoke_user("shop", None);
+    env.finalize_revocations(1_000);
+    assert!(!env.consume("shop", Resource::Memory));
+    env.advance(IDEMPOTENCY_RETENTION_MIN_MS + SECOND);
+    env.delete_expired();
+    assert_eq!(env.state.idempotent_write_count(), 0);
+    assert!((0..100).all(|_| env.consume("shop", Resource::Memory)));
+    env.state.assert_consistent();
+}
+
+#[test]
+fn one_gibibyte_holds_half_a_million_logins() {
+    let mut env = TestEnv::at_newest_level();
+    let before = env.state.memory_bytes();
+    let login = Start {
+        attributes: "x".repeat(200),
+        ..env.new_login("shop")
+    };
+    env.apply_request(env.with_new_idempotency_key("shop", Command::Start(login)));
+    let per_login = env.state.memory_bytes() - before;
+    assert!(
+        crate::state_memory_max(1 << 30) / per_login > 500_000,
+        "{per_login}"
+    );
 }

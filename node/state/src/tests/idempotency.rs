@@ -313,16 +313,13 @@ fn load_restores_writes_and_rejects_duplicates() {
         .state
         .tables
         .idempotent_writes
-        .first()
-        .expect("row should exist")
-        .clone();
-    let duplicate = crate::rows::IdempotentWrite {
-        index: 1,
-        ..(*row).clone()
-    };
+        .range(..)
+        .next()
+        .expect("row should exist");
+    let duplicate = crate::rows::IdempotentWrite { index: 1, ..row };
     env.state
         .tables
         .idempotent_writes
-        .put(duplicate, &mut env.state.ledger);
+        .put(&duplicate, &mut env.state.ledger);
     assert!(load(env.state.rows().collect(), env.index).is_err());
 }

@@ -201,6 +201,7 @@ fn start(user: &str, n: u8) -> Start {
         actor: None,
         rotation: false,
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     }
 }
 

@@ -102,5 +102,6 @@ fn start(number: u64) -> Command {
         actor: None,
         rotation: false,
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     })
 }

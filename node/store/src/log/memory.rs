@@ -205,7 +205,9 @@ impl TailCache {
     }
 
     fn prune(&mut self, synced: u64, entries_max: usize) {
-        while self.entries.len() > entries_max || self.bytes > TAIL_BYTES_MAX {
+        while self.entries.len() > entries_max
+            || self.bytes > curfew_platform::memory::scale(TAIL_BYTES_MAX)
+        {
             let Some(entry) = self.entries.pop_front_if(|entry| entry.pos.index <= synced) else {
                 break;
             };

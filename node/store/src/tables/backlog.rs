@@ -5,6 +5,7 @@
 use super::super::entry::LogPos;
 use super::super::row::stored_size;
 use bytes::Bytes;
+use curfew_platform::memory;
 use curfew_state::Row;
 use smallvec::SmallVec;
 use std::collections::hash_map::Entry;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 const REPLAY_OVERHEAD_BYTES: u64 = 700;
 /// A checkpoint is due when the replay cost reaches this value or the total row size, whichever is
 /// larger.
-const CHECKPOINT_THRESHOLD_BYTES_MIN: u64 = 256 << 20;
+const CHECKPOINT_THRESHOLD_BYTES_MIN: usize = 256 << 20;
 /// Writes block at this multiple of the checkpoint threshold, which bounds replay time after a
 /// crash.
 const BACKPRESSURE_FACTOR: u64 = 4;
@@ -188,7 +189,7 @@ impl Backlog {
     fn checkpoint_threshold(&self) -> u64 {
         self.rows_bytes
             .unwrap_or(0)
-            .max(CHECKPOINT_THRESHOLD_BYTES_MIN)
+            .max(memory::scale(CHECKPOINT_THRESHOLD_BYTES_MIN) as u64)
     }
 }
 
@@ -254,10 +255,12 @@ mod tests {
     fn repeated_row_updates_trigger_checkpoint_and_backpressure() {
         let mut backlog = Backlog::default();
         let value = Arc::from(vec![0; 1 << 20]);
-        for megabytes in 1..=1_024 {
+        let threshold = memory::scale(256);
+        for megabytes in 1..=4 * threshold {
             push_change(&mut backlog, 1, Some(1 << 20), Some(Arc::clone(&value)));
-            assert_eq!(backlog.is_checkpoint_due(), megabytes >= 256);
-            assert_eq!(backlog.is_full(1), megabytes == 1_024);
+            assert_eq!(backlog.is_checkpoint_due(), megabytes >= threshold);
+            assert!(!backlog.is_full(1) || megabytes > 4 * (threshold - 1));
         }
+        assert!(backlog.is_full(1));
     }
 }

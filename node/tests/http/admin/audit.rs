@@ -326,3 +326,44 @@ fn revocation_is_audited_even_if_the_client_disconnects() {
     }
     assert_eq!(stopper.stop(), Ok(()));
 }
+
+#[test]
+fn requests_about_unknown_sessions_are_not_audited() {
+    let (node, _stopper) = start_node("http-audit-unknown");
+    let known = node.create_session("audit-3");
+    let unknown = format!("cft_{}", "A".repeat(43));
+    let revoke = "/v1/sessions/revoke";
+    for (method, path, body) in [
+        (
+            "POST",
+            revoke,
+            json!({"session_token": unknown, "dry_run": true}),
+        ),
+        ("POST", revoke, json!({"session_token": unknown})),
+        ("POST", revoke, json!({"session_token": "not a token"})),
+        ("POST", revoke, json!({"session_jwt": "not.a.jwt"})),
+        (
+            "POST",
+            "/v1/sessions",
+            json!({"user_id": "audit-3", "replaces_token": unknown}),
+        ),
+    ] {
+        node.request_with_headers(method, path, &[("X-Request-Id", "noise")], Some(&body));
+    }
+    for (id, body) in [
+        (
+            "dry-run",
+            json!({"session_token": known.token, "dry_run": true}),
+        ),
+        ("logout", json!({"session_token": known.token})),
+        ("nobody", json!({"user_id": "nobody"})),
+    ] {
+        node.request_with_headers("POST", revoke, &[("X-Request-Id", id)], Some(&body))
+            .expect(200, "");
+    }
+    change_policy(node, "flush");
+    let log = entries(&fetch_log(node));
+    let calls = log.iter().filter(|entry| entry["method"] != "GET");
+    let ids: Vec<_> = calls.map(|entry| &entry["request_id"]).collect();
+    assert_eq!(ids, ["dry-run", "logout", "nobody", "flush"]);
+}

@@ -196,3 +196,34 @@ fn expiring_key_cannot_extend_itself() {
     declare(&key, Some(&soon)).expect(200, "");
     declare(ROOT_KEY, None).expect(200, "");
 }
+
+#[test]
+fn omitted_options_keep_their_values() {
+    let (node, _stop) = start_node("declared-options");
+    let application = json!({"name": "shop", "new_key_at_login": true});
+    node.post("/admin/v1/applications", &application)
+        .expect(201, "");
+    let scopes = ["sessions:read"];
+    let key = json!({"name": "video", "scopes": scopes, "own_sessions": true, "new_key_at_login": true, "expires_in_seconds": 600});
+    node.post("/admin/v1/api-keys", &key).expect(201, "");
+    let options = |name: &str| {
+        let key = &node.get(&format!("/admin/v1/api-keys/{name}")).body["api_key"];
+        [
+            key["own_sessions"] == true,
+            key["new_key_at_login"] == true,
+            key["expires_at"].is_string(),
+        ]
+    };
+
+    put(node, "applications/shop", &json!({"key": secret("shop")})).expect(200, "");
+    let unchanged = put(node, "api-keys/video", &json!({"scopes": scopes})).expect(200, "");
+    assert_eq!(unchanged.body["changes"], json!({}));
+    assert_eq!(
+        [options("shop"), options("video")],
+        [[true, true, false], [true; 3]]
+    );
+
+    let cleared = json!({"scopes": scopes, "own_sessions": false, "new_key_at_login": false, "expires_at": null});
+    put(node, "api-keys/video", &cleared).expect(200, "");
+    assert_eq!(options("video"), [false; 3]);
+}

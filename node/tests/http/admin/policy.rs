@@ -514,3 +514,51 @@ fn policy_limits_session_data_size() {
     change(&json!({"attributes": {"a": 20}})).expect(400, "invalid_field");
     assert_eq!(stopper.stop(), Ok(()));
 }
+
+#[test]
+fn change_reports_overriding_settings_and_shortened_sessions() {
+    let (node, _stopper) = start_node("http-policy-effects");
+    let change = |body: Value| {
+        let response = node.request("PATCH", "/admin/v1/policy", Some(&body));
+        response.expect(200, "").body
+    };
+    for ttl_seconds in [600, 100_000, 200_000] {
+        node.create_session_with(&json!({"user_id": "ada", "ttl_seconds": ttl_seconds}));
+    }
+    let declared = node.post(
+        "/admin/v1/apply",
+        &json!({"policy": {"preset": "aal2"}, "dry_run": true}),
+    );
+    let preview = change(json!({"preset": "aal2", "dry_run": true}));
+    for response in [declared.body, preview, change(json!({"preset": "aal2"}))] {
+        assert_eq!(response["sessions_shortened"], 2, "{response}");
+        assert!(
+            response["warnings"]
+                .to_string()
+                .contains("shortens 2 existing sessions")
+        );
+    }
+
+    let week = 7 * 86_400;
+    for (body, cap) in [
+        (
+            json!({"session_ttl_seconds": week, "session_ttl_max_seconds": week}),
+            "session_max_age_seconds, which is 86400",
+        ),
+        (
+            json!({"idle_timeout_seconds": null}),
+            "idle_timeout_max_seconds",
+        ),
+        (json!({"visitors_max": 6_000_000}), "sessions_max"),
+    ] {
+        let response = change(body);
+        let warning = response["warnings"][0].as_str().expect("a warning");
+        assert!(
+            warning.contains(&format!("overridden by {cap}")),
+            "{warning}"
+        );
+        assert_eq!(response.get("sessions_shortened"), None);
+    }
+    let raised = change(json!({"session_max_age_seconds": week}));
+    assert_eq!(raised.get("warnings"), None);
+}

@@ -153,3 +153,33 @@ fn presets_set_the_maximum_age() {
         "{response:?}"
     );
 }
+
+#[test]
+fn rejected_key_does_not_block_a_logout_in_the_same_transaction() {
+    let (node, _stopper) = start_node_with("redis-full-transaction", with_redis);
+    let mut redis = node.redis_as(ROOT_KEY);
+    let logins = [(); 4].map(|()| new_key());
+    for key in &logins {
+        assert_eq!(redis.call(&["SET", key, &passport(Some("ada"), 10)]), OK);
+    }
+    set_policy(&node, &json!({"sessions_max": 1}));
+    let anonymous = passport(None, 10);
+    for (position, login) in logins.iter().enumerate() {
+        let created = [new_key(), new_key()];
+        assert_eq!(redis.call(&["WATCH", &created[0], login]), OK);
+        assert_eq!(redis.run("MULTI"), OK);
+        for key in &created[..=position / 2] {
+            redis.call(&["SET", key, &passport(Some("bob"), 10)]);
+        }
+        match position % 2 {
+            0 => redis.call(&["SET", login, &anonymous]),
+            _ => redis.call(&["DEL", login]),
+        };
+        // A closed connection tells the client that only some of the writes may have been applied.
+        assert!(redis.request(&["EXEC"]).is_err(), "case {position}");
+        redis = node.redis_as(ROOT_KEY);
+        for key in [login, &created[0], &created[1]] {
+            assert_eq!(redis.call(&["GET", key]), NIL, "case {position}");
+        }
+    }
+}

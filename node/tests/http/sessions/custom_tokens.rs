@@ -147,3 +147,16 @@ fn forward_auth_accepts_framework_cookies() {
     check(&session_cookie, &[]).expect(401, "session_revoked");
     check(&both_cookies, &[]).expect(200, "");
 }
+
+#[test]
+fn custom_token_is_not_accepted_as_a_jwt() {
+    let node = node();
+    let token = "a-custom-token-that-is-not-a-jwt-0123456789";
+    node.create_session_with(&json!({"user_id": "custom-jwt", "session_token": token}));
+    for touch in [true, false] {
+        node.authenticate(&json!({"session_token": token, "touch": touch}))
+            .expect(200, "");
+        node.authenticate(&json!({"session_jwt": token, "touch": touch}))
+            .expect(401, "token_invalid");
+    }
+}

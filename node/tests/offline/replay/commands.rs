@@ -45,7 +45,7 @@ commands! {
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
-        Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3;
+        Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3, SetMemory 1, NoteClosedKey 1;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -112,6 +112,16 @@ impl<'a> Generator<'a> {
             Kind::RevokeExposed => Command::RevokeExposed(self.revoke_exposed()),
             Kind::BoundSessionBytes => Command::BoundSessionBytes(1_024 + self.random_below(1_024)),
             Kind::SetSettings => Command::SetSettings(self.settings(expected_version)),
+            // Half of these limits are so close that the following writes reach them.
+            Kind::SetMemory => {
+                Command::SetMemory(self.one_of([1 << 30, 16 * (state.memory_bytes() + 2_000)]))
+            }
+            Kind::NoteClosedKey => Command::NoteClosedKey(ClosedKey {
+                application: self.application(),
+                user_id: Some(self.user()),
+                rev: state.last_applied(),
+                is_deleted: self.one_in(2),
+            }),
             Kind::ShareAuditLog => Command::ShareAuditLog,
             Kind::BeginTimeline => Command::BeginTimeline(self.random_below(4)),
             Kind::Revoke => Command::Revoke(Revoke {
@@ -238,6 +248,7 @@ impl Generator<'_> {
             has_custom_token: self.one_in(4),
             rotation: self.one_in(2),
             sessions_per_user_max: self.one_in(8).then_some(2),
+            restrictions: LoginRestrictions::default(),
             anonymous_token: pick_token(),
             data: self.one_in(2).then(|| self.blob()),
             actor: None,

@@ -24,11 +24,10 @@ struct Fixture {
     key: String,
 }
 
-const SINGLE_NODE_FINDINGS: [&str; 5] = [
+const SINGLE_NODE_FINDINGS: [&str; 4] = [
     "few_voters",
     "backup_missing",
     "service_missing",
-    "memory_short",
     "root_key_in_data",
 ];
 

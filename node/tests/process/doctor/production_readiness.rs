@@ -9,28 +9,8 @@ use test_support::wait_until;
 #[test]
 fn each_readiness_finding_clears_after_its_fix() {
     let dir = TestDir::new();
-    let node = LocalNode::start(
-        &dir,
-        "data",
-        &[("CURFEW__POLICY__SESSIONS_MAX", "50000000")],
-    );
+    let node = LocalNode::start(&dir, "data", &[]);
     assert!(node.finding("service_missing").is_some() && node.finding("backup_missing").is_some());
-
-    let memory = node
-        .finding("memory_short")
-        .expect("no test machine has 120 GB");
-    let remedy = memory["remedy"][0]
-        .as_str()
-        .and_then(|step| step.split('`').nth(1));
-    node.run(
-        &remedy
-            .expect("a command")
-            .split(' ')
-            .skip(1)
-            .collect::<Vec<_>>(),
-        0,
-    );
-    node.wait_until_finding_clears("memory_short");
 
     wait_until("the node has seen its key", || {
         node.finding("root_key_in_data")

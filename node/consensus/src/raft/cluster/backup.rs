@@ -45,6 +45,11 @@ impl Cluster {
         visit(&mut readiness.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Sets the memory limit that this node reports to the other members.
+    pub fn set_memory_limit(&self, bytes: Option<u64>) {
+        self.0.local.set_memory_limit(bytes);
+    }
+
     /// Stops this node from serving requests because `successor` has replaced its cluster.
     pub fn fence(&self, successor: ClusterId) {
         self.0.local.consistency.fence(Fence::Replaced(successor));

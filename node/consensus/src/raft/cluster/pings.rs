@@ -33,8 +33,11 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
     let mut missed_intervals = BTreeMap::new();
     let ping = async |id| {
         let pong = calls.ping(id).await;
-        let placement = pong.and_then(|pong| pong.leader_rank);
+        let placement = pong.as_ref().and_then(|pong| pong.leader_rank);
         local.known_peers.record_leader_rank(id, placement);
+        if let Some(report) = pong.as_ref().and_then(|pong| pong.report.clone()) {
+            local.known_peers.record_report(id, report);
+        }
         refresh_spare_connections(&local, id, pong.is_some()).await;
         id
     };

@@ -6,6 +6,7 @@ pub(crate) mod dropped_entries;
 pub(crate) mod failed_entry;
 pub(crate) mod log_storage;
 pub(crate) mod member_history;
+mod memory_check;
 pub(crate) mod pending_writes;
 pub(crate) mod recovery;
 pub(crate) mod state_machine;

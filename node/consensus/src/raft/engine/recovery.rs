@@ -2,6 +2,7 @@
 
 use super::dropped_entries::{self, DroppedEntry, RecoveryError};
 use super::failed_entry::try_apply;
+use super::memory_check::MemoryCheck;
 use super::types::{BATCH_BYTES_MAX, Member, Proposal, decode_membership};
 use bytes::Bytes;
 use curfew_model::domain::{LogIndex, NodeId};
@@ -131,12 +132,15 @@ struct Replay {
     changes: Option<ChangeTracker>,
     last_applied: Option<LogPos>,
     membership: (Option<LogPos>, Bytes),
+    memory: MemoryCheck,
 }
 
 impl Replay {
     fn from_tables(store: &OpenStore) -> Result<Self, String> {
         let mut loader = Loader::parallel(curfew_platform::threads::join);
+        let mut memory = MemoryCheck::new();
         let mut add_row = |key: &[u8], value: &[u8]| {
+            memory.check(loader.memory_bytes());
             loader
                 .add_row(key, value)
                 .map_err(|error| error.to_string())
@@ -153,6 +157,7 @@ impl Replay {
             changes: None,
             last_applied: meta.last_applied,
             membership: meta.membership.unwrap_or_default(),
+            memory,
         })
     }
 
@@ -194,6 +199,7 @@ impl Replay {
             }
             for LogEntry { pos, payload } in entries {
                 let rows = self.apply(pos, payload)?;
+                self.memory.check(self.state.memory_bytes());
                 if let Some(changes) = &self.changes {
                     changes.record(&self.state, &rows);
                 }

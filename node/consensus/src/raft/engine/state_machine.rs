@@ -6,6 +6,7 @@
 use super::consistency::ConsistencyGuard;
 use super::failed_entry::{self, CommandKind, FailedEntry};
 use super::member_history::MemberHistory;
+use super::memory_check::MemoryCheck;
 use super::pending_writes::PendingWrites;
 use super::types::{
     AppliedOutcome, TypeConfig, decode_membership, encode_membership, io_error, member_ids,
@@ -302,7 +303,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let load_task = machine::spawn_blocking(move || {
             let mut loader =
                 Loader::parallel(curfew_platform::threads::join).with_previous(previous);
+            let mut memory = MemoryCheck::new();
             for row in file.rows() {
+                memory.check(loader.memory_bytes());
                 let (key, value) = row.map_err(io_error)?;
                 loader.add_row(&key, &value).map_err(io_error)?;
             }

@@ -1,6 +1,6 @@
 //! Per-peer state: handshake information, rejection reasons, and snapshot transfers in progress.
 
-use super::wire::{LeaderRank, WireError};
+use super::wire::{LeaderRank, MemberReport, WireError};
 use curfew_model::domain::{NodeId, StoreUuid};
 use curfew_platform::clock::{BootTime, Clock};
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ pub(crate) struct KnownPeers {
     info: Mutex<BTreeMap<NodeId, PeerInfo>>,
     rejections: Mutex<BTreeMap<NodeId, PeerRejection>>,
     leader_ranks: Mutex<BTreeMap<NodeId, Option<LeaderRank>>>,
+    reports: Mutex<BTreeMap<NodeId, MemberReport>>,
 }
 
 /// Why the last handshake with a peer failed.
@@ -56,6 +57,15 @@ impl KnownPeers {
     /// Returns `None` if the node missed the last ping or is ineligible to lead.
     pub(crate) fn leader_rank(&self, id: NodeId) -> Option<LeaderRank> {
         *lock(&self.leader_ranks).get(&id)?
+    }
+
+    pub(crate) fn record_report(&self, id: NodeId, report: MemberReport) {
+        lock(&self.reports).insert(id, report);
+    }
+
+    /// Returns the node's last report, even if it has stopped responding.
+    pub(crate) fn report(&self, id: NodeId) -> Option<MemberReport> {
+        lock(&self.reports).get(&id).cloned()
     }
 
     /// Records whether a connection attempt was rejected by either side.

@@ -12,7 +12,7 @@ use super::peer_warnings::WarningThrottle;
 use super::replication_stalls::ReplicationStalls;
 use super::spare_connections::SpareConnections;
 use super::tls::Tls;
-use super::wire::{ClientEndpoints, InheritedSettings, LeaderRank};
+use super::wire::{ClientEndpoints, InheritedSettings, LeaderRank, MemberReport};
 use super::wire::{DISK_REPORTS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;
 use crate::raft::engine::consistency::ConsistencyGuard;
@@ -150,6 +150,8 @@ pub(crate) struct LocalNode {
     /// Set while this leader sends no appends, so that its followers can vote for another node.
     pub(crate) is_replication_paused: AtomicBool,
     pub(crate) known_peers: KnownPeers,
+    /// This node's memory limit, or 0 if it is unknown.
+    memory_bytes: AtomicU64,
     pub(crate) backoff: Backoff,
     pub(crate) round_trips: RoundTripTimes,
     pub(crate) spare_connections: SpareConnections,
@@ -197,6 +199,7 @@ impl LocalNode {
             retention_floor: AtomicU64::new(0),
             is_replication_paused: AtomicBool::new(false),
             known_peers: KnownPeers::default(),
+            memory_bytes: AtomicU64::new(0),
             backoff: Backoff::default(),
             round_trips: RoundTripTimes::default(),
             spare_connections: SpareConnections::default(),
@@ -384,6 +387,21 @@ impl LocalNode {
         let voters = self.other_voters().into_iter();
         let rtts = voters.filter_map(|id| self.round_trips.rtt_ms(id));
         rtts.max().unwrap_or(0)
+    }
+
+    pub(crate) fn report(&self) -> MemberReport {
+        MemberReport {
+            memory_bytes: self.memory_limit(),
+        }
+    }
+
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
+        Some(self.memory_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    pub(crate) fn set_memory_limit(&self, bytes: Option<u64>) {
+        self.memory_bytes
+            .store(bytes.unwrap_or(0), Ordering::Relaxed);
     }
 
     pub(crate) fn leader_rank(&self) -> LeaderRank {

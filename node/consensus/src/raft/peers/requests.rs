@@ -111,6 +111,7 @@ async fn respond(
             leader_rank: (!local.is_draining() && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),
             durable_index: local.durable_index(),
+            report: (hello.protocol >= codec::MEMORY_LEVEL).then(|| local.report()),
         }),
         PeerRequest::ArchiveCheck
             if local.settings.has_backup_destination && !local.consistency.is_archive_checked() =>

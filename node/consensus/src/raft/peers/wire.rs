@@ -315,7 +315,7 @@ pub(crate) struct LeaderRank {
 }
 
 /// The response to [`PeerRequest::Ping`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Pong {
     /// The node's vote after the ping arrived, or `None` if a disk rollback may have lost a later
     /// one.
@@ -324,6 +324,15 @@ pub(crate) struct Pong {
     pub(crate) leader_rank: Option<LeaderRank>,
     /// The last entry that the node has both applied and synced. Only protocols 21 to 23 use it.
     pub(crate) durable_index: LogIndex,
+    #[serde(with = "codec::Since::<26>")]
+    pub(crate) report: Option<MemberReport>,
+}
+
+/// What a member says about itself in each [`Pong`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct MemberReport {
+    /// The node's memory limit, if known.
+    pub(crate) memory_bytes: Option<u64>,
 }
 
 /// A member's clock readings.

@@ -1,8 +1,8 @@
 //! Routes to create, list, rotate, and revoke API keys. A secret is returned only when it is
 //! created, or in a retry with the same `Idempotency-Key`.
 //!
-//! A caller can grant only scopes that its own key has. This also applies to rotation, because the
-//! response contains a secret.
+//! A caller can grant only the scopes and the lifetime that its own key has. This also applies to
+//! rotation, because the response contains a secret.
 
 use crate::format::cursor::CursorKind;
 use crate::format::pagination::{parse_page_params, truncate_to_page};
@@ -105,8 +105,7 @@ impl WriteRequest for CreateKey {
         let request: NewKeyRequest = call.body().await?.deserialize()?;
         // Validate at time 0 to skip the expiry check, because a retry may arrive after the key has
         // expired.
-        check_can_grant(
-            &call.caller,
+        call.caller.require_scopes(
             ValidatedApiKey::validate(request.clone(), Timestamp::default())?.scopes,
         )?;
         Ok(Self {
@@ -174,7 +173,8 @@ impl WriteRequest for RotateKey {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let old_key = find_key(call, self.id).ok_or_else(unknown_key_error)?;
         let now = call.shared.cluster.now();
-        check_can_grant(&call.caller, ApiScopes::from_bits(old_key.scopes))?;
+        call.caller
+            .require_scopes(ApiScopes::from_bits(old_key.scopes))?;
         if let Some(at) = old_key.expires_at.filter(|at| now >= *at) {
             return Err(Problem::new(
                 Kind::Conflict,
@@ -256,13 +256,6 @@ fn find_key(call: &Call, id: ApiKeyId) -> Option<Arc<ApiKey>> {
 
 fn unknown_key_error() -> Problem {
     problems::from_rejection(Rejection::UnknownApiKey)
-}
-
-pub(super) fn check_can_grant(caller: &Caller, requested: ApiScopes) -> Result<(), Problem> {
-    caller
-        .scopes
-        .first_missing(requested)
-        .map_or(Ok(()), |scope| Err(Problem::insufficient_scope(scope)))
 }
 
 /// Builds the response that contains the secret. A retry fails if the secret has since been
@@ -378,7 +371,7 @@ impl ValidatedApiKey {
         hash: SecretHash,
         is_registered: bool,
     ) -> Result<CreateApiKey, Problem> {
-        check_can_grant(caller, self.scopes)?;
+        caller.require_scopes(self.scopes)?;
         if is_registered && self.scopes.has_admin() {
             let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
             return Err(Problem::invalid_field(detail));
@@ -682,20 +675,30 @@ mod tests {
                 .with(ApiScope::SessionsRead),
             ..Caller::ROOT
         };
-        assert!(check_can_grant(&caller, ApiScopes::NONE.with(ApiScope::SessionsRead)).is_ok());
-        let problem = check_can_grant(
-            &caller,
-            ApiScopes::NONE
-                .with(ApiScope::SessionsRead)
-                .with(ApiScope::AdminKeys),
-        )
-        .expect_err("missing scope");
+        assert!(
+            caller
+                .require_scopes(ApiScopes::NONE.with(ApiScope::SessionsRead))
+                .is_ok()
+        );
+        let problem = caller
+            .require_scopes(
+                ApiScopes::NONE
+                    .with(ApiScope::SessionsRead)
+                    .with(ApiScope::AdminKeys),
+            )
+            .expect_err("missing scope");
         assert!(
             problem.kind() == Kind::InsufficientScope && problem.detail().contains("admin:keys")
         );
-        assert!(check_can_grant(&Caller::ROOT, ApiScopes::from_bits(u32::MAX)).is_ok());
         assert!(
-            check_can_grant(&caller, ApiScopes::from_bits(1 << 31)).is_err(),
+            Caller::ROOT
+                .require_scopes(ApiScopes::from_bits(u32::MAX))
+                .is_ok()
+        );
+        assert!(
+            caller
+                .require_scopes(ApiScopes::from_bits(1 << 31))
+                .is_err(),
             "unknown scopes from a newer release can't be granted either"
         );
     }

@@ -1,7 +1,7 @@
 //! Routes to add, list, show, and remove applications. An application's API keys can access only
 //! its own sessions.
 
-use super::api_keys::{ApiKeyView, check_can_grant, validate_name};
+use super::api_keys::{ApiKeyView, validate_name};
 use super::connection::{ClusterEndpoints, ConnectionView, KEY_PLACEHOLDER};
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
@@ -222,7 +222,7 @@ impl WriteRequest for CreateApplication {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let request = validate_application(call.body().await?.deserialize()?)?;
         call.set_audit_target(Some(format!("application {}", request.name)), None);
-        check_can_grant(&call.caller, scopes())?;
+        call.caller.require_scopes(scopes())?;
         Ok(Self(request))
     }
 

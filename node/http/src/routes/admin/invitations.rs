@@ -16,7 +16,7 @@ use curfew_model::domain::{
 use curfew_model::serde_string::AsText;
 use curfew_platform::random;
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::scope::{ApiScope, ApiScopes};
+use curfew_service::scope::ApiScopes;
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::{INVITATION_TTL_MAX_MS, INVITATION_USES_MAX, State};
 use schemars::JsonSchema;
@@ -56,13 +56,7 @@ impl WriteRequest for CreateInvitation {
             ttl_seconds,
             INVITATION_TTL_MAX_MS / 1_000,
         )?;
-        let all_scopes = ApiScope::ALL
-            .into_iter()
-            .fold(ApiScopes::NONE, ApiScopes::with);
-        call.caller
-            .scopes
-            .first_missing(all_scopes)
-            .map_or(Ok(()), |scope| Err(Problem::insufficient_scope(scope)))?;
+        call.caller.require_scopes(ApiScopes::known())?;
         Ok(Self {
             uses,
             ttl_ms: ttl_seconds * 1_000,

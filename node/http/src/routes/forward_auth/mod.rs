@@ -127,9 +127,10 @@ async fn validate_token(
     token: &str,
     audience: Option<&str>,
 ) -> Result<Arc<Session>, Problem> {
+    let credential = SessionCredential::parse(token)?;
     let login = call
         .service()
-        .check_login(Access::Sessions, ReadConsistency::Local, token);
+        .check_login(Access::Sessions, ReadConsistency::Local, &credential);
     let (validated, _) = login.await?;
     if audience.is_some_and(|audience| {
         !validated

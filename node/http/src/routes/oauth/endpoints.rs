@@ -13,7 +13,7 @@ use curfew_crypto::tokens::{MintParams, introspection_claims};
 use curfew_model::domain::Alg;
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::credential::{ValidatedSession, VerifiedCredential};
+use curfew_service::credential::{SessionCredential, ValidatedSession, VerifiedCredential};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
@@ -75,11 +75,14 @@ pub(crate) async fn introspect(mut call: Call) -> HandlerResult {
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?;
     let token = read_token_field(&mut call).await?;
     super::direct_clients::record(&call);
-    let (validated, credential) = match call
-        .service()
-        .check_login(Access::OAuth, consistency, &token)
-        .await
-    {
+    let login = async {
+        let credential = SessionCredential::parse(&token)?;
+        let service = call.service();
+        service
+            .check_login(Access::OAuth, consistency, &credential)
+            .await
+    };
+    let (validated, credential) = match login.await {
         Ok(login) => login,
         Err(problem) if problem.kind().status() == 401 => return Ok(inactive_response()),
         Err(problem) => return Err(problem),

@@ -91,9 +91,10 @@ async fn authenticate_uncached(call: &Call, request: &AuthenticateParams) -> Han
 
 /// Checks a credential without resetting its session's idle timeout.
 async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerResult {
-    let credential = body.session_token.as_ref().or(body.session_jwt.as_ref());
-    let credential = credential.cloned().unwrap_or_default();
-    let level = validate_request(body)?.level;
+    let presented_jwt = body.session_jwt.clone().unwrap_or_default();
+    let AuthenticateParams {
+        credential, level, ..
+    } = validate_request(body)?;
     let (validated, verified) = call
         .service()
         .check_login(Access::Sessions, level, &credential)
@@ -114,7 +115,7 @@ async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerR
                 .map_err(Problem::from)?
         }
         VerifiedCredential::Jwt(claims) => MintedJwt {
-            jwt: credential.into(),
+            jwt: presented_jwt.into(),
             issued_at: Timestamp(claims.issued_at.saturating_mul(1_000)),
             expires_at: Timestamp(claims.expires_at.saturating_mul(1_000)),
             kid: (*claims.kid).into(),

@@ -36,6 +36,7 @@ impl WriteRequest for RevokeSessions {
         call.set_audit_target(Some(target + suffix), request.reason.as_ref());
         if request.dry_run {
             call.mark_read_only();
+            call.service().omit_from_audit_if_unknown(&request.target);
         }
         call.service().authorize_revocation(&request.target)?;
         if !request.dry_run && call.query.get("consistency").is_some() {
@@ -260,9 +261,9 @@ pub struct RevokeRequest {
     /// `detail`. If neither event arrives, the connection has failed, and you should retry with
     /// the same `Idempotency-Key`.
     ///
-    /// A node handles up to 256 requests with `"confirm": "everywhere"` at a time. Additional
-    /// requests wait for up to a second and then fail with 503 before anything is revoked. If
-    /// you are retrying a revocation that was already applied, the status is 504 instead.
+    /// A node confirms up to 256 revocations at a time. An additional one is still applied, and
+    /// waits for up to a second. If it can't be confirmed, the status is 504, and you should retry
+    /// with the same `Idempotency-Key`.
     pub confirm: Option<ConfirmLevel>,
     /// If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts
     /// them from its local state.

@@ -189,8 +189,9 @@ pub struct StartRequest<Object = Map<String, Value>> {
     pub idle_timeout_seconds: Option<u64>,
     /// Limits the user's concurrent sessions, including this one. It applies only to this login and
     /// can only lower the policy's limit. The oldest sessions are evicted, unless the policy's
-    /// `sessions_per_user_mode` is `refuse`. While any member runs an earlier release, the node
-    /// returns 400.
+    /// `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are
+    /// counted, and an eviction without `sessions:revoke` fails with 403. While any member runs a
+    /// release before 0.5.0, the node returns 400.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub sessions_per_user_max: Option<u64>,

@@ -279,6 +279,7 @@ fn start_command(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         actor: None,
         rotation: false,
         sessions_per_user_max: None,
+        restrictions: Default::default(),
     }
 }
 

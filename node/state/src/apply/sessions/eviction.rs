@@ -5,12 +5,14 @@
 //! rejected. Old logs and members on older releases depend on that behavior (G9).
 
 use crate::apply::Entry;
+use crate::capacity::memory::SESSION_OVERHEAD_BYTES;
+use crate::capacity::usage::data_memory;
 use crate::limits::{
     ANONYMOUS_EVICTIONS_MAX, ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START,
-    TOMBSTONE_EVICTIONS_PER_START, TOMBSTONE_RETENTION_MIN_MS,
+    TOMBSTONE_EVICTIONS_MAX, TOMBSTONE_EVICTIONS_PER_START, TOMBSTONE_RETENTION_MIN_MS,
 };
 use crate::{Resource, State};
-use curfew_model::codec::{FAIR_CAPACITY_LEVEL, SEQUENCE_IDS_LEVEL};
+use curfew_model::codec::{EVICTION_CLASSES_LEVEL, FAIR_CAPACITY_LEVEL, SEQUENCE_IDS_LEVEL};
 use curfew_model::command::{Rejection, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
 use curfew_model::paging::page_size;
@@ -19,6 +21,10 @@ use std::sync::Arc;
 
 /// Starting at this format level, rejected writes never evict sessions.
 pub(crate) const EVICTION_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
+
+/// The memory to free for a new session and its idempotency record, excluding its attributes,
+/// claims, and data.
+const NEW_SESSION_BYTES: usize = 1_024;
 
 /// The data that a write adds.
 #[derive(Clone, Copy)]
@@ -36,6 +42,7 @@ struct EvictionPlan {
     revs: BTreeSet<LogIndex>,
     session_bytes: u64,
     data_bytes: u64,
+    memory_bytes: u64,
 }
 
 impl EvictionPlan {
@@ -55,8 +62,19 @@ impl EvictionPlan {
         self.sessions
             .push(session.expect("every indexed session has a row"));
         self.revs.insert(rev);
-        self.session_bytes += state.tables.sessions.row_size(rev) as u64;
-        self.data_bytes += state.tables.data.row_size(rev) as u64;
+        let session_bytes = state.tables.sessions.row_size(rev) as u64;
+        let data_bytes = state.tables.data.row_size(rev);
+        self.session_bytes += session_bytes;
+        self.data_bytes += data_bytes as u64;
+        self.memory_bytes += session_bytes + SESSION_OVERHEAD_BYTES + data_memory(data_bytes);
+    }
+
+    /// Returns the data or the memory that the plan frees.
+    fn freed(&self, resource: Resource) -> u64 {
+        match resource {
+            Resource::Memory => self.memory_bytes,
+            _ => self.data_bytes,
+        }
     }
 
     /// Adds the next session in eviction order. Returns false if there is none.
@@ -84,11 +102,19 @@ impl State {
         ] {
             self.ensure_share(entry, &start.client_id, resource, added)?;
         }
-        let mut plan = self.plan_for_data_limit(data)?;
+        let mut plan = EvictionPlan::default();
+        self.plan_for_byte_limit(Resource::DataBytes, data, &mut plan)?;
         if start.user_id.is_none() {
             self.plan_for_anonymous_limit(&mut plan)?;
         }
         self.plan_for_session_limit(entry, &mut plan)?;
+        let bytes = NEW_SESSION_BYTES + start.attributes.len() + start.claims.len() + data.bytes;
+        self.plan_for_memory_limit(
+            entry,
+            &start.client_id,
+            AddedData { bytes, ..data },
+            &mut plan,
+        )?;
         let same_application =
             (plan.sessions.iter()).filter(|session| session.client_id == start.client_id);
         let freed =
@@ -111,7 +137,23 @@ impl State {
             return self.ensure_data_capacity_legacy(entry, data);
         }
         self.ensure_share(entry, application, Resource::DataBytes, data.bytes as u64)?;
-        let plan = self.plan_for_data_limit(data)?;
+        let mut plan = EvictionPlan::default();
+        self.plan_for_byte_limit(Resource::DataBytes, data, &mut plan)?;
+        self.plan_for_memory_limit(entry, application, data, &mut plan)?;
+        self.execute_eviction_plan(entry, &plan);
+        Ok(())
+    }
+
+    /// Frees memory for a write that adds neither a session nor session data, or rejects the write
+    /// without evicting anything.
+    pub(crate) fn ensure_memory(
+        &mut self,
+        entry: Entry,
+        application: &str,
+        added: AddedData,
+    ) -> Result<(), Rejection> {
+        let mut plan = EvictionPlan::default();
+        self.plan_for_memory_limit(entry, application, added, &mut plan)?;
         self.execute_eviction_plan(entry, &plan);
         Ok(())
     }
@@ -121,37 +163,70 @@ impl State {
         &self,
         resource: Resource,
     ) -> Box<dyn Iterator<Item = LogIndex> + '_> {
-        if self.has_level(FAIR_CAPACITY_LEVEL) {
+        if self.has_level(EVICTION_CLASSES_LEVEL) {
             Box::new(self.indexes.usage.eviction_order(resource))
+        } else if self.has_level(FAIR_CAPACITY_LEVEL) {
+            Box::new(self.indexes.usage.eviction_order_legacy(resource))
         } else {
             Box::new(self.indexes.anonymous.revs())
         }
     }
 
-    /// Selects anonymous sessions to evict so that `data` fits within the total data limit. A write
-    /// never has to free more than it adds, so lowering the limit doesn't block all writes.
-    fn plan_for_data_limit(&self, data: AddedData) -> Result<EvictionPlan, Rejection> {
-        let mut plan = EvictionPlan::default();
-        let added = data.bytes as u64;
-        let max = self.policy().data_total_max_bytes;
-        let excess = self.data_bytes().saturating_add(added).saturating_sub(max);
-        if added == 0 || excess == 0 {
-            return Ok(plan);
+    /// Deletes old tombstones, and then adds anonymous sessions to `plan`, until `added` fits.
+    fn plan_for_memory_limit(
+        &mut self,
+        entry: Entry,
+        application: &str,
+        added: AddedData,
+        plan: &mut EvictionPlan,
+    ) -> Result<(), Rejection> {
+        let bytes = added.bytes as u64;
+        self.ensure_share(entry, application, Resource::Memory, bytes)?;
+        let max = self
+            .limit(Resource::Memory)
+            .saturating_add(plan.memory_bytes);
+        for _ in 0..TOMBSTONE_EVICTIONS_MAX {
+            if bytes == 0 || self.memory_bytes() + bytes <= max {
+                return Ok(());
+            }
+            match self.tombstone_older_than(TOMBSTONE_RETENTION_MIN_MS, entry.at) {
+                Some(rev) => self.remove_tombstone(rev),
+                None => break,
+            }
         }
-        let is_enough = |plan: &EvictionPlan| plan.data_bytes >= excess.min(added);
-        for rev in self
-            .eviction_candidates(data)
-            .take(page_size(ANONYMOUS_EVICTIONS_MAX))
-        {
+        self.plan_for_byte_limit(Resource::Memory, added, plan)
+    }
+
+    /// Adds anonymous sessions to `plan` so that `data` fits within the limit on data or memory. A
+    /// write never has to free more than it adds, so lowering the limit doesn't block all writes.
+    fn plan_for_byte_limit(
+        &self,
+        resource: Resource,
+        data: AddedData,
+        plan: &mut EvictionPlan,
+    ) -> Result<(), Rejection> {
+        let added = data.bytes as u64;
+        let used = self.total_use(resource).all();
+        let excess = used
+            .saturating_add(added)
+            .saturating_sub(self.limit(resource));
+        if added == 0 || excess == 0 {
+            return Ok(());
+        }
+        let is_enough = |plan: &EvictionPlan| plan.freed(resource) >= excess.min(added);
+        for rev in self.eviction_candidates(resource, data) {
             let at_soft_limit = plan.sessions.len() >= page_size(ANONYMOUS_EVICTIONS_PER_ENTRY);
-            if plan.data_bytes >= excess || at_soft_limit && is_enough(&plan) {
+            if plan.freed(resource) >= excess || at_soft_limit && is_enough(plan) || plan.is_full()
+            {
                 break;
             }
-            plan.add(self, rev);
+            if !plan.revs.contains(&rev) {
+                plan.add(self, rev);
+            }
         }
-        match is_enough(&plan) || plan.is_full() {
-            true => Ok(plan),
-            false => Err(Rejection::Overloaded(StateLimit::DataBytes)),
+        match is_enough(plan) || plan.is_full() {
+            true => Ok(()),
+            false => Err(Rejection::Overloaded(resource.into())),
         }
     }
 

@@ -6,8 +6,8 @@
 use crate::State;
 use crate::apply::Entry;
 use crate::rows::Watermarks;
-use curfew_model::command::{Event, SetPolicy, StoreSession};
-use curfew_model::domain::{LogIndex, Policy, Preset, Session, Timestamp};
+use curfew_model::command::{ClosedKey, Event, Outcome, SetPolicy, StoreSession};
+use curfew_model::domain::{LogIndex, Policy, Preset, Session, SessionStatus, Timestamp};
 
 /// Keeps a new session active long enough to issue its first JWT.
 const LIFETIME_MIN_MS: u64 = 1_000;
@@ -42,6 +42,41 @@ impl State {
     pub(crate) fn inherited_max_age(&self, put: &StoreSession) -> Option<Timestamp> {
         let login = self.session_by_rev(put.metadata.continues?)?;
         login.max_age_at.filter(|_| login.user_id == put.user_id)
+    }
+
+    /// Tells this node that a key was closed, so that it can recognize the login under a new key.
+    pub(crate) fn announce_closed_key(&mut self, key: ClosedKey) -> Outcome {
+        let event = Event::KeyClosed(self.last_applied, Box::new(key));
+        self.ledger.emit(event);
+        Outcome::Done
+    }
+
+    /// Announces that the application has saved a login, or is about to delete a session.
+    pub(crate) fn announce_closed_session(&mut self, rev: LogIndex, is_deleted: bool) {
+        if self.policy().session_max_age_ms.is_some()
+            && let Some(session) = self.session_by_rev(rev)
+            && let Some(data) = self.session_data(rev)
+            && let Some(key) = ClosedKey::for_session(&session, &data.data.0, is_deleted)
+            // Every visitor changes its session, so such a save says nothing about a login.
+            && (is_deleted || key.user_id.is_some())
+        {
+            self.announce_closed_key(key);
+        }
+    }
+
+    /// Whether a maximum age of `age_ms` would make this active login expire earlier.
+    #[must_use]
+    pub fn would_max_age_shorten(&self, session: &Session, age_ms: u64, now: Timestamp) -> bool {
+        let deadline = session.authenticated_at().min(now).plus_ms(age_ms);
+        session.user_id.is_some()
+            && !session.is_console()
+            && session.expires_at > deadline.max(now.plus_ms(self.grace_period_ms(age_ms)))
+            && self.session_status(session, now) == SessionStatus::Active
+    }
+
+    /// An expired session can't be revoked, so it must outlast the JWTs that it already has.
+    fn grace_period_ms(&self, age_ms: u64) -> u64 {
+        (age_ms / 2).max(self.longest_jwt_ttl_seconds().saturating_mul(1000))
     }
 
     pub(crate) fn lower_max_age(&mut self, old: &Session, deadline: Timestamp) {
@@ -91,9 +126,7 @@ impl State {
             && self.resolve_session_end(entry, &session).is_none()
         {
             let jitter_ms = (u128::from_be_bytes(session.id.0) % u128::from(age_ms / 2 + 1)) as u64;
-            // An expired session can't be revoked, so it must outlast the JWTs that it already has.
-            let jwt_ttl_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
-            let grace_ms = (age_ms / 2).max(jwt_ttl_ms).saturating_add(jitter_ms);
+            let grace_ms = self.grace_period_ms(age_ms).saturating_add(jitter_ms);
             self.lower_max_age(&session, deadline.max(entry.at.plus_ms(grace_ms)));
         }
     }

@@ -8,3 +8,4 @@ mod revoke;
 pub(crate) mod session;
 mod sweep;
 pub(crate) mod termination;
+mod user_limit;

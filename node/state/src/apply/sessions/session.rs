@@ -5,19 +5,17 @@ use super::eviction::{AddedData, EVICTION_PLAN_LEVEL};
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
-use crate::index::live_sessions::UserHash;
 use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
 use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::StoredOutcome;
-use crate::{EVICTIONS_MAX, FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
+use crate::{FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
 use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
-    Blob, CONSOLE_CLIENT_ID, ChangeScope, EndCause, EvictionDetails, LimitMode, LogIndex,
-    Revocation, RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope,
-    StateLimit, StoredSessionKey, Timestamp,
+    Blob, ChangeScope, EndCause, EvictionDetails, LogIndex, Revocation, RevocationDetails,
+    RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit, StoredSessionKey,
+    Timestamp,
 };
-use curfew_model::paging::page_size;
 use std::sync::Arc;
 
 impl State {
@@ -240,66 +238,6 @@ impl State {
         }
     }
 
-    /// Returns the oldest sessions to evict under the per-user limit, or rejects the login. The
-    /// limit ignores `previous_login` and console, anonymous, and impersonation sessions. It also
-    /// ignores applications that don't share users with this one.
-    fn check_user_session_limit(
-        &self,
-        entry: Entry,
-        start: &Start,
-        previous_login: Option<LogIndex>,
-    ) -> Result<Vec<Arc<Session>>, Rejection> {
-        let limit = self.policy().sessions_per_user;
-        let limits = [limit.map(|limit| limit.max), start.sessions_per_user_max];
-        let Some(max) = limits
-            .into_iter()
-            .flatten()
-            .min()
-            .filter(|_| start.user_id.is_some() && start.client_id != CONSOLE_CLIENT_ID)
-            .filter(|_| start.actor.is_none())
-        else {
-            return Ok(Vec::new());
-        };
-        let user = UserHash::for_user(start.user_id.as_deref());
-        let max = max.max(1);
-        // Fast path: this count is never lower than the user's number of active sessions.
-        if self.indexes.users.count_uncovered(user) < max {
-            return Ok(Vec::new());
-        }
-        let is_limited = |session: &Session| {
-            counts_toward_user_limit(session) && Some(session.rev) != previous_login
-        };
-        let limited_sessions = || {
-            self.active_user_sessions(user, 0, entry.at)
-                .filter(|session| {
-                    is_limited(session)
-                        && self.in_same_user_group(&session.client_id, &start.client_id)
-                })
-        };
-        let active = if self.has_applications() {
-            // Count by scanning, because the index's per-user count includes other applications'
-            // sessions.
-            let scan_limit = usize::try_from(max).map_or(usize::MAX, |max| {
-                max.saturating_add(page_size(EVICTIONS_MAX))
-            });
-            limited_sessions().take(scan_limit).count() as u64
-        } else {
-            self.count_active_for_user(user, entry.at, is_limited)
-        };
-        let excess = (active + 1).saturating_sub(max);
-        match limit.map_or(LimitMode::EvictOldest, |limit| limit.mode) {
-            _ if excess == 0 => Ok(Vec::new()),
-            LimitMode::Reject => Err(Rejection::SessionLimit(max)),
-            LimitMode::EvictOldest => {
-                self.check_revocation_share(&start.client_id, Share::Normal)?;
-                let excess = usize::try_from(excess)
-                    .unwrap_or(EVICTIONS_MAX)
-                    .min(page_size(EVICTIONS_MAX));
-                Ok(limited_sessions().take(excess).collect())
-            }
-        }
-    }
-
     /// If the state is full, evicts the oldest tombstones, falling back to anonymous sessions.
     /// Fails if it is still full or the application exceeds its share. Used only below
     /// [`EVICTION_PLAN_LEVEL`].
@@ -408,11 +346,6 @@ fn is_previous_login(session: &Session, start: &Start) -> bool {
     })
 }
 
-/// Whether `sessions_per_user_max` applies to a session.
-fn counts_toward_user_limit(session: &Session) -> bool {
-    !session.is_console() && session.actor.is_none()
-}
-
 /// Builds the feed revocation for a session. Returns `None` for anonymous sessions, which have no
 /// JWTs.
 pub(crate) fn session_revocation(session: &Session, reason: Option<String>) -> Option<Revocation> {
@@ -494,9 +427,12 @@ impl State {
             new.replaced_tokens.insert(0, old.token);
             new.replaced_tokens.truncate(REPLACED_TOKENS_MAX);
         }
-        if patchable_bytes(&new) > patchable_bytes(&old) {
+        let bytes = patchable_bytes(&new).saturating_sub(patchable_bytes(&old));
+        if bytes > 0 {
             self.ensure_share(entry, &old.client_id, Resource::SessionBytes, 1)?;
             self.check_session_byte_limits(&old.client_id)?;
+            let owner = Some(old.rev);
+            self.ensure_memory(entry, &old.client_id, AddedData { bytes, owner })?;
         }
         if revokes_jwts {
             self.publish_revocations(entry, vec![change_revocation(&new)]);

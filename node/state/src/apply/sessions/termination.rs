@@ -81,6 +81,9 @@ impl State {
         if new.ended.is_some() {
             self.remove_data(old);
             self.remove_link(new.rev);
+        } else if new.user_id.is_none() && new.version != old.version {
+            let bytes = self.tables.data.row_size(rev);
+            self.indexes.usage.move_data(old, &new, bytes);
         }
         for cutoff in obsolete_cutoffs {
             let removed = self.tables.cutoffs.remove(cutoff, &mut self.ledger);

@@ -83,6 +83,13 @@ impl State {
         });
     }
 
+    /// Records that a login may have been given the wrong maximum age.
+    pub(super) fn observe_uncertain_age(&mut self, session: &Session) {
+        self.update_behavior(&session.client_id, |behavior| {
+            behavior.age_uncertain_at = Some(session.started_at);
+        });
+    }
+
     pub(super) fn observe_dropped_save(
         &mut self,
         entry: Entry,

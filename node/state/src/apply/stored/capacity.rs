@@ -97,10 +97,14 @@ impl State {
     /// Returns the anonymous sessions that may be evicted to fit `data`, in eviction order. Skips
     /// the data's owner. Also skips the owner's impersonator, whose eviction would end the owner
     /// too. An impersonator's session can become anonymous when its data is parsed again.
-    pub(crate) fn eviction_candidates(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
+    pub(crate) fn eviction_candidates(
+        &self,
+        resource: Resource,
+        data: AddedData,
+    ) -> impl Iterator<Item = LogIndex> {
         let owner = data.owner;
         let actor = owner.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
-        let revs = self.eviction_order(Resource::DataBytes);
+        let revs = self.eviction_order(resource);
         revs.filter(move |rev| ![owner, actor].contains(&Some(*rev)))
     }
 
@@ -120,7 +124,7 @@ impl State {
             if fits(self) {
                 return Ok(());
             }
-            let next = self.eviction_candidates(data).next();
+            let next = self.eviction_candidates(Resource::DataBytes, data).next();
             let Some(session) = next.and_then(|rev| self.session_by_rev(rev)) else {
                 break;
             };

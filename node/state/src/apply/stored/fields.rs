@@ -234,8 +234,7 @@ impl State {
         let bytes = self.tables.sessions.row_size(old.rev);
         self.indexes.usage.remove_session(old, bytes);
         let data_bytes = self.tables.data.row_size(old.rev);
-        self.indexes.usage.resize_data(old, data_bytes, 0);
-        self.indexes.usage.resize_data(new, 0, data_bytes);
+        self.indexes.usage.move_data(old, new, data_bytes);
         self.write_session_row(new);
         let floor = Watermarks {
             last_user_change: self.last_applied,

@@ -2,6 +2,7 @@
 
 use crate::State;
 use crate::apply::Entry;
+use crate::apply::sessions::eviction::AddedData;
 use crate::non_session::NonSessionValue;
 use crate::rows::Watermarks;
 use curfew_model::command::{
@@ -61,6 +62,8 @@ impl State {
         }
         if !matches!(&write.change, NonSessionChange::Set(set) if set.is_login_lock) {
             self.ensure_within_quota(entry, application, added)?;
+            let bytes = added as usize;
+            self.ensure_memory(entry, application, AddedData { bytes, owner: None })?;
         }
         self.put_non_session_value(NonSessionValue {
             id: old.map_or(0, |old| old.id),
@@ -96,7 +99,7 @@ impl State {
     pub(crate) fn put_non_session_value(&mut self, mut value: NonSessionValue) {
         let slot = non_session_slot(&value.application, &value.token);
         match self.non_session_row(&slot).cloned() {
-            Some(old) if old.id == value.id => self.indexes.non_session.remove(&old),
+            Some(old) if old.id == value.id => self.unindex_non_session_value(&old),
             Some(old) => self.remove_non_session_value(old.id),
             None => {}
         }
@@ -107,13 +110,21 @@ impl State {
             self.tables.watermarks.put(floor, &mut self.ledger);
         }
         self.indexes.non_session.add(&value);
+        let bytes = value.bytes().cast_signed();
+        self.indexes.usage.count_memory(&value.application, bytes);
         self.tables.non_session.put(value, &mut self.ledger);
     }
 
     pub(super) fn remove_non_session_value(&mut self, id: u64) {
         if let Some(old) = self.tables.non_session.remove(id, &mut self.ledger) {
-            self.indexes.non_session.remove(&old);
+            self.unindex_non_session_value(&old);
         }
+    }
+
+    fn unindex_non_session_value(&mut self, value: &NonSessionValue) {
+        self.indexes.non_session.remove(value);
+        let bytes = value.bytes().cast_signed();
+        self.indexes.usage.count_memory(&value.application, -bytes);
     }
 
     pub(crate) fn prune_non_session_values(&mut self, now: Timestamp, max: usize) -> u64 {

@@ -129,6 +129,7 @@ impl State {
             self.check_revocation_capacity()?;
         }
         let is_new_login = put.condition != PutCondition::Moved && !is_logged_out;
+        let is_saved_by_application = put.condition != PutCondition::Import;
         let (rev, version) = match existing {
             Some(existing) if existing.user_id == put.user_id => (
                 existing.rev,
@@ -146,6 +147,9 @@ impl State {
         };
         if let Some(link) = link {
             self.link_session(entry, rev, link);
+        }
+        if is_saved_by_application {
+            self.announce_closed_session(rev, false);
         }
         Ok(version)
     }
@@ -359,6 +363,7 @@ impl State {
             actor: None,
             rotation: false,
             sessions_per_user_max: None,
+            restrictions: Default::default(),
         };
         let key = StoredSessionKey {
             writer: put.writer,
@@ -410,6 +415,9 @@ impl State {
         }
         if let Some(deadline) = inherited_max_age {
             self.lower_max_age(&session, deadline);
+        }
+        if put.metadata.is_age_uncertain {
+            self.observe_uncertain_age(&session);
         }
         self.prune_key_tombstones(&session);
         Ok(1)
@@ -483,10 +491,10 @@ impl State {
             new.version = new.version.saturating_add(1);
         }
         if new != *existing {
-            self.update_session(existing, new);
+            self.update_session(existing, new.clone());
         }
         self.write_data(
-            existing,
+            &new,
             SessionData {
                 rev: existing.rev,
                 version: version.saturating_add(1),
@@ -599,6 +607,7 @@ impl State {
             reason: Some(REASON_LOGOUT.to_owned()),
         };
         self.observe_deletion(entry, &session);
+        self.announce_closed_session(session.rev, true);
         if session.user_id.is_some() {
             return self.revoke_one(entry, Some(session), revoked);
         }
@@ -682,18 +691,16 @@ impl State {
             owner: Some(session.rev),
         };
         self.ensure_data_capacity(entry, &session.client_id, added)?;
-        if version_after_data_write(&session) != session.version {
-            self.update_session(
-                &session,
-                Session {
-                    version: version_after_data_write(&session),
-                    ..Session::clone(&session)
-                },
-            );
+        let changed = Session {
+            version: version_after_data_write(&session),
+            ..Session::clone(&session)
+        };
+        if changed.version != session.version {
+            self.update_session(&session, changed.clone());
         }
         match old {
             Some(old) => self.write_data(
-                &session,
+                &changed,
                 SessionData {
                     version: version.saturating_add(1),
                     is_imported: false,
@@ -701,7 +708,7 @@ impl State {
                     ..old
                 },
             ),
-            None => self.add_data(&session, put.data),
+            None => self.add_data(&changed, put.data),
         }
         Ok(CommandResult::applied(StoredOutcome::Count(
             version.saturating_add(1),

@@ -1,6 +1,7 @@
 //! Periodic cluster maintenance: initialization, snapshots, log purging, membership changes, and
 //! transferring leadership away from an unhealthy leader.
 
+mod memory;
 mod purge;
 mod snapshots;
 
@@ -73,6 +74,9 @@ pub(crate) async fn run_periodic_writes(core: Arc<ClusterCore>) {
         is_upgraded = is_upgraded || upgrade_format(&core.local).await;
         if is_enabled(PeriodicTask::BoundSessionBytes) {
             limit_session_bytes(&core).await;
+        }
+        if is_enabled(PeriodicTask::RecordMemory) {
+            memory::record_voter_memory(&core).await;
         }
         if is_enabled(PeriodicTask::ShareAuditLog) {
             partition_audit_log(&core).await;
@@ -163,7 +167,7 @@ fn should_initialize(core: &ClusterCore, unreachable_since: &mut Option<BootTime
     now.ms_since(*unreachable_since.get_or_insert(now)) >= BOOTSTRAP_NODE_TIMEOUT_MS
 }
 
-/// On the leader, sets the session memory limit if the cluster still needs one.
+/// On the leader, sets the limit on the size of sessions if the cluster still needs one.
 async fn limit_session_bytes(core: &ClusterCore) {
     if !core.local.is_leader() || !core.local.view.read().should_limit_session_bytes() {
         return;
@@ -171,7 +175,7 @@ async fn limit_session_bytes(core: &ClusterCore) {
     let command = Command::BoundSessionBytes(core.local.view.read().initial_session_byte_budget());
     if let Err(error) = core.writes.propose(random::command_id(), command).await {
         let message =
-            "the cluster could not set the memory limit for sessions; the leader will retry";
+            "the cluster could not set the limit on the size of sessions; the leader will retry";
         core.local.warn_throttled("", &error.to_string(), message);
     }
 }

@@ -283,6 +283,7 @@ impl StatusReporter {
         readiness
             .ignored_settings
             .retain(|_| protocol >= IGNORED_SETTINGS_LEVEL);
+        readiness.memory_bytes = self.local.memory_limit();
         readiness.is_rollback_unchecked &= protocol >= TIMELINE_LEVEL;
         health.production_readiness = (protocol >= SEQUENCE_IDS_LEVEL).then_some(readiness);
         Some(health)

@@ -2,9 +2,7 @@
 
 use super::plan::{ADOPT_SECRET, Plan, require_unchanged};
 use super::types::{DeclaredApiKey, DeclaredApplication};
-use crate::routes::admin::api_keys::{
-    NewKeyRequest, ValidatedApiKey, check_can_grant, validate_overlap,
-};
+use crate::routes::admin::api_keys::{NewKeyRequest, ValidatedApiKey, validate_overlap};
 use crate::routes::admin::applications::{
     APPLICATION_SCOPES, ApplicationRequest, validate_application,
 };
@@ -14,6 +12,7 @@ use curfew_model::command::{AddApplication, Command, CreateApiKey, Declare};
 use curfew_model::domain::{ApiKey, ApiKeyId};
 use curfew_service::auth::{API_KEY_MAX_BYTES, API_KEY_MIN_BYTES, is_api_key};
 use curfew_service::error::{Kind, Problem};
+use curfew_service::json::DateTime;
 use curfew_service::scope::ApiScopes;
 
 const DEFAULT_OVERLAP_SECONDS: u64 = 86_400;
@@ -119,17 +118,10 @@ pub(super) fn add_api_key(
     let Some(old) = old else {
         return plan.push(Command::Declare(Declare::ApiKey(new)), &["create"]);
     };
-    check_can_grant(&plan.call.caller, ApiScopes::from_bits(old.scopes))?;
+    plan.call
+        .caller
+        .require_scopes(ApiScopes::from_bits(old.scopes))?;
     require_unchanged("application", old.application == new.application)?;
-    let outlasts =
-        |limit: Option<_>| limit.is_some() && new.expires_at.is_none_or(|at| Some(at) > limit);
-    if outlasts(old.expires_at)
-        && outlasts(plan.call.caller.api_key().and_then(|key| key.expires_at))
-    {
-        return Err(Problem::invalid_field(
-            "expires_at: you cannot extend a key beyond the expiry of your own",
-        ));
-    }
     new.id = old.id;
     let is_rotated = new.hash != old.hash;
     let has_overlap = old
@@ -172,16 +164,24 @@ fn build_key(
     if name.parse::<ApiKeyId>().is_ok() {
         return Err(Problem::invalid_field("use the key's name, not its ID"));
     }
+    // An omitted option keeps its value, because the default may be less safe. An expired key can
+    // only start over.
+    let now = plan.call.service().now();
+    let expires_at = old.and_then(|old| old.expires_at).filter(|at| now < *at);
     let request = NewKeyRequest {
         name: name.to_owned(),
         application: declared.application.clone(),
         scopes: declared.scopes.clone(),
-        own_sessions: declared.own_sessions,
-        new_key_at_login: declared.new_key_at_login,
+        own_sessions: declared
+            .own_sessions
+            .or(old.map(ApiKey::is_limited_to_own_sessions)),
+        new_key_at_login: declared
+            .new_key_at_login
+            .or(old.map(ApiKey::uses_new_key_at_login)),
         expires_in_seconds: None,
-        expires_at: declared.expires_at,
+        expires_at: declared.expires_at.unwrap_or(expires_at.map(DateTime)),
     };
-    let key = ValidatedApiKey::validate(request, plan.call.service().now())?;
+    let key = ValidatedApiKey::validate(request, now)?;
     let overlap_ms = validate_overlap(declared.overlap_seconds.or(Some(DEFAULT_OVERLAP_SECONDS)))?;
     let hash = match (&declared.key, old) {
         (Some(secret), _) if is_api_key(secret) && secret.len() >= API_KEY_MIN_BYTES => {

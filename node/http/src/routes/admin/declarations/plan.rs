@@ -45,7 +45,13 @@ impl<'a> Plan<'a> {
     /// Must come first. The draft has no policy, so only the first write can find out that the
     /// cluster rejects it.
     pub(super) async fn add_policy(&mut self, body: JsonObject) -> Result<(), Problem> {
-        if let Some((command, changes)) = policy::plan_change(self.call, body).await? {
+        if let Some((command, changes, effects)) = policy::plan_change(self.call, body).await? {
+            let warnings = effects
+                .warnings
+                .iter()
+                .map(|warning| format!("policy: {warning}"));
+            self.result.warnings.extend(warnings);
+            self.result.sessions_shortened = effects.sessions_shortened;
             self.commands.push(command);
             self.result.changes.insert(self.object.clone(), changes);
         }
@@ -69,6 +75,9 @@ impl<'a> Plan<'a> {
 
     pub(super) fn push(&mut self, command: Command, changes: &[&str]) -> Result<(), Problem> {
         let now = self.call.service().now();
+        self.call
+            .caller
+            .authorize_side_effects(&command, || &self.draft, || now)?;
         let request = Request {
             id: random::command_id(),
             created_at: now,

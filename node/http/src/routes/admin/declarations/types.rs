@@ -3,7 +3,7 @@
 use crate::routes::admin::fields::FieldsRequest;
 use curfew_service::json::DateTime;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -38,13 +38,14 @@ pub(crate) struct DeclaredApplication {
     pub(super) audience: Option<String>,
     /// Another application in which a user ID refers to the same person. It cannot change later.
     pub(super) shares_users_with: Option<String>,
-    /// Whether the application generates a new session ID at each login.
+    /// Whether the application generates a new session ID at each login. If omitted, the current
+    /// value is kept.
     pub(super) new_key_at_login: Option<bool>,
     /// The settings for its stored sessions.
     pub(super) fields: Option<FieldsRequest>,
 }
 
-/// An API key.
+/// An API key. If it exists, an omitted option keeps its value.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DeclaredApiKey {
@@ -62,8 +63,17 @@ pub(crate) struct DeclaredApiKey {
     pub(super) own_sessions: Option<bool>,
     /// Whether the application generates a new session ID at each login.
     pub(super) new_key_at_login: Option<bool>,
-    /// When the key expires, which must be in the future. By default, it never expires.
-    pub(super) expires_at: Option<DateTime>,
+    /// When the key expires, which must be in the future, or `null` for never.
+    #[serde(default, deserialize_with = "present")]
+    #[schemars(with = "Option<DateTime>", !default)]
+    pub(super) expires_at: Option<Option<DateTime>>,
+}
+
+/// Distinguishes a field that is `null` from one that is omitted.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
 }
 
 /// A webhook.
@@ -91,6 +101,9 @@ pub struct DeclarationResult {
     pub undeclared: Vec<String>,
     /// Warnings about the objects that changed.
     pub warnings: Vec<String>,
+    /// How many existing sessions the declared policy irreversibly shortens. Omitted if none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions_shortened: Option<u64>,
     /// The generated secret, if a `PUT` request created an object without supplying one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

@@ -23,7 +23,7 @@ use curfew_model::serde_string::AsText;
 use curfew_platform::random;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::rewrap;
-use curfew_service::scope::{ApiScope, ApiScopes};
+use curfew_service::scope::ApiScopes;
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::{ExposedCredentials, State};
 use curfew_telemetry::names;
@@ -146,14 +146,8 @@ pub(crate) struct ReplaceSecret {
 impl WriteRequest for ReplaceSecret {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let request: ReplaceSecretRequest = call.body().await?.deserialize()?;
-        // All scopes are required, because the caller ends up holding the root API key.
-        let all_scopes = ApiScope::ALL
-            .into_iter()
-            .fold(ApiScopes::NONE, ApiScopes::with);
-        call.caller
-            .scopes
-            .first_missing(all_scopes)
-            .map_or(Ok(()), |scope| Err(Problem::insufficient_scope(scope)))?;
+        // The caller ends up holding the root API key. Check that first, even for a dry run.
+        call.caller.check_grant(ApiScopes::known().bits(), None)?;
         let is_dry_run = request.dry_run.unwrap_or(false);
         let invalid_hash = || {
             Problem::invalid_field(

@@ -1,5 +1,6 @@
 //! Routes that show and change the policy.
 
+mod effects;
 mod enums;
 mod request;
 mod response;
@@ -30,6 +31,7 @@ pub use response::{PolicyResponse, diff_policies};
 pub use settings::PolicyOverrides;
 pub use settings::{SettingList, SettingView};
 
+use effects::PolicyEffects;
 use request::PolicyChange;
 use response::{AuditLimits, SettingChangeView};
 use std::sync::Arc;
@@ -73,6 +75,7 @@ pub(crate) struct ChangePolicy {
     expected: ExpectedVersions,
     /// The settings that this request changed. `None` for a replayed response.
     changes: Option<Vec<SettingChangeView>>,
+    effects: PolicyEffects,
 }
 
 impl WriteRequest for ChangePolicy {
@@ -95,6 +98,7 @@ impl WriteRequest for ChangePolicy {
             change,
             expected,
             changes: None,
+            effects: PolicyEffects::default(),
         })
     }
 
@@ -117,8 +121,13 @@ impl WriteRequest for ChangePolicy {
                 }
             );
             call.set_audit_target((!target.is_empty()).then_some(target), None);
+            let policies = (&*current.active.policy, &*updated.active.policy);
+            let changed = changes.iter().map(|change| &*change.name).collect();
+            self.effects = PolicyEffects::predict(call, policies, changed).await?;
             if self.change.dry_run {
-                return Err(updated.dry_run_response(call, changes)?.into());
+                return Err(updated
+                    .dry_run_response(call, changes, self.effects.clone())?
+                    .into());
             }
             let next = generate_key_if_alg_changed(
                 &call.shared,
@@ -159,17 +168,17 @@ impl WriteRequest for ChangePolicy {
         let current = PolicySnapshot::load(&call.shared)?;
         let body =
             current.to_response(position::from_index(&call.shared, written.index)?.to_string());
-        let body = body.with_changes(self.changes.clone(), false);
+        let body = body.with_changes(self.changes.clone(), self.effects.clone(), false);
         Ok(respond_with_etag(&body, current.active.version))
     }
 }
 
 /// Validates a declared policy. If it differs from the current one, returns the command that applies
-/// it and a description of each difference.
+/// it, a description of each difference, and the effects.
 pub(super) async fn plan_change(
     call: &Call,
     body: JsonObject,
-) -> Result<Option<(Command, Vec<String>)>, Problem> {
+) -> Result<Option<(Command, Vec<String>, PolicyEffects)>, Problem> {
     let shared = &call.shared;
     let change = PolicyChange::parse(body)?;
     if change.dry_run || change.version.is_some() {
@@ -184,10 +193,14 @@ pub(super) async fn plan_change(
         &ExpectedVersions::only(current.active.version),
     )?;
     let describe = |SettingChangeView { name, from, to }| format!("{name}: {from} -> {to}");
-    let changes: Vec<_> = current.diff(&updated).into_iter().map(describe).collect();
+    let changes = current.diff(&updated);
+    let policies = (&*current.active.policy, &*updated.active.policy);
+    let changed = changes.iter().map(|change| &*change.name).collect();
+    let effects = PolicyEffects::predict(call, policies, changed).await?;
+    let changes: Vec<_> = changes.into_iter().map(describe).collect();
     let next =
         generate_key_if_alg_changed(shared, &current.active.policy, &updated.active.policy).await?;
-    Ok((!changes.is_empty()).then(|| (current.build_command(&updated, next), changes)))
+    Ok((!changes.is_empty()).then(|| (current.build_command(&updated, next), changes, effects)))
 }
 
 /// The policy record together with the settings that are stored separately.
@@ -338,10 +351,17 @@ impl PolicySnapshot {
         }
     }
 
-    fn dry_run_response(&self, call: &Call, changes: Vec<SettingChangeView>) -> HandlerResult {
+    fn dry_run_response(
+        &self,
+        call: &Call,
+        changes: Vec<SettingChangeView>,
+        effects: PolicyEffects,
+    ) -> HandlerResult {
         let position = position::from_index(&call.shared, self.last_applied)?.to_string();
         Ok(respond_with_etag(
-            &self.to_response(position).with_changes(Some(changes), true),
+            &self
+                .to_response(position)
+                .with_changes(Some(changes), effects, true),
             self.active.version,
         ))
     }

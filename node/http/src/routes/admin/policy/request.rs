@@ -163,6 +163,10 @@ struct PolicyDocument {
     _lingering: Option<IgnoredAny>,
     #[serde(rename = "changed")]
     _changed: Option<IgnoredAny>,
+    #[serde(rename = "warnings")]
+    _warnings: Option<IgnoredAny>,
+    #[serde(rename = "sessions_shortened")]
+    _sessions_shortened: Option<IgnoredAny>,
 }
 
 /// A validated [`PolicyRequest`]. Settings that are `None` are left unchanged.

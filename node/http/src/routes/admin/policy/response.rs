@@ -1,5 +1,6 @@
 //! The API representation of the policy. Field names match the `[policy]` configuration section.
 
+use super::effects::PolicyEffects;
 use super::enums::TypName;
 use super::request::extra_schemas;
 use super::settings::{SettingsView, setting_schemas};
@@ -27,6 +28,12 @@ pub struct PolicyResponse<Settings = Map<String, Value>> {
     /// The settings that the request changed, or would change in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed: Option<Vec<SettingChangeView>>,
+    /// Describes the settings that override a changed one, and the effects that can't be undone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// How many existing sessions the change irreversibly shortens. Omitted if none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions_shortened: Option<u64>,
     /// `true` for a dry run, which changes nothing. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -58,6 +65,8 @@ impl<'a> PolicyResponse<PolicyView<'a>> {
             lingering,
             position,
             changed: None,
+            warnings: Vec::new(),
+            sessions_shortened: None,
             dry_run: false,
         }
     }
@@ -65,10 +74,13 @@ impl<'a> PolicyResponse<PolicyView<'a>> {
     pub(super) fn with_changes(
         self,
         changed: Option<Vec<SettingChangeView>>,
+        effects: PolicyEffects,
         dry_run: bool,
     ) -> Self {
         Self {
             changed,
+            warnings: effects.warnings,
+            sessions_shortened: effects.sessions_shortened,
             dry_run,
             ..self
         }

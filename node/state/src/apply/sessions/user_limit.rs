@@ -1,0 +1,102 @@
+//! Limits the number of sessions per user.
+//!
+//! The policy's limit applies to all applications that share users. A login can request a lower
+//! limit, which applies only to the sessions that its caller could revoke directly.
+
+use crate::apply::Entry;
+use crate::capacity::share::Share;
+use crate::index::live_sessions::UserHash;
+use crate::{EVICTIONS_MAX, State};
+use curfew_model::command::{LoginRestrictions, Rejection, Start};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, LimitMode, LogIndex, Session};
+use curfew_model::paging::page_size;
+use std::sync::Arc;
+
+impl State {
+    /// Returns the oldest sessions to evict under the per-user limits, or rejects the login. The
+    /// limits ignore `previous_login` and console, anonymous, and impersonation sessions.
+    pub(super) fn check_user_session_limit(
+        &self,
+        entry: Entry,
+        start: &Start,
+        previous_login: Option<LogIndex>,
+    ) -> Result<Vec<Arc<Session>>, Rejection> {
+        let mut evicted: Vec<Arc<Session>> = Vec::new();
+        if start.user_id.is_none() || start.client_id == CONSOLE_CLIENT_ID || start.actor.is_some()
+        {
+            return Ok(evicted);
+        }
+        let policy = self.policy().sessions_per_user;
+        let policy_max = policy.map(|limit| limit.max);
+        let requested_max = start
+            .sessions_per_user_max
+            .filter(|max| policy_max.is_none_or(|policy_max| *max < policy_max));
+        // The requested limit comes first, because its evictions may satisfy the policy too.
+        for (max, restrictions) in [
+            (requested_max, start.restrictions),
+            (policy_max, LoginRestrictions::default()),
+        ] {
+            let Some(max) = max.map(|max| max.max(1)) else {
+                continue;
+            };
+            let is_counted = |session: &Session| {
+                Some(session.rev) != previous_login
+                    && evicted.iter().all(|other| other.rev != session.rev)
+            };
+            let Some(excess) =
+                self.sessions_over_limit(entry, start, max, restrictions, is_counted)
+            else {
+                continue;
+            };
+            if policy.is_some_and(|limit| limit.mode == LimitMode::Reject) {
+                return Err(Rejection::SessionLimit(max));
+            } else if restrictions.cannot_revoke {
+                return Err(Rejection::EvictionDenied);
+            }
+            self.check_revocation_share(&start.client_id, Share::Normal)?;
+            evicted.extend(excess);
+        }
+        evicted.truncate(page_size(EVICTIONS_MAX));
+        Ok(evicted)
+    }
+
+    /// Returns the user's oldest sessions that leave no room for the login, up to the number that
+    /// one login may evict, or `None` if the login fits.
+    fn sessions_over_limit(
+        &self,
+        entry: Entry,
+        start: &Start,
+        max: u64,
+        restrictions: LoginRestrictions,
+        is_counted: impl Fn(&Session) -> bool,
+    ) -> Option<Vec<Arc<Session>>> {
+        let user = UserHash::for_user(start.user_id.as_deref());
+        // Fast path: this count is never lower than the user's number of active sessions.
+        if self.indexes.users.count_uncovered(user) < max {
+            return None;
+        }
+        let is_limited = |session: &Session| {
+            !session.is_console() && session.actor.is_none() && is_counted(session)
+        };
+        let is_in_reach = |session: &Session| match restrictions.own_sessions {
+            true => session.client_id == start.client_id,
+            false => self.in_same_user_group(&session.client_id, &start.client_id),
+        };
+        let sessions = || {
+            self.active_user_sessions(user, 0, entry.at)
+                .filter(|session| is_limited(session) && is_in_reach(session))
+        };
+        let evictions_max = page_size(EVICTIONS_MAX);
+        let active = if self.has_applications() || restrictions.own_sessions {
+            // Count by scanning, because the index's per-user count includes other applications'
+            // sessions.
+            let scan_limit =
+                usize::try_from(max).map_or(usize::MAX, |max| max.saturating_add(evictions_max));
+            sessions().take(scan_limit).count() as u64
+        } else {
+            self.count_active_for_user(user, entry.at, is_limited)
+        };
+        let excess = usize::try_from((active + 1).saturating_sub(max)).unwrap_or(evictions_max);
+        (excess > 0).then(|| sessions().take(excess.min(evictions_max)).collect())
+    }
+}
