@@ -132,8 +132,10 @@ checks! {
         CertificateExpired "certificate_expired" Failure;
         /// A listener's certificate isn't valid yet.
         CertificateNotYetValid "certificate_not_yet_valid" Failure;
-        /// A member isn't responding to the leader.
+        /// A member isn't responding to the leader. Spares are reported only while they are needed.
         NodeDown "node_down" Warning;
+        /// The cluster has fewer voters than the policy's `voters`.
+        VotersMissing "voters_missing" Warning;
         /// A member is stale, which means that it may have missed a revocation. If it [can't catch
         /// up](../run/troubleshooting.md#a-node-does-not-catch-up), the finding gives the cause.
         NodeBehind "node_behind" Warning;
@@ -231,6 +233,11 @@ checks! {
     "Production readiness" {
         /// The cluster has fewer than three voters.
         FewVoters "few_voters" Warning;
+        /// The cluster would lose its quorum if one [zone](../run/cluster.md#zones) failed.
+        ZoneHasMajority "zone_has_majority" Warning;
+        /// The policy sets `voters`, but a member that lost its data would form a new cluster or
+        /// couldn't [join by itself](../run/cluster.md#replace-machines-automatically).
+        CannotRejoin "cannot_rejoin" Warning;
         /// Within the last day, a plain JWT library or an introspection client used one node's own
         /// address instead of [a load
         /// balancer](../use/verifiers.md#put-a-load-balancer-in-front-of-the-issuer). Restarting

@@ -6,7 +6,10 @@ use super::certificates::check_certificates;
 use super::check::{Check, Finding};
 use super::formatting::{SEE_STATUS, format_nodes, format_since, pluralize};
 use super::rejections::{check_missing_passwords, check_rejections};
-use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
+use super::repair::{check_missing_voters, check_rejoin, check_zones};
+use curfew_consensus::raft::{
+    ClusterStatus, MemberFault, MemberHealth, MemberStatus, RejoinProblem,
+};
 use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 use curfew_platform::clock::Outage;
 use curfew_state::Capacity;
@@ -59,6 +62,9 @@ impl ClusterChecker<'_> {
             .filter(|_| findings.is_empty());
         findings.extend(self.check_availability().into_iter().flatten());
         findings.extend(self.check_all_disks_full());
+        findings.extend(check_missing_voters(self.status));
+        // Unlike the other problems, this one appears in a cluster that was set up correctly.
+        findings.extend(check_rejoin(self.status, RejoinProblem::OldRootKey));
         let is_shown =
             |application: &str| self.has_details || self.application == Some(application);
         for capacity in &self.capacity {
@@ -110,6 +116,9 @@ impl ClusterChecker<'_> {
         });
         few_voters
             .into_iter()
+            .chain(check_zones(self.status))
+            .chain(check_rejoin(self.status, RejoinProblem::FormsNewCluster))
+            .chain(check_rejoin(self.status, RejoinProblem::NoRootKey))
             .chain(self.check_issuer_address())
             .chain(check_missing_passwords(
                 &self.status.members,
@@ -292,25 +301,15 @@ impl ClusterChecker<'_> {
     }
 
     fn check_down_nodes(&self, tolerance: usize) -> Option<Finding> {
-        let ids = self.member_ids(|member| !is_reachable(member));
+        let ids: Vec<_> = self.down_members().map(|member| member.node_id).collect();
         if ids.is_empty() {
             return None;
         }
-        let unreachable = self
-            .status
-            .members
-            .iter()
-            .filter(|member| !is_reachable(member));
-        let down_since = unreachable
+        let down_since = self
+            .down_members()
             .filter_map(|member| member.unreachable_since)
             .min();
-        let mut effect = match tolerance {
-            0 => "Logins continue to work, but one more node failure would stop them.".to_owned(),
-            _ => format!(
-                "Logins continue to work. The cluster can tolerate {}.",
-                pluralize(tolerance, "more node failure")
-            ),
-        };
+        let mut effect = self.describe_tolerance(tolerance);
         if self.has_stored_sessions {
             effect.push_str(SINGLE_ENDPOINT_WARNING);
         }
@@ -336,14 +335,30 @@ impl ClusterChecker<'_> {
         Some(finding.steps(no_restart))
     }
 
+    fn describe_tolerance(&self, tolerance: usize) -> String {
+        let can_write = |member: &&MemberStatus| {
+            is_reachable(member) && member.fault != Some(MemberFault::CannotWrite)
+        };
+        match tolerance {
+            0 if self.voters().filter(can_write).count() * 2 <= self.voters().count() => {
+                "Logins may fail, because only a minority of the voters can write.".to_owned()
+            }
+            0 => "Logins continue to work, but one more node failure would stop them.".to_owned(),
+            _ => format!(
+                "Logins continue to work. The cluster can tolerate {}.",
+                pluralize(tolerance, "more node failure")
+            ),
+        }
+    }
+
+    fn down_members(&self) -> impl Iterator<Item = &MemberStatus> {
+        let members = self.status.members.iter();
+        members.filter(|member| !is_reachable(member) && !self.status.is_lost_spare(member))
+    }
+
     /// Returns a remedy step for each unreachable member.
     fn restart_steps(&self) -> impl Iterator<Item = String> {
-        let unreachable = self
-            .status
-            .members
-            .iter()
-            .filter(|member| !is_reachable(member));
-        unreachable.map(|member| {
+        self.down_members().map(|member| {
             let id = member.node_id;
             let mut reports = self.status.members.iter().flat_map(|other| &other.health);
             if reports.any(|health| health.rejected_peers.contains(&id)) {
@@ -401,6 +416,7 @@ impl ClusterChecker<'_> {
             "The node is not ready to serve requests. Only the other nodes can accept logins.";
         const LOGINS_UNAFFECTED: &str = "Logins continue to work.";
         let id = member.node_id;
+        let tolerance = self.describe_tolerance(self.status.failure_tolerance.unwrap_or(0));
         let finding = |(name, reason): (&String, &String)| {
             let (check, problem, effect) = match name.as_str() {
                 // A node that has just joined gets the keys when it has caught up.
@@ -452,11 +468,7 @@ impl ClusterChecker<'_> {
                     "Logins continue to work, but the disabled tasks don't run.",
                 ),
                 "disk" if self.are_all_disks_full() => return None,
-                "disk" => (
-                    Check::DiskFull,
-                    "has a full disk",
-                    "Logins continue to work as long as a majority of the nodes can write.",
-                ),
+                "disk" => (Check::DiskFull, "has a full disk", tolerance.as_str()),
                 _ => return None,
             };
             let finding = check.finding(format!("Node {id} {problem}"), effect);
@@ -534,11 +546,17 @@ impl ClusterChecker<'_> {
     }
 
     fn healthy_finding(&self) -> Finding {
-        let members = self.status.members.len();
+        let members = self
+            .member_ids(|member| !self.status.is_lost_spare(member))
+            .len();
         let (tolerance, effect) = match self.status.failure_tolerance {
             Some(tolerance @ 1..) => (
                 format!("{tolerance} may fail"),
                 "Every node is responding and up to date.",
+            ),
+            _ if self.voters().any(|member| member.fault.is_some()) => (
+                "failure tolerance 0".to_owned(),
+                "Logins and logouts work, but a voter is still recovering. Wait a few seconds before you stop a node.",
             ),
             _ => (
                 "failure tolerance 0".to_owned(),

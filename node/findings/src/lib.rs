@@ -17,5 +17,6 @@ pub mod formatting;
 pub mod logouts;
 pub mod production;
 pub mod rejections;
+mod repair;
 #[cfg(test)]
 mod tests;

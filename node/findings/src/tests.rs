@@ -18,6 +18,9 @@ fn member(node_id: u64) -> MemberStatus {
         node_id,
         role: Role::Follower,
         voter: true,
+        is_spare: false,
+        zone: None,
+        fault: None,
         peer: format!("10.0.0.{node_id}:7402"),
         api: format!("10.0.0.{node_id}:7400"),
         store_uuid: "01020304-0506-0708-090a-0b0c0d0e0f10".parse().unwrap(),
@@ -45,6 +48,8 @@ fn three_node_status(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
         term: 3,
         recent_leaders: Vec::new(),
         failure_tolerance: Some(1),
+        intended_voters: None,
+        repair: None,
         outdated_members: Vec::new(),
         extra_failover_ms: 0,
         members: (1..=3).map(member).collect(),
@@ -599,7 +604,7 @@ fn production_requires_two_off_disk_backups_and_enough_memory() {
     let small = status_with_readiness(|readiness| readiness.memory_bytes = Some(1_024 << 20));
     assert_eq!(
         check(&small, 600 << 20)[0].title,
-        "Node 2 has 1024 MiB of memory, but the cluster's data needs 1264 MiB"
+        "Node 2 has 1024 MiB of memory, but the cluster's data needs 1296 MiB"
     );
     assert_eq!(check(&small, 500 << 20), [], "a full cluster fits");
 }
@@ -615,4 +620,53 @@ fn reports_the_ca_before_and_after_it_expires() {
     assert_eq!(check(180), []);
     assert_eq!(names(&check(5)), ["certificate_expires"]);
     assert_eq!(names(&check(0)), ["certificate_expired"]);
+}
+
+#[test]
+fn reports_what_the_leader_cannot_repair() {
+    use curfew_consensus::raft::{MemberFault, RejoinProblem};
+    let health = |status: &ClusterStatus| cluster_checker(status).check_health();
+    let readiness = |status: &ClusterStatus| cluster_checker(status).check_readiness();
+    let mut status = three_node_status(|status| {
+        status.members.push(MemberStatus {
+            voter: false,
+            is_spare: true,
+            reachable: Some(false),
+            health: None,
+            ..member(4)
+        });
+    });
+    assert_eq!(
+        health(&status)[0].title,
+        "Healthy: 3 of 3 nodes, 1 may fail"
+    );
+    status.intended_voters = Some(5);
+    assert_eq!(names(&health(&status)), ["voters_missing"]);
+
+    for (zones, is_reported) in [(["a", "b", "c"], false), (["a", "b", "a"], true)] {
+        for (member, zone) in status.members.iter_mut().zip(zones) {
+            member.zone = Some(zone.to_owned());
+        }
+        assert_eq!(
+            names(&readiness(&status)).contains(&"zone_has_majority"),
+            is_reported
+        );
+    }
+
+    let with_problem =
+        |problem| status_with_readiness(|readiness| readiness.rejoin_problem = Some(problem));
+    assert_eq!(
+        names(&health(&with_problem(RejoinProblem::OldRootKey))),
+        ["cannot_rejoin"]
+    );
+    assert!(
+        names(&readiness(&with_problem(RejoinProblem::FormsNewCluster))).contains(&"cannot_rejoin")
+    );
+
+    let stuck = three_node_status(|status| {
+        status.failure_tolerance = Some(0);
+        status.members[1].fault = Some(MemberFault::CannotWrite);
+        status.members[2].reachable = Some(false);
+    });
+    assert!(format!("{:?}", health(&stuck)).contains("Logins may fail"));
 }

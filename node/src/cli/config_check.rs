@@ -85,6 +85,9 @@ fn describe_settings(
     let cluster = &config.cluster;
     let membership = match (cluster.peers.len(), cluster.join.len()) {
         (0, 0) => "a single-node cluster".to_owned(),
+        (0, _) if config.policy.policy().voters.is_some() => {
+            "joins the cluster in cluster.join, or forms it if every node there is empty".to_owned()
+        }
         (0, seed_count) => format!("joins a cluster through {seed_count} of its members"),
         _ if cluster.member(config.node.id).is_none() => {
             "joins the cluster that cluster.peers forms".to_owned()

@@ -33,7 +33,7 @@ pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), Cl
         RecoverCommand::Clock(args) => args,
         RecoverCommand::Quorum(args) => return recover_quorum(console, &args),
     };
-    let config = args.serve.load_local_config()?;
+    let config = args.serve.load_file_config()?;
     recover_clock(
         console,
         &args,
@@ -123,7 +123,7 @@ fn recover_clock(
 }
 
 fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result<(), CliError> {
-    let config = args.serve.load_local_config()?;
+    let config = args.serve.load_file_config()?;
     let plan = RecoveryPlan {
         before: args.before,
         accepts_resurrection: args.accept_resurrection,

@@ -317,6 +317,11 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         true => (initial_peers.collect(), Vec::new()),
         false => (Vec::new(), (1..id).map(peer_address).collect()),
     };
+    let zone = match id {
+        2 | 5 if id <= plan.initial_nodes => "b",
+        3 => "c",
+        _ => "a",
+    };
     ConsensusSettings {
         node_id: id.into(),
         commit: "simulated",
@@ -336,6 +341,8 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         peers,
         join,
         root_key: None,
+        initial_voters: None,
+        zone: plan.has_feature("ZoneOutage").then(|| zone.to_owned()),
         discovery_timeout_ms: 0,
         heartbeat_ms: HEARTBEAT_MS,
         election_min_ms: 150,

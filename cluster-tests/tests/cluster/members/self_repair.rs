@@ -31,7 +31,8 @@ fn prepare(scenario: &str, spares: u64) -> TestCluster {
     cluster
 }
 
-/// Checks that exactly these machines are members, and that they are fresh.
+/// Checks that exactly these machines vote, and that they and the learners are fresh. Machines that
+/// have stopped may still be spares.
 fn check_members(cluster: &TestCluster, voters: &[u64], learners: &[u64]) -> Result<(), String> {
     let mut expected = BTreeSet::new();
     let mut views = Vec::new();
@@ -46,7 +47,10 @@ fn check_members(cluster: &TestCluster, voters: &[u64], learners: &[u64]) -> Res
                 .map(|member| (member.node_id, member.voter)),
         ));
     }
-    match views.iter().all(|view| *view == expected) {
+    let is_expected = |view: &BTreeSet<(u64, bool)>| {
+        view.is_superset(&expected) && view.difference(&expected).all(|(_, is_voter)| !is_voter)
+    };
+    match views.iter().all(is_expected) {
         true => Ok(()),
         false => Err(format!("expected {expected:?}, found {views:?}")),
     }
@@ -87,7 +91,9 @@ fn dead_machines_are_replaced_whichever_starts_first() {
             .is_rejected_with("session_revoked")
     );
 
-    // Machine 1 was only slow to return. The machines in its settings and its membership are gone.
+    // Machine 1 returns after its removal. The machines in its settings and its membership are gone.
+    let admin = format!("http://{}", cluster.admin(6));
+    cluster.run_command(&["cluster", "remove", "1", "--admin-url", &admin]);
     cluster.set_env(
         1,
         "CURFEW__CLUSTER__JOIN",
@@ -220,4 +226,107 @@ fn node_that_joins_right_after_a_failure_is_a_replacement_by_default() {
     cluster.kill(dead);
     cluster.start(4);
     wait_for_members(&cluster, &cluster.running(), &[]);
+}
+
+#[test]
+fn rolling_replacement_is_safe_at_full_speed() {
+    let cluster = prepare("rolling_replacement", 3);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    cluster.run_command(&["policy", "set", "replace_after_seconds=3600"]);
+    let client = cluster.client("test");
+    let revoked = client.start_with_retry(1, "ada");
+    client.revoke_with_retry(1, &revoked);
+    for old in 1..=3 {
+        cluster.start(old + 3);
+        wait_until("the new machine is ready", || {
+            let response = cluster
+                .readyz(old + 3)
+                .filter(|response| response.status == 200);
+            response.map(drop).ok_or_else(|| "it is not".to_owned())
+        });
+        assert!(cluster.terminate(old).success());
+    }
+    wait_for_members(&cluster, &[4, 5, 6], &[]);
+    let result = client.authenticate(6, &revoked, ReadLevel::Strict);
+    assert!(result.is_rejected_with("session_revoked"));
+    let admin = format!("http://{}", cluster.admin(6));
+    let mut status = String::new();
+    wait_until("the status explains the stopped machines", || {
+        status = cluster.run_command(&["cluster", "status", "--admin-url", &admin]);
+        let is_explained = status.contains("is an unreachable spare");
+        is_explained.then_some(()).ok_or_else(|| status.clone())
+    });
+    assert!(!status.contains("Restart node"), "{status}");
+}
+
+#[test]
+fn vote_returns_to_a_zone_with_the_same_node() {
+    let cluster = prepare("zones", 1);
+    for (machine, zone) in (1..).zip(["a", "b", "c", "a"]) {
+        cluster.set_env(machine, "CURFEW__NODE__ZONE", zone);
+    }
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    cluster.start(4);
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+    cluster.kill(3);
+    wait_for_members(&cluster, &[1, 2, 4], &[]);
+    cluster.start(3);
+    wait_until("zones b and c vote, and one machine in zone a", || {
+        check_members(&cluster, &[1, 2, 3], &[4])
+            .or_else(|_| check_members(&cluster, &[2, 3, 4], &[1]))
+    });
+    assert_eq!(cluster.status(3).map(|status| status.node_id), Some(3));
+    assert!(!cluster.data_dir(3).join("before-rejoin").exists());
+}
+
+#[test]
+fn machines_with_the_same_settings_form_only_one_cluster() {
+    let cluster = prepare("same_settings", 3);
+    let machines = [4, 5, 6];
+    let addresses = format!("{:?}", machines.map(|machine| cluster.peer(machine)));
+    for machine in machines {
+        cluster.set_env(machine, "CURFEW__CLUSTER__JOIN", &addresses);
+    }
+    let wait_for_reason = |machine, text: &str| {
+        wait_until(text, || {
+            let status = cluster.status(machine);
+            let reason = status
+                .and_then(|status| status.waiting_for)
+                .unwrap_or_default();
+            reason.contains(text).then_some(()).ok_or(reason)
+        });
+    };
+    (4..=5).for_each(|machine| cluster.start(machine));
+    wait_for_reason(4, "must confirm that it is empty");
+    cluster.start(6);
+    wait_for_members(&cluster, &machines, &[]);
+    let client = cluster.client("test");
+    let session = client.start_with_retry(4, "ada");
+    for machine in machines {
+        cluster.kill(machine);
+        cluster.wipe(machine);
+        cluster.start(machine);
+        wait_for_members(&cluster, &machines, &[]);
+    }
+    assert!(
+        client
+            .authenticate(4, &session, ReadLevel::Strict)
+            .is_active()
+    );
+    for machine in machines {
+        let log = cluster.log(machine);
+        assert!(
+            !log.contains("both nodes have the id") && !log.contains("reached itself"),
+            "{log}"
+        );
+    }
+
+    (4..=5).for_each(|machine| cluster.kill(machine));
+    (4..=5).for_each(|machine| cluster.wipe(machine));
+    (4..=5).for_each(|machine| cluster.start(machine));
+    (4..=5).for_each(|machine| {
+        wait_for_reason(machine, "a majority of the voters have lost their data")
+    });
 }

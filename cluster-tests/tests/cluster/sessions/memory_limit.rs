@@ -76,7 +76,7 @@ fn smallest_voter_limits_the_cluster() {
     wait_for_limit(&cluster, 1, 1 << 20);
 
     restart_with_memory(&cluster, 3, 2_048);
-    wait_for_limit(&cluster, 1, 224 << 20);
+    wait_for_limit(&cluster, 1, 208 << 20);
     wait_finding_cleared(&cluster, 1, "capacity_low");
     assert_eq!(log_in(200), "OK");
     conditions::assert_equal_digests(&cluster);

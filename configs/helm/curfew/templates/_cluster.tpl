@@ -35,7 +35,7 @@
 {{ include "curfew.nodePod" . | fromYaml | toJson | sha256sum }}
 {{- end -}}
 
-{{/* Deleted pods remain voters until the leader removes them, so the remaining pods must be a majority and stay up. */}}
+{{/* Deleted pods remain voters if they are killed before they hand over, so the remaining pods must be a majority and stay up. */}}
 {{- define "curfew.checkReplicas" -}}
 {{- $name := include "curfew.name" . -}}
 {{- $replicas := int .Values.replicas -}}

@@ -55,6 +55,7 @@ pub use peers::join::{JoinError, JoinGrant, JoinPreflight, JoinPreview, NewNode,
 pub use peers::local_node::{AdvertisedAddresses, ConsensusSettings, Peer, RootKey};
 pub use peers::tls::NodeKey;
 pub use peers::wire::{
-    ArchiveStatus, BackupStatus, MemberHealth, ProductionReadiness, RedisEndpoint,
+    ArchiveStatus, BackupStatus, MemberFault, MemberHealth, ProductionReadiness, RedisEndpoint,
+    RejoinProblem,
 };
 pub use peers::wire::{ClientEndpoints, Encryption, Endpoint, InheritedSettings, SentinelEndpoint};

@@ -313,6 +313,8 @@ impl TestNode {
         let parts = ClusterParams {
             settings: ConsensusSettings {
                 root_key: None,
+                initial_voters: None,
+                zone: None,
                 node_id: options.id,
                 commit: "a3d5782a",
                 advertised: AdvertisedAddresses {

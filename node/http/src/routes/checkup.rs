@@ -192,7 +192,14 @@ pub(super) async fn run_checks(
     application: Option<&str>,
 ) -> (Checkup, Vec<Finding>, ClusterStatus) {
     let cluster = &call.shared.cluster;
-    let (status, members) = futures::join!(cluster.status(), cluster.client_endpoints());
+    let (status, mut members) = futures::join!(cluster.status(), cluster.client_endpoints());
+    let mut expected_members = status.members.clone();
+    expected_members.retain(|member| !status.is_lost_spare(member));
+    members.retain(|member| {
+        expected_members
+            .iter()
+            .any(|other| other.node_id == member.node_id)
+    });
     let checker = health::cluster_checker(&call.shared, &status, has_details, application);
     let checkup = Checkup {
         node_id: status.node_id,
@@ -209,7 +216,7 @@ pub(super) async fn run_checks(
     if has_details && status.cluster_id.is_some() {
         let state = cluster.view().read();
         let production = ProductionChecker {
-            members: &status.members,
+            members: &expected_members,
             state_bytes: state.memory_bytes(),
         };
         readiness_findings.extend(production.check_requirements());

@@ -145,6 +145,10 @@ pub const EVICTION_CLASSES_LEVEL: u32 = 26;
 pub const LOGIN_PERMISSIONS_LEVEL: u32 = 26;
 /// From this level on, the log also records closed keys that did not change.
 pub const CLOSED_KEYS_LEVEL: u32 = 26;
+/// Members report their zone and health, and a voter that is replaced becomes a spare.
+pub const SPARES_LEVEL: u32 = 26;
+/// Peers reject each other with codes.
+pub const REJECTION_CODES_LEVEL: u32 = 26;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

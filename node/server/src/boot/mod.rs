@@ -285,14 +285,14 @@ impl Node {
     async fn delay_shutdown(&self) {
         if !self.shutdown_delay.is_zero() {
             self.listeners.drain();
-            wait::sleep(self.shutdown_delay).await;
+            tokio::join!(self.cluster.hand_over(), wait::sleep(self.shutdown_delay));
         }
         let notice = Duration::from_millis(DRAIN_NOTICE_MS);
         self.listeners.wait_for_session_locks(notice).await;
     }
 
-    /// Shuts down gracefully: fails `/readyz`, transfers leadership, finishes in-flight requests,
-    /// and syncs the store.
+    /// Shuts down gracefully: fails `/readyz`, hands over its leadership and its vote, finishes
+    /// in-flight requests, and syncs the store.
     ///
     /// # Errors
     /// Fails if the store cannot be synced.

@@ -37,6 +37,9 @@ pub struct Flags {
     pub tls: Option<bool>,
     /// `--redis`: overrides `node.redis`.
     pub redis: Option<bool>,
+    /// Ignores the members that the node saved when it joined. A command that contacts no peer may
+    /// lack the node's environment, and would then find them incompatible with its address.
+    pub ignores_saved_members: bool,
 }
 
 impl Flags {
@@ -141,6 +144,9 @@ pub(super) fn build_layers(
     let data_dir = layers
         .extract_inner("node.data_dir")
         .unwrap_or_else(|_| NodeSettings::default().data_dir);
+    if flags.ignores_saved_members {
+        layers = layers.join(Serialized::default("cluster.join", Vec::<String>::new()));
+    }
     layers = with_join_settings(layers, &data_dir)?;
     if let Some(path) = SavedFlags::find_file(&data_dir) {
         let toml = Toml::string(&read_config_file(&path)?);

@@ -210,6 +210,8 @@ pub struct NodeSettings {
     /// listen address.
     #[serde(deserialize_with = "deserialize_advertised")]
     pub advertise: Option<NodeAddress>,
+    /// The availability zone or rack of this machine.
+    pub zone: Option<String>,
     /// Enables the Redis and Sentinel listeners even without an explicit `listen`.
     pub redis: bool,
     /// Whether the cluster's CA issues this node's certificates.
@@ -228,6 +230,7 @@ impl Default for NodeSettings {
             id: 1,
             data_dir: PathBuf::from("./curfew-data"),
             advertise: None,
+            zone: None,
             redis: false,
             tls: false,
             shutdown_delay_seconds: 0,

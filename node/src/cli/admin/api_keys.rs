@@ -371,7 +371,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Replaces a lost root API key. Requires write access to a node's data directory.
 fn reset_root(console: &mut Console<'_>, serve: &ServeArgs) -> Result<(), CliError> {
-    let config = serve.load_local_config()?;
+    let config = serve.load_file_config()?;
     let data_dir = &config.node.data_dir;
     let configured_file = config.cluster.root_key_file;
     let external_file = configured_file.filter(|file| *file != data_dir.join(ROOT_KEY_FILE));

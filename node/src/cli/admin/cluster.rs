@@ -207,7 +207,11 @@ fn format_summary(status: &ClusterView) -> String {
         ("applied index", format!("{applied} of {committed}")),
         ("version", format_value(&node.version)),
     ];
-    render::format_table(&render::named_values(rows))
+    let repair = status
+        .repair
+        .iter()
+        .map(|text| ("repair", format_value(text)));
+    render::format_table(&render::named_values(rows.into_iter().chain(repair)))
 }
 
 /// Describes how many more voters the cluster can lose.

@@ -58,6 +58,7 @@ impl ServeArgs {
             members,
             tls,
             redis,
+            ignores_saved_members: false,
         }
     }
 
@@ -71,6 +72,14 @@ impl ServeArgs {
 
     pub(crate) fn load_local_config(&self) -> Result<Config, ConfigError> {
         Config::load(&self.for_local_node()?.flags())
+    }
+
+    /// Like [`Self::load_local_config`], for a command that uses only the node's files.
+    pub(crate) fn load_file_config(&self) -> Result<Config, ConfigError> {
+        Config::load(&Flags {
+            ignores_saved_members: true,
+            ..self.for_local_node()?.flags()
+        })
     }
 
     /// Formats these flags as shell arguments, each preceded by a space.

@@ -12,9 +12,10 @@ use curfew_model::command::Outcome;
 use curfew_model::domain::Session;
 
 /// The memory that a node needs regardless of its state.
-const BASE_BYTES: u64 = 64 << 20;
-/// The memory that a session needs in addition to its row, mostly for index entries.
-pub(crate) const SESSION_OVERHEAD_BYTES: u64 = 288;
+const BASE_BYTES: u64 = 96 << 20;
+/// The memory that a session needs in addition to its row: 288 bytes for its index entries, and a
+/// reserve without which small sessions couldn't all log out at once.
+pub(crate) const SESSION_OVERHEAD_BYTES: u64 = 416;
 /// The memory of the smallest session.
 pub const SESSION_MIN_BYTES: u64 = SESSION_OVERHEAD_BYTES + 100;
 /// The overhead of other rows that stay encoded in memory.
@@ -26,6 +27,8 @@ pub(crate) const IDEMPOTENCY_RECORD_BYTES: u64 = 240;
 /// Idempotency records may exceed the limit by this much, so that the sessions of a full cluster can
 /// still be updated.
 const RESERVE_PERCENT: u64 = 5;
+/// Beyond the limit, the audit log keeps one entry per this much memory, which is about an eighth.
+const BYTES_PER_AUDIT_ENTRY: u64 = 4_096;
 
 /// Returns how much memory the state may use on a node that has `node_bytes` in total.
 ///
@@ -87,6 +90,12 @@ impl State {
     /// Whether the state uses more than this percentage of its memory limit.
     pub(crate) fn is_memory_above(&self, percent: u64) -> bool {
         self.memory_bytes() > (self.limit(Resource::Memory) / 100).saturating_mul(percent)
+    }
+
+    /// Whether the audit log has to shrink, because logouts have filled the memory beyond its limit.
+    pub(crate) fn is_audit_log_too_large_for_memory(&self) -> bool {
+        self.tables.audit.len() as u64 > self.limit(Resource::Memory) / BYTES_PER_AUDIT_ENTRY
+            && self.is_memory_above(100 + RESERVE_PERCENT)
     }
 
     pub(crate) fn has_memory_for_idempotency_record(&self) -> bool {

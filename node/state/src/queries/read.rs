@@ -630,6 +630,7 @@ impl State {
         let chain = self.audit_chain();
         let entries = &self.tables.audit;
         entries.len() as u64 > chain.entries_max
+            || self.is_audit_log_too_large_for_memory()
             || entries
                 .first()
                 .is_some_and(|entry| chain.is_too_old(entry, now))

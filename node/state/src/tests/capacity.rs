@@ -463,3 +463,14 @@ fn one_gibibyte_holds_half_a_million_logins() {
         "{per_login}"
     );
 }
+
+#[test]
+fn audit_log_shrinks_only_beyond_the_memory_limit() {
+    let mut env = TestEnv::at_newest_level();
+    let records = vec![curfew_model::domain::AuditRecord::default(); 100];
+    env.run(Command::Audit(records));
+    for (limit, is_prunable) in [(200_000, false), (20_000, true)] {
+        env.limit_memory(limit);
+        assert_eq!(env.state.is_audit_log_too_large_for_memory(), is_prunable);
+    }
+}

@@ -40,8 +40,10 @@ pub(in crate::world) enum Scenario {
     SnapshotWithoutSpace,
     /// Copies of running nodes start on other machines.
     Clones,
-    /// A voter dies, and an empty node starts before or after that.
+    /// A voter fails or stops, and an empty node starts before or after that.
     Replacement,
+    /// A zone fails for long enough to lose its vote.
+    ZoneOutage,
 }
 
 impl Scenario {
@@ -53,6 +55,7 @@ impl Scenario {
         Self::SnapshotWithoutSpace,
         Self::Clones,
         Self::Replacement,
+        Self::ZoneOutage,
     ];
 
     pub(in crate::world) fn run(self, plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
@@ -77,6 +80,7 @@ impl Scenario {
             Self::SnapshotWithoutSpace => run_snapshot_without_space(hosts),
             Self::Clones => machines::run_clones(plan, hosts),
             Self::Replacement => machines::run_replacement(plan, hosts),
+            Self::ZoneOutage => machines::run_zone_outage(plan, hosts),
         }
     }
 }

@@ -627,15 +627,17 @@ impl Cluster {
         Ok(file.meta().last.map_or(0, |last| last.index))
     }
 
-    /// Prepares for shutdown by stopping periodic tasks and, on the leader, transferring
-    /// leadership.
+    /// Gives up this node's leadership, and its vote if the cluster can do without it.
+    pub async fn hand_over(&self) {
+        let changes = self.0.changes.clone();
+        let task = async move { changes.hand_over().await };
+        let _ = self.0.runtime.spawn(task).await;
+    }
+
+    /// Prepares for shutdown with [`Self::hand_over`], and then stops the periodic tasks.
     pub async fn drain(&self) {
+        self.hand_over().await;
         self.0.local.draining.store(true, Ordering::Relaxed);
-        if self.is_leader()
-            && let Err(error) = self.transfer_leadership(None).await
-        {
-            tracing::info!(reason = %error, "leadership transfer failed");
-        }
     }
 
     /// Stops openraft and syncs the tables.

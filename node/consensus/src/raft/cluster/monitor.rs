@@ -1,5 +1,6 @@
-//! Tracks the other members' replication progress, reachability, and wall clocks.
+//! Tracks the other members' replication progress, health, and wall clocks.
 
+use super::status::health::HealthTracker;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{MemberInfo, PeerRequest, PeerResponse};
@@ -26,6 +27,9 @@ pub(crate) struct MemberMonitor {
     calls: Arc<PeerCalls>,
     /// Each member's last wall clock reading, and the local boot time at which it was taken.
     wall_clocks: Mutex<BTreeMap<NodeId, (u64, BootTime)>>,
+    health: Mutex<HealthTracker>,
+    /// What the planner is doing or waiting for, if this node is the leader.
+    repair_status: Mutex<Option<String>>,
 }
 
 impl MemberMonitor {
@@ -34,6 +38,38 @@ impl MemberMonitor {
             local,
             calls,
             wall_clocks: Mutex::default(),
+            health: Mutex::default(),
+            repair_status: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn health(&self) -> MutexGuard<'_, HealthTracker> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn repair_status(&self) -> Option<String> {
+        let status = self.repair_status.lock();
+        status.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_repair_status(&self, status: Option<String>) {
+        *self
+            .repair_status
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = status;
+    }
+
+    pub(crate) async fn fetch_repair_status(&self, leader: Option<NodeId>) -> Option<String> {
+        if leader? == self.local.node_id() {
+            return self.repair_status();
+        }
+        match self
+            .calls
+            .request(leader?, PeerRequest::RepairStatus, MEMBERS_TIMEOUT_MS)
+            .await
+        {
+            Ok(PeerResponse::RepairStatus(status)) => status,
+            _ => None,
         }
     }
 
@@ -63,7 +99,11 @@ impl MemberMonitor {
                 .and_then(|by_node| by_node.get(&id).cloned().flatten())
                 .map(|log_id| log_id.index());
             let announced = self.local.peer_info(id);
-            MemberInfo {
+            let report = match id == local_id {
+                true => Some(self.local.report()),
+                false => self.local.known_peers.report(id),
+            };
+            let mut info = MemberInfo {
                 node_id: id,
                 reachable: lag_ms.is_some_and(|lag| {
                     lag < UNREACHABLE_AFTER_MS + self.local.round_trips.extra_timeout_ms(id)
@@ -83,7 +123,11 @@ impl MemberMonitor {
                     .as_ref()
                     .map(|announcement| announcement.release.clone()),
                 secret_ids: announced.map(|announcement| announcement.secret_ids),
-            }
+                fault: None,
+                zone: report.as_ref().and_then(|report| report.zone.clone()),
+            };
+            info.fault = self.health().fault(&info, report.as_ref());
+            info
         });
         states.collect()
     }
@@ -178,10 +222,16 @@ impl MemberMonitor {
 }
 
 /// Returns whether a member has responded to the leader within [`UNREACHABLE_AFTER_MS`].
-pub(crate) fn is_reachable(states: &[MemberInfo], id: NodeId) -> bool {
+fn is_reachable(states: &[MemberInfo], id: NodeId) -> bool {
     states
         .iter()
         .any(|member| member.node_id == id && member.reachable)
+}
+
+pub(crate) fn is_healthy(states: &[MemberInfo], id: NodeId) -> bool {
+    states
+        .iter()
+        .any(|member| member.node_id == id && member.is_healthy())
 }
 
 /// Returns how far a sampled wall clock is ahead of the local one, or `None` if the sample is too

@@ -76,6 +76,9 @@ async fn refresh_spare_connections(local: &LocalNode, id: NodeId, is_reachable: 
 }
 
 fn warn_about_unseen_members(local: &LocalNode, missed_intervals: &mut BTreeMap<NodeId, u32>) {
+    if local.writable_level() >= local.protocol() {
+        return;
+    }
     for (id, address) in local.members_with_unknown_protocol() {
         let intervals = missed_intervals.entry(id).or_default();
         *intervals = intervals.saturating_add(1);

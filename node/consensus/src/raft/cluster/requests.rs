@@ -5,6 +5,7 @@ use super::core::ClusterCore;
 use super::membership_error::MembershipError;
 use super::outage;
 use crate::raft::peers::join::AdmissionResponse;
+use crate::raft::peers::rejection::RejectionCode;
 use crate::raft::peers::requests::Handler;
 use crate::raft::peers::state_comparison;
 use crate::raft::peers::wire::{Hello, InvitedNode, PeerRequest, PeerResponse};
@@ -36,7 +37,16 @@ impl Handler for ClusterCore {
             PeerRequest::Propose(requests) => {
                 self.writes.propose_forwarded(requests, from.protocol).await
             }
-            PeerRequest::Members => PeerResponse::Members(self.monitor.member_states()),
+            PeerRequest::Members => {
+                let mut members = self.monitor.member_states();
+                if from.protocol < codec::SPARES_LEVEL {
+                    for member in &mut members {
+                        (member.fault, member.zone) = (None, None);
+                    }
+                }
+                PeerResponse::Members(members)
+            }
+            PeerRequest::RepairStatus => PeerResponse::RepairStatus(self.monitor.repair_status()),
             PeerRequest::AcceptClock(wall_ms) => {
                 clock_recovery::handle_accept_clock(&self.local, wall_ms)
             }
@@ -105,7 +115,16 @@ impl Handler for ClusterCore {
                 error @ (MembershipError::Rejected(_)
                 | MembershipError::NotAMember(_)
                 | MembershipError::IsLeader),
-            ) => AdmissionResponse::Rejected(error.to_string()),
+            ) => {
+                let code = match self.local.view.read().retired_node_id(store_uuid) {
+                    Some(_) => RejectionCode::Removed,
+                    None => RejectionCode::Other,
+                };
+                AdmissionResponse::Coded(code.with(error.to_string()))
+            }
+            Err(MembershipError::NoLeader) => AdmissionResponse::RetryLater(
+                "the cluster has no leader, so it can't admit a node. If a majority of the voters have lost their data, waiting won't help: see docs/run/disaster-recovery.md".to_owned(),
+            ),
             Err(error) => AdmissionResponse::RetryLater(error.to_string()),
         }
     }

@@ -223,11 +223,8 @@ mod tests {
         MemberInfo {
             node_id,
             reachable: true,
-            matched: None,
-            lag_ms: None,
-            clock_offset_ms: None,
-            release: None,
             secret_ids,
+            ..MemberInfo::default()
         }
     }
 

@@ -58,9 +58,8 @@ tagged! {
         1 => Manual,
         /// The node joined by invitation. The leader promotes it when it has caught up.
         2 => WhenCaughtUp,
-        /// The node has caught up but is waiting for a second learner, because two voters tolerate
-        /// no more failures than one.
-        3 => WithNextLearner,
+        /// The node has caught up before, and the leader promotes it when it is needed.
+        3 => Spare,
     }
 }
 
@@ -373,7 +372,7 @@ mod tests {
             promotion: Promotion::default(),
         };
         let learner = Member {
-            promotion: Promotion::WithNextLearner,
+            promotion: Promotion::Spare,
             ..member(3)
         };
         let nodes: BTreeMap<NodeId, Member> = [(1, member(1)), (2, member(2)), (3, learner)].into();

@@ -51,7 +51,7 @@ impl fmt::Display for OtherCluster {
             ),
             OldCluster::Unknown => write!(
                 f,
-                "of this cluster, {local}, and {other}, the old one has the lower log index"
+                "this cluster, {local}, and {other} have the same cluster secret, and neither is known to replace the other"
             ),
         }?;
         f.write_str(

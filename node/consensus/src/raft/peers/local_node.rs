@@ -9,6 +9,7 @@ use super::holders::{Holders, ProcessId};
 use super::known_peers::{KnownPeers, PeerInfo, SnapshotReceivers};
 use super::latency::{RoundTripTimes, extra_timeout_ms, write_latency_us};
 use super::peer_warnings::WarningThrottle;
+use super::rejection::{PeerRejection, RejectionCode};
 use super::replication_stalls::ReplicationStalls;
 use super::spare_connections::SpareConnections;
 use super::tls::Tls;
@@ -19,6 +20,7 @@ use crate::raft::engine::consistency::ConsistencyGuard;
 use crate::raft::engine::dispute::Dispute;
 use crate::raft::engine::pending_writes::PendingWrites;
 use crate::raft::engine::types::{Member, TypeConfig, to_store_vote};
+use arc_swap::ArcSwap;
 use curfew_crypto::secret::SecretRing;
 use curfew_model::codec::LAST_UNRECORDED_LEVEL;
 use curfew_model::command::DisabledTasks;
@@ -55,6 +57,9 @@ pub struct ConsensusSettings {
     pub join: Vec<String>,
     /// Lets an empty node join without an operator.
     pub root_key: Option<RootKey>,
+    /// The `voters` of a new cluster's policy.
+    pub initial_voters: Option<u64>,
+    pub zone: Option<String>,
     /// The heartbeat interval.
     pub heartbeat_ms: u64,
     /// The minimum election timeout.
@@ -84,7 +89,18 @@ pub struct ConsensusSettings {
     pub has_backup_destination: bool,
 }
 
+/// The `node.id` of a node whose settings don't choose one.
+pub(crate) const DEFAULT_NODE_ID: NodeId = 1;
+
 impl ConsensusSettings {
+    /// If the machines that share these settings may form a cluster without `cluster.peers`, returns
+    /// how many of them that takes.
+    pub(crate) fn required_empty_nodes(&self) -> Option<u64> {
+        let is_shared = self.peers.is_empty() && self.node_id == DEFAULT_NODE_ID;
+        self.initial_voters
+            .filter(|_| is_shared && !self.join.is_empty() && self.root_key.is_some())
+    }
+
     /// Whether this node is one of a new cluster's initial members.
     pub(crate) fn is_founder(&self) -> bool {
         self.join.is_empty() || self.peers.iter().any(|peer| peer.node_id == self.node_id)
@@ -140,7 +156,11 @@ pub(crate) struct LocalNode {
     pub(crate) holders: Holders,
     /// Whether a member has rejected this node because its ID is retired.
     pub(crate) was_removed: AtomicBool,
+    /// Set when a shutdown begins. Periodic tasks continue until `draining` is set.
+    pub(crate) is_stopping: AtomicBool,
     pub(crate) draining: AtomicBool,
+    /// The empty nodes that this one has found, in the format of `Hello::configured_peers`.
+    pub(crate) discovered_peers: ArcSwap<Vec<(NodeId, String)>>,
     /// Whether an openraft shutdown was requested.
     pub(crate) is_stopped: AtomicBool,
     pub(crate) snapshot_receivers: SnapshotReceivers,
@@ -192,7 +212,9 @@ impl LocalNode {
             process: random::bytes(),
             holders: Holders::default(),
             was_removed: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             draining: AtomicBool::new(false),
+            discovered_peers: ArcSwap::default(),
             is_stopped: AtomicBool::new(false),
             snapshot_receivers: SnapshotReceivers::default(),
             stalls: ReplicationStalls::default(),
@@ -288,7 +310,7 @@ impl LocalNode {
     ///
     /// # Errors
     /// Returns the problem and its remedy if the peer must be rejected.
-    pub(crate) async fn check_peer_disk(&self, peer: NodeId) -> Result<(), String> {
+    pub(crate) async fn check_peer_disk(&self, peer: NodeId) -> Result<(), PeerRejection> {
         let Some(membership) = self
             .effective_membership()
             .filter(|membership| membership.get_node(&peer).is_some())
@@ -304,9 +326,10 @@ impl LocalNode {
             })
             .copied()
             .collect();
-        let log_may_have_shrunk =
-            self.disks
-                .check_peer(peer, self.node_id(), &voters, &legacy_voters)?;
+        let log_may_have_shrunk = self
+            .disks
+            .check_peer(peer, self.node_id(), &voters, &legacy_voters)
+            .map_err(|reason| RejectionCode::Other.with(reason))?;
         if let Some(raft) = self
             .raft()
             .filter(|_| log_may_have_shrunk && self.is_leader())
@@ -392,6 +415,9 @@ impl LocalNode {
     pub(crate) fn report(&self) -> MemberReport {
         MemberReport {
             memory_bytes: self.memory_limit(),
+            zone: self.settings.zone.clone(),
+            can_write: self.store.health.is_writable(),
+            is_stopping: self.is_stopping.load(Ordering::Relaxed),
         }
     }
 

@@ -108,7 +108,7 @@ async fn respond(
     match request {
         PeerRequest::Ping => PeerResponse::Pong(Pong {
             vote: local.reliable_vote().await,
-            leader_rank: (!local.is_draining() && !local.disks.is_rolled_back())
+            leader_rank: (!local.report().is_stopping && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),
             durable_index: local.durable_index(),
             report: (hello.protocol >= codec::MEMORY_LEVEL).then(|| local.report()),

@@ -2,6 +2,7 @@
 //! format.
 
 use super::holders::ProcessId;
+use super::rejection::PeerRejection;
 use crate::machine::TcpStream;
 use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
@@ -70,6 +71,9 @@ pub(crate) enum WireError {
     /// The peer rejected this node because it was removed from the cluster.
     #[error("{0}")]
     Removed(String),
+    /// An authenticated peer has this node's ID, and one of the two is empty.
+    #[error("{0}")]
+    SameId(String, Box<Hello>),
     /// The next connection attempt is not due yet. Contains the previous error.
     #[error("{0}")]
     BackingOff(String),
@@ -81,7 +85,9 @@ impl WireError {
     /// Returns the reason if either side rejected the other.
     pub(crate) fn rejection_reason(&self) -> Option<&str> {
         match self {
-            Self::Rejected(reason) | Self::Removed(reason) => Some(reason),
+            Self::Rejected(reason) | Self::Removed(reason) | Self::SameId(reason, _) => {
+                Some(reason)
+            }
             _ => None,
         }
     }
@@ -218,6 +224,8 @@ tagged! {
         3 => Fenced((String, Fence)),
         /// The initiator is a copy of a node that is running. Added in protocol 25.
         4 => Copied(String),
+        /// Replaces `Rejected` from protocol 26.
+        5 => Coded(PeerRejection),
     }
 }
 
@@ -333,6 +341,47 @@ pub(crate) struct Pong {
 pub(crate) struct MemberReport {
     /// The node's memory limit, if known.
     pub(crate) memory_bytes: Option<u64>,
+    /// The `node.zone` setting.
+    pub(crate) zone: Option<String>,
+    pub(crate) can_write: bool,
+    pub(crate) is_stopping: bool,
+}
+
+tagged! {
+    /// Why a member is not healthy.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum MemberFault {
+        1 => Unreachable,
+        2 => CannotWrite,
+        3 => Behind,
+        /// The member said that it was shutting down, and has not been seen running since.
+        4 => Stopping,
+        /// The member works again, but not for long enough to rely on it.
+        5 => Recovering,
+    }
+}
+
+/// Continues a sentence about the member.
+impl std::fmt::Display for MemberFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Unreachable => "is unreachable",
+            Self::CannotWrite => "cannot write to its disk",
+            Self::Behind => "is behind",
+            Self::Stopping => "has begun to shut down",
+            Self::Recovering => "has only just recovered",
+        })
+    }
+}
+
+tagged! {
+    /// Why a member would not join again by itself after losing its data.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum RejoinProblem {
+        1 => FormsNewCluster,
+        2 => NoRootKey,
+        3 => OldRootKey,
+    }
 }
 
 /// A member's clock readings.
@@ -347,7 +396,7 @@ pub(crate) struct MemberClock {
 }
 
 /// The leader's view of a member.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MemberInfo {
     pub(crate) node_id: NodeId,
     pub(crate) reachable: bool,
@@ -357,6 +406,17 @@ pub(crate) struct MemberInfo {
     pub(crate) release: Option<String>,
     /// The IDs of the cluster secrets that the member last announced.
     pub(crate) secret_ids: Option<Vec<[u8; 8]>>,
+    #[serde(with = "codec::Since::<26>")]
+    pub(crate) fault: Option<MemberFault>,
+    #[serde(with = "codec::Since::<26>")]
+    pub(crate) zone: Option<String>,
+}
+
+impl MemberInfo {
+    /// A leader that runs an earlier release reports only whether the member is reachable.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.reachable && self.fault.is_none()
+    }
 }
 
 /// A node's self-reported status.
@@ -417,6 +477,9 @@ pub struct ProductionReadiness {
     /// Whether the node has been unable to read its backup destination ever since it started.
     #[serde(with = "codec::Since::<24>")]
     pub is_rollback_unchecked: bool,
+    /// Set only if the cluster has an intended number of voters.
+    #[serde(with = "codec::Since::<26>")]
+    pub rejoin_problem: Option<RejoinProblem>,
 }
 
 /// The status of a node's archive. Nodes below level 23 report their revocation log instead.
@@ -673,6 +736,8 @@ tagged! {
         33 => Digest(DigestRequest),
         /// Asks what the receiver found in its backup destination.
         34 => ArchiveCheck,
+        /// Asks the leader what the planner is doing or waiting for.
+        36 => RepairStatus,
     }
 }
 
@@ -701,6 +766,7 @@ impl PeerRequest {
             Self::Ping | Self::PairRead(_) => Some(PING_SINCE),
             Self::Digest(_) => Some(codec::DIGEST_VOTE_LEVEL),
             Self::ArchiveCheck => Some(codec::TIMELINE_LEVEL),
+            Self::RepairStatus => Some(codec::SPARES_LEVEL),
             _ => None,
         }
     }
@@ -742,6 +808,7 @@ tagged! {
         34 => ArchiveChecked(Option<HistoryPoint>),
         /// The node is starting, and is still reading its backup destination.
         35 => ArchiveCheckPending,
+        36 => RepairStatus(Option<String>),
     }
 }
 

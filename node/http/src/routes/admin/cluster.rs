@@ -9,7 +9,8 @@ use crate::routes::health;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_consensus::raft::{
-    BackupStatus, ClusterStatus, MemberStatus, NewMember, NodeStatus, ObservedLeader, Role,
+    BackupStatus, ClusterStatus, MemberFault, MemberStatus, NewMember, NodeStatus, ObservedLeader,
+    Role,
 };
 use curfew_crypto::secret::hex;
 use curfew_findings::check::Finding;
@@ -422,6 +423,10 @@ pub struct ClusterView {
     /// The number of additional voter failures that the cluster can tolerate, or `null` if no
     /// leader responded.
     pub failure_tolerance: Option<usize>,
+    /// The membership change that the leader is about to make, or what it is waiting for. Omitted if
+    /// there is nothing to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair: Option<String>,
     /// The members that run an earlier release or that this node has never heard from. Until they
     /// are upgraded, the cluster does not use any format that they cannot read. Omitted if there
     /// are none.
@@ -486,6 +491,7 @@ impl ClusterView {
                 .map(ObservedLeaderView::new)
                 .collect(),
             failure_tolerance: status.failure_tolerance,
+            repair: status.repair.clone(),
             earlier_releases: status.outdated_members.clone(),
             members: status.members.iter().map(MemberView::from_status).collect(),
             node: NodeStatusView::from_status(&status.node),
@@ -564,6 +570,13 @@ pub struct MemberView {
     pub role: String,
     /// Whether the member votes in elections and counts toward the quorum.
     pub voter: bool,
+    /// The member's `node.zone` setting. Omitted if it has none or is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// Why the leader considers the member unhealthy: `unreachable`, `cannot_write`, `behind`,
+    /// `stopping`, or `recovering`. Omitted if it is healthy or no leader responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy: Option<String>,
     /// The address of the member's `peer` listener.
     pub peer: String,
     /// The address of the member's `api` listener.
@@ -657,6 +670,16 @@ impl BackupView {
     }
 }
 
+fn fault_name(fault: MemberFault) -> &'static str {
+    match fault {
+        MemberFault::Unreachable => "unreachable",
+        MemberFault::CannotWrite => "cannot_write",
+        MemberFault::Behind => "behind",
+        MemberFault::Stopping => "stopping",
+        MemberFault::Recovering => "recovering",
+    }
+}
+
 impl MemberView {
     fn from_status(member: &MemberStatus) -> Self {
         let mut version_parts = member
@@ -668,6 +691,8 @@ impl MemberView {
             node_id: member.node_id,
             role: role_name(member.role).to_owned(),
             voter: member.voter,
+            zone: member.zone.clone(),
+            unhealthy: member.fault.map(|fault| fault_name(fault).to_owned()),
             peer: member.peer.clone(),
             api: member.api.clone(),
             store_uuid: AsText(member.store_uuid),
@@ -780,6 +805,9 @@ mod tests {
             node_id: 1,
             role: Role::Leader,
             voter: true,
+            is_spare: false,
+            zone: None,
+            fault: None,
             peer: "127.0.0.1:7412".to_owned(),
             api: "127.0.0.1:7410".to_owned(),
             store_uuid: UUID.parse().expect("a uuid"),
@@ -848,6 +876,8 @@ mod tests {
             term: 3,
             recent_leaders,
             failure_tolerance: Some(0),
+            intended_voters: None,
+            repair: None,
             outdated_members: vec![3],
             extra_failover_ms: 0,
             members: vec![member],

@@ -168,7 +168,7 @@ pub static SETTINGS: &[Setting] = &[
             set: |policy, voters| policy.voters = voters,
         }),
     },
-    number!("replace_after_seconds", replace_after_ms * 1000, Seconds, 2..=TEN_YEARS_SECONDS, "How long a voter must be unreachable before a new node takes its place"),
+    number!("replace_after_seconds", replace_after_ms * 1000, Seconds, 2..=TEN_YEARS_SECONDS, "How long a voter must be unhealthy before a new node takes its place"),
     non_numeric("acr", "The combinations of factors that satisfy each assurance level"),
 ];
 

@@ -458,6 +458,26 @@ mod tests {
     }
 
     #[test]
+    fn command_without_the_node_environment_can_ignore_saved_members() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = JoinSettings {
+            node_id: 2,
+            advertise: None,
+            members: vec!["10.0.0.1:7402".parse().unwrap()],
+        };
+        settings.save(dir.path()).unwrap();
+        for ignores_saved_members in [false, true] {
+            let flags = Flags {
+                data_dir: Some(dir.path().to_owned()),
+                ignores_saved_members,
+                ..Flags::default()
+            };
+            let result = Config::load_with(&flags, std::iter::empty());
+            assert_eq!(result.is_ok(), ignores_saved_members);
+        }
+    }
+
+    #[test]
     fn readmitted_node_keeps_the_addresses_in_its_settings() {
         let dir = tempfile::tempdir().unwrap();
         let peers = [1, 2, 3]

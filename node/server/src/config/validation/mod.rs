@@ -69,6 +69,15 @@ impl Validator<'_> {
             config.node.shutdown_delay_seconds,
             0..=300,
         );
+        let is_zone = |zone: &String| {
+            (1..=63).contains(&zone.len()) && zone.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        if !config.node.zone.iter().all(is_zone) {
+            self.reject(
+                "node.zone",
+                "must have 1 to 63 ASCII characters and no spaces, such as us-east-1a",
+            );
+        }
         if config.node.data_dir.as_os_str().is_empty() {
             self.reject("node.data_dir", "must specify a directory");
         }

@@ -16,8 +16,8 @@ use crate::raft::engine::types::TypeConfig;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    NOT_APPLIED_DISK_FULL, NOT_APPLIED_DISK_SLOW, PeerRequest, PeerResponse, ProposalResult,
-    ProposeResponse,
+    MemberFault, NOT_APPLIED_DISK_FULL, NOT_APPLIED_DISK_SLOW, PeerRequest, PeerResponse,
+    ProposalResult, ProposeResponse,
 };
 use curfew_model::domain::{NodeId, Timestamp};
 use curfew_platform::clock::wait::{sleep, timeout};
@@ -68,6 +68,8 @@ pub(crate) enum NodeFault {
     /// No session can start while the leader's disk is full.
     #[error("the disk is full")]
     FullDisk,
+    #[error("the node is shutting down")]
+    Stopping,
     #[error("the node does not respond")]
     Unresponsive,
 }
@@ -308,8 +310,12 @@ impl Leadership {
                     DISK_PROBE_TIMEOUT_MS,
                 )
                 .await;
+            let stopping =
+                (member.fault == Some(MemberFault::Stopping)).then_some(NodeFault::Stopping);
             (
-                reported_disk_fault(response.ok()).max(wrong_clock),
+                reported_disk_fault(response.ok())
+                    .max(wrong_clock)
+                    .max(stopping),
                 Reverse(member.matched),
                 member.node_id,
             )

@@ -1,5 +1,5 @@
 //! Admits nodes that join by invitation or with the root API key. The leader adds such a node as a
-//! learner, and `repair.rs` decides when it votes.
+//! learner, and `planner.rs` decides when it votes.
 
 use super::membership::{MEMBERS_MAX, MembershipManager, check_addresses};
 use super::replaced_members::JoiningNode;
@@ -7,9 +7,9 @@ use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::reads::Reads;
 use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::types::{Member, Promotion};
-use crate::raft::peers::handshake::REMOVED_MARKER;
 use crate::raft::peers::join::{check_address, root_invitation};
 use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::rejection::REMOVED_TEXT;
 use crate::raft::peers::wire::InvitedNode;
 use curfew_model::command::{Command, Outcome, UseInvitation};
 use curfew_model::domain::{Invitation, NodeId};
@@ -74,7 +74,7 @@ impl Admission {
         }
         if let Some(id) = retired_id {
             return reject(format!(
-                "this data directory belonged to node {id}, which {REMOVED_MARKER}: join with an empty one"
+                "this data directory belonged to node {id}, which {REMOVED_TEXT}: join with an empty one"
             ));
         }
         let members = self.local.members();

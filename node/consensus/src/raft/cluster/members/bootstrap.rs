@@ -5,6 +5,10 @@
 //! membership includes them. An incorrect list therefore prevents the cluster from forming, and the
 //! log shows how the lists differ.
 //!
+//! Machines that share one configuration have no list of peers. Once enough of them have found each
+//! other through `cluster.join`, and all agree on who they are, one forms the cluster and the others
+//! join it.
+//!
 //! An empty node may be a former member that lost its data. If its settings list other nodes, they
 //! reject it, and it asks them for admission (`rejoin.rs`). Its settings may not list every surviving
 //! member, so before it forms a cluster, it listens briefly for members that are still trying to
@@ -22,13 +26,14 @@ use curfew_crypto::secret::hex;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait;
 use curfew_platform::random;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::forming";
 
+const MUST_BE_EMPTY: &str = "every node in cluster.join must confirm that it is empty";
 const RETRY_INTERVAL_MS: u64 = 250;
 /// How often to check whether a member of an existing cluster has connected.
 const POLL_INTERVAL_MS: u64 = 20;
@@ -126,7 +131,7 @@ pub(crate) async fn run_bootstrap(bootstrap: Arc<Bootstrap>) {
 /// Gives the members of an existing cluster time to connect before this node forms a new one.
 async fn listen_for_members(local: &LocalNode) {
     let settings = &local.settings;
-    if !settings.is_founder() || !local.is_empty() {
+    if !settings.is_founder() && settings.required_empty_nodes().is_none() || !local.is_empty() {
         return;
     }
     while local.former_cluster.inbound_member().is_none()
@@ -141,7 +146,11 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
         return Err(InitError::AlreadyFormed);
     }
     let settings = &local.settings;
-    if !settings.is_founder() {
+    if let Some(required) = settings.required_empty_nodes()
+        && local.former_cluster.existing_cluster().is_none()
+    {
+        check_discovered_nodes(local, required).await?;
+    } else if !settings.is_founder() {
         if let Some(reason) = query_join_status(local).await {
             return Err(InitError::NotReady(reason));
         }
@@ -176,9 +185,7 @@ async fn try_form_cluster(local: &LocalNode) -> Result<(), InitError> {
             "node {lowest_id} forms the cluster, because it has the lowest id"
         )));
     }
-    check_no_survivors(local)
-        .await
-        .map_err(InitError::NotReady)?;
+    check_no_survivors(local).await?;
     let mut members: BTreeMap<NodeId, Member> = BTreeMap::new();
     let AdvertisedAddresses { peer, api } = settings.advertised.clone();
     members.insert(
@@ -224,6 +231,13 @@ async fn query_join_status(local: &LocalNode) -> Option<String> {
             "the cluster has admitted this node, which is now waiting for the log".to_owned(),
         );
     }
+    let id = local.node_id();
+    if survey.hellos().any(|hello| hello.node_id == id) {
+        return Some(format!(
+            "another node has the ID {id}, so this one must join under a new id; {}",
+            admission_hint(local)
+        ));
+    }
     if let Some(reason) = survey.rejection() {
         return Some(format!("{reason}; {}", admission_hint(local)));
     }
@@ -233,24 +247,56 @@ async fn query_join_status(local: &LocalNode) -> Option<String> {
     Some(format!("this node is waiting to join, but {silence}"))
 }
 
+/// Fails unless this node is the one among the empty nodes in `cluster.join` that forms the cluster.
+///
+/// Each node publishes the stores that it has found, and only this function changes that list. Two
+/// nodes that know of each other therefore can't both succeed, even if their DNS responses differ.
+async fn check_discovered_nodes(local: &LocalNode, required: u64) -> Result<(), InitError> {
+    let survey = Survey::take(local).await;
+    let stores = survey
+        .hellos()
+        .map(|hello| hello.store_uuid)
+        .chain([local.store_uuid()]);
+    let stores: BTreeSet<_> = stores.map(|store| (0, store.to_string())).collect();
+    let stores = Vec::from_iter(stores);
+    local.discovered_peers.store(Arc::new(stores.clone()));
+    let reason = if let Some(reason) = survey.possible_survivor() {
+        format!("{MUST_BE_EMPTY}, but {reason}")
+    } else if (stores.len() as u64) < required {
+        format!(
+            "a new cluster needs {required} nodes in cluster.join, but this node has found {}",
+            stores.len()
+        )
+    } else if survey
+        .hellos()
+        .any(|hello| hello.configured_peers != stores)
+    {
+        "the nodes in cluster.join have not all found each other; they need the same settings"
+            .to_owned()
+    } else if stores.first() != Some(&(0, local.store_uuid().to_string())) {
+        "another node in cluster.join is about to form the cluster".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(InitError::NotReady(reason))
+}
+
 /// Fails if a node other than the initial members belongs to a cluster, or might.
-async fn check_no_survivors(local: &LocalNode) -> Result<(), String> {
+async fn check_no_survivors(local: &LocalNode) -> Result<(), InitError> {
+    let mut problem = None;
     if !local.settings.join.is_empty() && local.former_cluster.existing_cluster().is_none() {
-        let survey = Survey::take(local).await;
-        if let Some(reason) = survey.silence().as_deref().or(survey.rejection()) {
-            return Err(format!(
-                "every node in cluster.join must confirm that it is empty, but {reason}"
-            ));
-        }
+        problem = Survey::take(local).await.possible_survivor();
     }
-    match local.former_cluster.existing_cluster() {
-        None => Ok(()),
-        Some(cluster) => Err(format!(
+    let reason = match (local.former_cluster.existing_cluster(), problem) {
+        (None, None) => return Ok(()),
+        (None, Some(reason)) => format!("{MUST_BE_EMPTY}, but {reason}"),
+        (Some(cluster), _) => format!(
             "a member of cluster {cluster} has survived, so this node forms no new cluster. If the \
              quorum is lost, see docs/run/disaster-recovery.md. To start over, stop that member and \
              restart this node"
-        )),
-    }
+        ),
+    };
+    Err(InitError::NotReady(reason))
 }
 
 /// Fetches the identity of every configured peer. Fails if any peer is not empty or has a different

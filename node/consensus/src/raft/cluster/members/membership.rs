@@ -389,18 +389,15 @@ impl MembershipManager {
             );
             let reason = format!("a new node has its address, {}", new_node.peer);
             self.audit(format!("remove node {id}"), reason).await?;
-            self.evict(id, None).await?;
+            self.evict(id).await?;
         }
         Ok(())
     }
 
-    /// Removes a member without an operator's request, and gives its vote to `successor`, if any.
-    pub(super) async fn evict(&self, old: NodeId, successor: Option<NodeId>) -> MembershipResult {
-        let index = match successor {
-            Some(new) => self.replace(Replacement { old, new }).await?,
-            None => self.remove(old).await?,
-        };
-        self.evicted().insert(old);
+    /// Removes a member without an operator's request.
+    pub(super) async fn evict(&self, id: NodeId) -> MembershipResult {
+        let index = self.remove(id).await?;
+        self.evicted().insert(id);
         Ok(index)
     }
 
@@ -473,7 +470,12 @@ impl MembershipManager {
             return;
         };
         let change = ChangeMembers::ReplaceAllVoters(voters.clone());
-        match self.propose_locked(change, false, [write_guard]).await {
+        // A removal retires the voter first. Any other voter that leaves becomes a learner.
+        let is_retired = |id| self.local.view.read().retired_store_uuid(id).is_some();
+        let retain = !membership
+            .voter_ids()
+            .any(|id| !voters.contains(&id) && is_retired(id));
+        match self.propose_locked(change, retain, [write_guard]).await {
             Ok(index) => {
                 tracing::info!(target: LOG_TARGET, index, ?voters, "finished a membership change")
             }
@@ -711,7 +713,7 @@ mod tests {
         let local = &leader.cluster.0.local;
         leader.add_learner(&learner).await;
         let invited = Member {
-            promotion: Promotion::WithNextLearner,
+            promotion: Promotion::Spare,
             ..local.member(2).expect("a member")
         };
         let change = ChangeMembers::SetNodes([(2, invited)].into());
@@ -721,7 +723,7 @@ mod tests {
             .expect("membership change failed");
         let promotion = || local.member(2).map(|member| member.promotion);
         wait_for("node 2 is awaiting promotion", || {
-            promotion() == Some(Promotion::WithNextLearner)
+            promotion() == Some(Promotion::Spare)
         })
         .await;
         change_membership(|| cluster.demote(2)).await;
@@ -948,7 +950,7 @@ mod tests {
             api: longest.clone(),
             store_uuid: StoreUuid([255; 16]),
             key,
-            promotion: Promotion::WithNextLearner,
+            promotion: Promotion::Spare,
         };
         assert!(
             check_addresses(&longest, &longest).is_ok()

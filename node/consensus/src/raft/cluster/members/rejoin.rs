@@ -10,11 +10,12 @@ use super::seeds::Survey;
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::types::Promotion;
-use crate::raft::peers::handshake::REMOVED_MARKER;
 use crate::raft::peers::join::invitation_code::InvitationCode;
-use crate::raft::peers::join::{JoinCandidate, JoinError, JoinGrant, try_join_once};
-use crate::raft::peers::local_node::LocalNode;
+use crate::raft::peers::join::{JoinCandidate, JoinGrant, try_join_once};
+use crate::raft::peers::local_node::{DEFAULT_NODE_ID, LocalNode};
+use crate::raft::peers::rejection::{PeerRejection, RejectionCode};
 use crate::raft::peers::rpc::PeerCalls;
+use crate::raft::peers::wire::RejoinProblem;
 use curfew_crypto::secret::AdmissionSecret;
 use curfew_crypto::tokens::hash_api_key;
 use curfew_model::command::{Command, CreateInvitation, Outcome};
@@ -30,8 +31,6 @@ const JOIN_TIMEOUT_MS: u64 = 10_000;
 const INVITATION_TTL_MS: u64 = 60_000;
 const POLL_INTERVAL_MS: u64 = 50;
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The `node.id` of a node whose settings don't choose one.
-const DEFAULT_NODE_ID: NodeId = 1;
 
 /// Why a node has to restart.
 #[derive(Clone)]
@@ -174,7 +173,7 @@ async fn revoke_invitation(writes: &Writes, id: InvitationId) -> MembershipResul
 }
 
 /// Makes one attempt to get this empty node admitted. Returns `None` if it has to keep waiting.
-pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<Restart>, JoinError> {
+pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<Restart>, PeerRejection> {
     let Some(cluster) = local.former_cluster.existing_cluster() else {
         return Ok(None);
     };
@@ -221,7 +220,7 @@ pub(crate) async fn request_admission(local: &LocalNode) -> Result<Option<Restar
                     .retain(|member| *member != settings.advertised.peer);
                 return Ok(Some(Restart::Admitted(grant)));
             }
-            Err(error) if uses_root_key && error.to_string().contains(REMOVED_MARKER) => {
+            Err(error) if uses_root_key && error.code == RejectionCode::Removed => {
                 return Ok(Some(Restart::Replaced(addresses)));
             }
             Err(error) => result = Err(error),
@@ -257,4 +256,19 @@ pub(crate) fn admission_hint(local: &LocalNode) -> String {
         "an empty node joins by itself if it has the cluster's current root API key; otherwise, run `curfew cluster admit {}` on a member",
         local.node_id()
     )
+}
+
+/// Returns why this node would not join again after losing its data. Only a cluster with an intended
+/// number of voters is expected to repair itself.
+pub(crate) fn find_rejoin_problem(local: &LocalNode) -> Option<RejoinProblem> {
+    let state = local.view.read();
+    state.policy().voters.filter(|count| *count > 1)?;
+    match &local.settings.root_key {
+        Some(key) if state.root_key() != Some(&hash_api_key(&key.0)) => {
+            Some(RejoinProblem::OldRootKey)
+        }
+        _ if local.settings.forms_single_node_cluster() => Some(RejoinProblem::FormsNewCluster),
+        None => Some(RejoinProblem::NoRootKey),
+        Some(_) => None,
+    }
 }

@@ -7,46 +7,84 @@ use crate::raft::peers::wire::{ConnectionKind, Hello, WireError, with_timeout};
 use futures::future::join_all;
 use std::collections::BTreeSet;
 
-/// Returns the addresses in `cluster.peers` and `cluster.join`. A name in `cluster.join` can stand
-/// for several nodes.
+/// Returns the addresses in `cluster.peers` and `cluster.join`, except for names that don't resolve.
 pub(super) async fn seed_addresses(local: &LocalNode) -> BTreeSet<String> {
+    resolve_seeds(local).await.0
+}
+
+/// Also returns the failed lookups. A name in `cluster.join` can stand for several nodes.
+async fn resolve_seeds(local: &LocalNode) -> (BTreeSet<String>, Vec<Probe>) {
     let settings = &local.settings;
-    let resolved = join_all(settings.join.iter().map(|name| resolve(name))).await;
-    let peers = settings.peers.iter().map(|peer| peer.peer.clone());
-    let addresses = resolved.into_iter().flatten().chain(peers);
-    addresses
-        .filter(|address| *address != settings.advertised.peer)
-        .collect()
-}
-
-async fn resolve(name: &str) -> Vec<String> {
-    let lookup = async { Ok(lookup_host(name).await?.collect::<Vec<_>>()) };
-    let addresses = with_timeout(CONNECT_TIMEOUT_MS, lookup)
-        .await
-        .unwrap_or_default();
-    let v4_count = addresses.iter().filter(|address| address.is_ipv4()).count();
-    // Keep the name of a single host. If the lookup failed, connecting to the name reports why.
-    if v4_count <= 1 && addresses.len() - v4_count <= 1 {
-        return vec![name.to_owned()];
+    let mut addresses: BTreeSet<_> = settings
+        .peers
+        .iter()
+        .map(|peer| peer.peer.clone())
+        .collect();
+    let mut failures = Vec::new();
+    let lookups = settings
+        .join
+        .iter()
+        .map(async |name| (name, resolve(name).await));
+    for (name, result) in join_all(lookups).await {
+        match result {
+            Ok(resolved) => addresses.extend(resolved),
+            Err(error) => failures.push((name.clone(), Err(error))),
+        }
     }
-    addresses.iter().map(ToString::to_string).collect()
+    addresses.remove(&settings.advertised.peer);
+    (addresses, failures)
 }
 
-/// The result of a handshake with each seed address, except this node's.
-pub(super) struct Survey(pub(super) Vec<(String, Result<Hello, WireError>)>);
+async fn resolve(name: &str) -> Result<Vec<String>, WireError> {
+    let lookup = async { Ok(lookup_host(name).await?.collect::<Vec<_>>()) };
+    let addresses = with_timeout(CONNECT_TIMEOUT_MS, lookup).await?;
+    let v4_count = addresses.iter().filter(|address| address.is_ipv4()).count();
+    Ok(match (v4_count, addresses.len() - v4_count) {
+        (0, 0) => return Err(std::io::Error::other("the name has no IP address").into()),
+        // Keep the name of a single host, whose address may change.
+        (0 | 1, 0 | 1) => vec![name.to_owned()],
+        _ => addresses.iter().map(ToString::to_string).collect(),
+    })
+}
+
+type Probe = (String, Result<Hello, WireError>);
+
+/// The result of a handshake with each seed address, except this node's. A failed lookup counts as
+/// a node that didn't respond.
+pub(super) struct Survey(pub(super) Vec<Probe>);
 
 impl Survey {
     pub(super) async fn take(local: &LocalNode) -> Self {
-        let probes = seed_addresses(local)
-            .await
-            .into_iter()
-            .map(|address| async move {
-                let result = dial(local, None, &address, ConnectionKind::Calls).await;
-                (address, result.map(|peer| peer.hello))
-            });
-        let mut results = join_all(probes).await;
+        let (addresses, mut results) = resolve_seeds(local).await;
+        let probes = addresses.into_iter().map(|address| async move {
+            let result = dial(local, None, &address, ConnectionKind::Calls).await;
+            (address, result.map(|peer| peer.hello))
+        });
+        results.extend(join_all(probes).await);
         results.retain(|(_, result)| !matches!(result, Err(WireError::ReachedSelf)));
         Self(results)
+    }
+
+    /// Returns the hello of each authenticated node, including those that have this node's ID.
+    pub(super) fn hellos(&self) -> impl Iterator<Item = &Hello> {
+        self.0.iter().filter_map(|(_, result)| match result {
+            Ok(hello) => Some(hello),
+            Err(WireError::SameId(_, hello)) => Some(&**hello),
+            Err(_) => None,
+        })
+    }
+
+    /// Describes an address at which no node has confirmed that it is empty.
+    pub(super) fn possible_survivor(&self) -> Option<String> {
+        self.0.iter().find_map(|(address, result)| {
+            let hello = match result {
+                Ok(hello) => hello,
+                Err(WireError::SameId(_, hello)) => hello,
+                Err(error) if error.rejection_reason().is_some() => return Some(error.to_string()),
+                Err(error) => return Some(format!("{address} did not respond: {error}")),
+            };
+            (!hello.is_empty).then(|| format!("{address} is not empty"))
+        })
     }
 
     /// Whether any node has `local` in its membership.

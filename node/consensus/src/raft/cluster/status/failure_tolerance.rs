@@ -1,6 +1,6 @@
 //! Computes how many more node failures the cluster can tolerate, and logs changes to that number.
 
-use crate::raft::cluster::monitor::{MemberMonitor, is_reachable};
+use crate::raft::cluster::monitor::{MemberMonitor, is_healthy};
 use crate::raft::peers::local_node::LocalNode;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::BootTime;
@@ -45,7 +45,7 @@ impl ToleranceLogger {
         let voter_sets = membership.membership().get_joint_config();
         let voters: BTreeSet<_> = membership.voter_ids().collect();
         let infos = monitor.member_states();
-        let is_up = |id| is_reachable(&infos, id);
+        let is_up = |id| is_healthy(&infos, id);
         let current = failure_tolerance(voter_sets, is_up);
         let Some(previous) = self.debounce(current, voters.len(), local.clock.boot()) else {
             return;
@@ -62,7 +62,7 @@ impl ToleranceLogger {
                 target: LOG_TARGET,
                 failure_tolerance = current,
                 ?silent,
-                "the cluster can now tolerate fewer node failures because a node is not responding; start it. If its machine is lost, run `curfew cluster remove {first}`"
+                "the cluster can now tolerate fewer node failures because a node is not responding or not healthy; check `curfew cluster status`. If its machine is lost, run `curfew cluster remove {first}`"
             );
         } else {
             tracing::warn!(

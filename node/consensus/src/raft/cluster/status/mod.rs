@@ -1,23 +1,25 @@
 //! Node and cluster status reporting.
 
 pub(crate) mod failure_tolerance;
+pub(crate) mod health;
 
 use super::leadership::{Leadership, ObservedLeader};
 use super::members::announce::Announcer;
 use super::members::bootstrap::Bootstrap;
-use super::monitor::{MEMBERS_TIMEOUT_MS, MemberMonitor, is_reachable};
+use super::members::rejoin::find_rejoin_problem;
+use super::monitor::{MEMBERS_TIMEOUT_MS, MemberMonitor, is_healthy};
 use super::reads::{Freshness, Reads};
 use super::verifiers::VerifierTracker;
-use crate::raft::engine::types::TypeConfig;
+use crate::raft::engine::types::{Promotion, TypeConfig};
 use crate::raft::peers::local_node::{LocalNode, RELEASE};
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    BackupStatus, MemberHealth, MemberInfo, NodeInfo, PROTOCOL, PeerRequest, PeerResponse,
-    ProductionReadiness,
+    BackupStatus, MemberFault, MemberHealth, MemberInfo, NodeInfo, PROTOCOL, PeerRequest,
+    PeerResponse, ProductionReadiness,
 };
 use curfew_model::codec::{
     DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, REJECTED_PEERS_LEVEL,
-    SEQUENCE_IDS_LEVEL, TIMELINE_LEVEL,
+    SEQUENCE_IDS_LEVEL, SPARES_LEVEL, TIMELINE_LEVEL,
 };
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
@@ -47,6 +49,11 @@ pub struct MemberStatus {
     /// Always `Leader`, `Follower`, or `Learner`.
     pub role: Role,
     pub voter: bool,
+    /// Whether the member is a learner that the leader promotes when it is needed.
+    pub is_spare: bool,
+    pub zone: Option<String>,
+    /// Why the leader considers the member unhealthy.
+    pub fault: Option<MemberFault>,
     /// The peer listener's address.
     pub peer: String,
     /// The API listener's address.
@@ -110,6 +117,10 @@ pub struct ClusterStatus {
     pub recent_leaders: Vec<ObservedLeader>,
     /// How many more voters can fail without losing quorum, or `None` if the leader is unavailable.
     pub failure_tolerance: Option<usize>,
+    /// The policy's `voters`.
+    pub intended_voters: Option<u64>,
+    /// What the leader's planner is doing or waiting for.
+    pub repair: Option<String>,
     /// The members that run an older or unknown release. Until they are upgraded, the cluster
     /// writes only formats that they can read.
     pub outdated_members: Vec<NodeId>,
@@ -119,6 +130,17 @@ pub struct ClusterStatus {
     pub node: NodeStatus,
     /// Why the cluster has not formed yet, or why this node cannot participate in it.
     pub waiting_for: Option<String>,
+}
+
+impl ClusterStatus {
+    /// Whether the member is an unreachable spare, which the cluster does without and later removes.
+    #[must_use]
+    pub fn is_lost_spare(&self, member: &MemberStatus) -> bool {
+        let voters = self.members.iter().filter(|other| other.voter).count();
+        member.is_spare
+            && member.reachable == Some(false)
+            && (self.intended_voters.is_some() || voters >= 3)
+    }
 }
 
 type ReadinessProbe = Box<dyn Fn(&mut ProductionReadiness) + Send + Sync>;
@@ -143,12 +165,17 @@ pub(crate) struct StatusReporter {
 impl StatusReporter {
     pub(crate) async fn cluster(&self) -> ClusterStatus {
         let leader = self.reads.live_leader();
-        let infos = self.monitor.fetch_member_states(leader).await;
+        let (infos, repair) = join(
+            self.monitor.fetch_member_states(leader),
+            self.monitor.fetch_repair_status(leader),
+        )
+        .await;
+        let intended_voters = self.local.view.read().policy().voters;
         let tolerance = |infos: &Vec<MemberInfo>| {
             let membership = self.local.effective_membership()?;
             Some(failure_tolerance(
                 membership.membership().get_joint_config(),
-                |id| is_reachable(infos, id),
+                |id| is_healthy(infos, id),
             ))
         };
         let members = self.member_statuses(leader, infos.as_deref());
@@ -159,6 +186,8 @@ impl StatusReporter {
             term: self.term(),
             recent_leaders: self.leadership.recent_leaders(),
             failure_tolerance: infos.as_ref().and_then(tolerance),
+            intended_voters,
+            repair,
             outdated_members: self.local.outdated_members(),
             extra_failover_ms: super::election_timer::extra_failover_ms(&self.local),
             members: join_all(
@@ -245,7 +274,7 @@ impl StatusReporter {
         let infos = self.local.is_leader().then(|| self.monitor.member_states());
         let tolerance = infos.map(|infos| {
             failure_tolerance(membership.membership().get_joint_config(), |id| {
-                is_reachable(&infos, id)
+                is_healthy(&infos, id)
             })
         });
         (membership.voter_ids().count(), tolerance)
@@ -284,6 +313,8 @@ impl StatusReporter {
             .ignored_settings
             .retain(|_| protocol >= IGNORED_SETTINGS_LEVEL);
         readiness.memory_bytes = self.local.memory_limit();
+        readiness.rejoin_problem =
+            find_rejoin_problem(&self.local).filter(|_| protocol >= SPARES_LEVEL);
         readiness.is_rollback_unchecked &= protocol >= TIMELINE_LEVEL;
         health.production_readiness = (protocol >= SEQUENCE_IDS_LEVEL).then_some(readiness);
         Some(health)
@@ -353,6 +384,9 @@ impl StatusReporter {
                 node_id: *id,
                 role,
                 voter,
+                is_spare: !voter && member.promotion != Promotion::Manual,
+                zone: info.and_then(|info| info.zone.clone()),
+                fault: info.and_then(|info| info.fault),
                 peer: member.peer.clone(),
                 api: member.api.clone(),
                 store_uuid: member.store_uuid,

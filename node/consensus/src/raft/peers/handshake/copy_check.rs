@@ -11,9 +11,6 @@ use curfew_model::domain::{ClusterId, Fence};
 /// have revocations of its own, so both clusters keep running and report each other.
 const NEW_RESTORE_MS: u64 = 60_000;
 
-/// A stopped copy's rejection. It names no node, because the copy has the ID of a healthy one.
-pub(super) const STOPPED_COPY: &str = "the node at this address is a copy and has stopped serving: on that machine, move the data directory aside and join as a new node";
-
 /// Returns the rejection for a peer whose identity another process holds.
 pub(super) fn check_identity_is_free(
     local: &LocalNode,

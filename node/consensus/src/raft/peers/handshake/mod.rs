@@ -11,16 +11,18 @@ mod disk_check;
 use super::known_peers::PeerInfo;
 use super::latency::{WORST_CASE_RTT_MS, extra_timeout_ms};
 use super::local_node::LocalNode;
+use super::rejection::{
+    PeerRejection, REMOVED_TEXT, REPLACED_TEXT, RejectionCode, SAME_ID_TEXT, STOPPED_COPY_TEXT,
+};
 use super::tls::TlsConnection;
 use super::wire::{
     ConnectionKind, FRAME_MAX_BYTES, FramedStream, HandshakeResult, Hello, Proof, RequiredSecrets,
     WireError, into_framed, receive, send, with_timeout,
 };
 use crate::machine::{self, TcpStream, lookup_host, prepare};
-use copy_check::STOPPED_COPY;
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_model::codec;
-use curfew_model::codec::TIMELINE_LEVEL;
+use curfew_model::codec::{REJECTION_CODES_LEVEL, TIMELINE_LEVEL};
 use curfew_model::domain::{ClusterId, Fence, NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::random;
 use disk_check::DiskCheck;
@@ -36,12 +38,6 @@ pub(crate) const CONNECT_TIMEOUT_MS: u64 =
 /// The handshake timeout when the round-trip time is unknown.
 pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 =
     LAN_HANDSHAKE_TIMEOUT_MS + extra_timeout_ms(WORST_CASE_RTT_MS);
-/// Handshake rejections have no error code, so [`parse_rejection`] detects a removal by this text.
-/// It is part of the protocol and must not change.
-pub(crate) const REMOVED_MARKER: &str = "was removed from the cluster";
-/// A node stops serving if a rejection from a member's address contains this text. Released
-/// versions match on it, so it must not change.
-const REPLACED_MARKER: &str = "was replaced after an entry that no member could apply";
 /// The maximum number of IP addresses to try per host name.
 const ADDRESSES_MAX: usize = 8;
 
@@ -75,7 +71,11 @@ pub(crate) async fn dial(
     if let Some(id) = expected_id {
         local.known_peers.record_dial_result(id, error);
     }
-    if let Some(reason) = error.and_then(WireError::rejection_reason) {
+    let is_expected = matches!(error, Some(WireError::SameId(..)));
+    if let Some(reason) = error
+        .and_then(WireError::rejection_reason)
+        .filter(|_| !is_expected)
+    {
         local.warn_throttled(address, reason, "this node cannot connect to a peer");
     }
     result
@@ -139,7 +139,7 @@ pub(crate) async fn dial_address(
 pub(crate) async fn connect(address: &str) -> Result<TcpStream, WireError> {
     let resolved: Vec<_> = lookup_host(address).await?.take(ADDRESSES_MAX).collect();
     if resolved.is_empty() {
-        return Err(WireError::Rejected(format!("{address} has no IP address")));
+        return Err(std::io::Error::other(format!("{address} has no IP address")).into());
     }
     Ok(select_ok(
         resolved
@@ -201,7 +201,10 @@ async fn initiate(
     let sent_at = local.clock.boot();
     send(&mut frames, &local_hello).await?;
     let peer_hello: Hello = receive(&mut frames).await?;
-    if peer_hello.nonce.starts_with(&local.process) && (seeks_original || expected_id.is_none()) {
+    // A new node replays old memberships, in which another node may have had its address.
+    let is_harmless =
+        seeks_original || expected_id.is_none() || local.member(local.node_id()).is_none();
+    if peer_hello.nonce.starts_with(&local.process) && is_harmless {
         return Err(WireError::ReachedSelf);
     }
     let round_trip_us = local.clock.boot().us_since(sent_at);
@@ -268,9 +271,10 @@ fn handle_result(
     peer: &Hello,
     result: HandshakeResult,
 ) -> Result<(), WireError> {
-    let reason = match result {
+    let PeerRejection { code, message } = match result {
         HandshakeResult::Accepted => return Ok(()),
-        HandshakeResult::Rejected(reason) => reason,
+        HandshakeResult::Coded(rejection) => rejection,
+        HandshakeResult::Rejected(reason) => PeerRejection::from_earlier_release(reason),
         HandshakeResult::Fenced((reason, Fence::RolledBack(point))) => {
             local.consistency.record_rolled_back_peer(
                 peer.node_id,
@@ -278,11 +282,11 @@ fn handle_result(
                 &local.other_voters(),
                 &local.view,
             );
-            reason
+            RejectionCode::Other.with(reason)
         }
         HandshakeResult::Fenced((reason, fence)) => {
             local.consistency.fence(fence);
-            reason
+            RejectionCode::Other.with(reason)
         }
         HandshakeResult::Copied(reason) => {
             // A copy would say the same about its original, so a serving node believes only the
@@ -292,37 +296,40 @@ fn handle_result(
             {
                 local.consistency.fence(Fence::Copied);
             }
-            reason
+            RejectionCode::Other.with(reason)
         }
     };
-    // The restored node at a member's address may have any node ID.
-    if reason.contains(REPLACED_MARKER)
-        && expected_id.is_some_and(|id| local.member(id).is_some())
-        && let Some(successor) = peer.cluster
-    {
-        local.consistency.fence(Fence::Replaced(successor));
-    }
-    if let Some(member) = expected_id
-        .and_then(|id| local.member(id))
-        .filter(|_| reason == STOPPED_COPY)
-    {
-        local.holders.record_refused_copy(
+    match (
+        code,
+        expected_id.and_then(|id| local.member(id)),
+        peer.cluster,
+    ) {
+        // The restored node at a member's address may have any node ID.
+        (RejectionCode::ClusterReplaced, Some(_), Some(successor)) => {
+            local.consistency.fence(Fence::Replaced(successor));
+        }
+        (RejectionCode::SenderIsStoppedCopy, Some(member), _) => local.holders.record_refused_copy(
             format!("a copy was started at {}", member.peer),
             local.clock.boot(),
-        );
+        ),
+        (RejectionCode::Removed, ..) => {
+            local.was_removed.store(true, Ordering::Relaxed);
+            return Err(WireError::Removed(format!(
+                "the peer refused this node: {message}"
+            )));
+        }
+        _ => {}
     }
-    if reason.contains(REMOVED_MARKER) {
-        local.was_removed.store(true, Ordering::Relaxed);
-    }
-    Err(parse_rejection(&reason))
+    let rejection = code.with(format!("the peer refused this node: {message}"));
+    Err(to_wire_error(local, peer, rejection))
 }
 
-fn parse_rejection(message: &str) -> WireError {
-    let reason = format!("the peer refused this node: {message}");
-    if message.contains(REMOVED_MARKER) {
-        WireError::Removed(reason)
-    } else {
-        WireError::Rejected(reason)
+fn to_wire_error(local: &LocalNode, peer: &Hello, rejection: PeerRejection) -> WireError {
+    match rejection.code {
+        RejectionCode::SameId if peer.is_empty || local.is_empty() => {
+            WireError::SameId(rejection.message, Box::new(peer.clone()))
+        }
+        _ => WireError::Rejected(rejection.message),
     }
 }
 
@@ -377,17 +384,19 @@ async fn respond(
     let identity = local_identity(local, required_secrets);
     match check_peer(local, &identity, &peer_hello, &proof.required_secrets).await {
         Ok(()) => send(&mut frames, &HandshakeResult::Accepted).await?,
-        Err(reason) => {
+        Err(rejection) => {
             let shares_fence =
                 peer_hello.cluster == local.cluster_id() && peer_hello.protocol >= TIMELINE_LEVEL;
+            let has_codes = peer_hello.protocol.min(local_hello.protocol) >= REJECTION_CODES_LEVEL;
             let result = match local.consistency.current_fence() {
                 Some(fence) if shares_fence && fence != Fence::Copied => {
-                    HandshakeResult::Fenced((reason.clone(), fence))
+                    HandshakeResult::Fenced((rejection.message.clone(), fence))
                 }
-                _ => HandshakeResult::Rejected(reason.clone()),
+                _ if has_codes => HandshakeResult::Coded(rejection.clone()),
+                _ => HandshakeResult::Rejected(rejection.message.clone()),
             };
             send(&mut frames, &result).await?;
-            return Err(WireError::Rejected(reason));
+            return Err(to_wire_error(local, &peer_hello, rejection));
         }
     }
     finish_handshake(
@@ -406,21 +415,21 @@ async fn check_peer(
     identity: &LocalIdentity,
     peer_hello: &Hello,
     required_secrets: &RequiredSecrets,
-) -> Result<(), String> {
+) -> Result<(), PeerRejection> {
     if local.consistency.current_fence() == Some(Fence::Copied) {
-        return Err(STOPPED_COPY.to_owned());
+        return Err(RejectionCode::SenderIsStoppedCopy.with(STOPPED_COPY_TEXT));
     }
     if let Some(reason) = local.consistency.stop_reason() {
         // The peer logs this message, so make clear which node "this node" refers to.
-        return Err(format!(
+        return Err(RejectionCode::Other.with(format!(
             "node {} reports about itself: \"{reason}\"",
             local.node_id()
-        ));
+        )));
     }
     if let Some(old) = peer_hello.cluster.filter(|id| local.replaces(*id)) {
-        return Err(format!(
-            "the cluster {old} was replaced by a restore or a recovery, or {REPLACED_MARKER}"
-        ));
+        return Err(RejectionCode::ClusterReplaced.with(format!(
+            "the cluster {old} was replaced by a restore or a recovery, or {REPLACED_TEXT}"
+        )));
     }
     check_identity(
         identity,
@@ -460,7 +469,7 @@ async fn finish_handshake(
 ) -> Result<AuthenticatedPeer, WireError> {
     check_peer(local, identity, &peer_hello, required_secrets)
         .await
-        .map_err(WireError::Rejected)?;
+        .map_err(|rejection| to_wire_error(local, &peer_hello, rejection))?;
     adopt_cluster(local, &peer_hello).await?;
     local.backoff.reset(peer_hello.node_id);
     local.known_peers.record_info(
@@ -485,6 +494,7 @@ fn build_hello(local: &LocalNode, connection_kind: ConnectionKind) -> Hello {
         .iter()
         .map(|peer| (peer.node_id, peer.peer.clone()))
         .collect();
+    configured_peers.extend(local.discovered_peers.load().iter().cloned());
     configured_peers.sort();
     let mut nonce: [u8; 32] = random::bytes();
     nonce[..local.process.len()].copy_from_slice(&local.process);
@@ -636,42 +646,42 @@ fn check_identity(
     peer: &Hello,
     required_secrets: &RequiredSecrets,
     member: KnownMember,
-) -> Result<(), String> {
+) -> Result<(), PeerRejection> {
     if let (Some(local_cluster), Some(peer_cluster)) = (identity.cluster, peer.cluster)
         && local_cluster != peer_cluster
     {
-        return Err(format!(
+        return Err(RejectionCode::Other.with(format!(
             "node {} belongs to cluster {peer_cluster}, node {} to cluster {local_cluster}: if one was restored, move the other's data directory aside \
              and run `curfew join`",
             peer.node_id, identity.node_id
-        ));
+        )));
     }
     if peer.node_id == identity.node_id && peer.store_uuid == identity.store_uuid {
-        return Err(format!(
+        return Err(RejectionCode::Other.with(format!(
             "node {} has reached itself at the address of another node. If that node has moved, start it with its new address. If two machines \
              have copies of one data directory, stop one of them",
             identity.node_id
-        ));
+        )));
     }
     if peer.node_id == identity.node_id {
-        return Err(format!(
-            "both nodes have the id {}: set another node.id on one of them, unless it is about to join under a new id",
+        return Err(RejectionCode::SameId.with(format!(
+            "{SAME_ID_TEXT} {}: set another node.id on one of them, unless it is about to join under a new id",
             identity.node_id
-        ));
+        )));
     }
     if member.is_retired {
-        return Err(format!(
-            "node {} {REMOVED_MARKER}; an id is never used again. To bring the machine back, move its data directory aside and join it as a new node",
+        return Err(RejectionCode::Removed.with(format!(
+            "node {} {REMOVED_TEXT}; an id is never used again. To bring the machine back, move its data directory aside and join it as a new node",
             peer.node_id
-        ));
+        )));
     }
     check_store_uuid(&identity.members, peer.node_id, peer.store_uuid)?;
     if member.key.is_some_and(|key| key != peer.key) {
-        return Err(format!(
+        return Err(RejectionCode::Other.with(format!(
             "node {0} has another key than the cluster knows: restore the file node.key of its data directory, or remove node {0} and add \
              this one under a new id",
             peer.node_id
-        ));
+        )));
     }
     check_store_uuid(&peer.members, identity.node_id, identity.store_uuid)?;
     check_required_secrets(identity, peer, required_secrets)
@@ -683,7 +693,7 @@ fn check_required_secrets(
     identity: &LocalIdentity,
     peer: &Hello,
     required_secrets: &RequiredSecrets,
-) -> Result<(), String> {
+) -> Result<(), PeerRejection> {
     let newest = if identity.required_secrets.applied >= required_secrets.applied {
         &identity.required_secrets
     } else {
@@ -694,10 +704,10 @@ fn check_required_secrets(
         (identity.node_id, &identity.secret_ids),
     ] {
         if let Some(missing) = newest.secret_ids.iter().find(|id| !secret_ids.contains(id)) {
-            return Err(format!(
+            return Err(RejectionCode::Other.with(format!(
                 "node {node} lacks cluster secret {}, which wraps the signing keys",
                 hex(missing)
-            ));
+            )));
         }
     }
     Ok(())
@@ -707,11 +717,11 @@ fn check_store_uuid(
     members: &[(NodeId, StoreUuid)],
     id: NodeId,
     actual: StoreUuid,
-) -> Result<(), String> {
+) -> Result<(), PeerRejection> {
     match members.iter().find(|(member, _)| *member == id) {
-        Some((_, expected)) if *expected != actual => Err(format!(
+        Some((_, expected)) if *expected != actual => Err(RejectionCode::Other.with(format!(
             "the cluster knows node {id} with store {expected}, but its data directory now holds store {actual}, which must join under a new id"
-        )),
+        ))),
         _ => Ok(()),
     }
 }
@@ -777,6 +787,7 @@ mod tests {
         member: KnownMember,
     ) -> Result<(), String> {
         super::check_identity(identity, peer, &requires(7, &[OLD]), member)
+            .map_err(|rejection| rejection.message)
     }
 
     fn node_2() -> Hello {
@@ -998,10 +1009,10 @@ mod tests {
             )
         };
         let missing_secret = |node: u64, id: &[u8; 8]| {
-            Err(format!(
+            Err(RejectionCode::Other.with(format!(
                 "node {node} lacks cluster secret {}, which wraps the signing keys",
                 hex(id)
-            ))
+            )))
         };
         // A new secret is being rolled out.
         assert_eq!(
@@ -1151,13 +1162,5 @@ mod tests {
             &tampered.append_proof_input(INITIATOR_LABEL, &required),
             &initiator_proof
         ));
-    }
-
-    #[test]
-    fn removal_message_from_older_releases_is_recognized() {
-        let removed = "node 3 was removed from the cluster; an id is never used again, add the node under a new one";
-        assert!(matches!(parse_rejection(removed), WireError::Removed(_)));
-        let other = parse_rejection("both nodes have the id 3");
-        assert!(matches!(other, WireError::Rejected(_)));
     }
 }

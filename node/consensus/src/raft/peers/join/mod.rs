@@ -11,6 +11,7 @@ pub(crate) mod invitation_code;
 
 use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
 use super::local_node::{LocalNode, RELEASE, RootKey};
+use super::rejection::{NO_CLUSTER_TEXT, PeerRejection, RejectionCode};
 use super::tls::{NodeKey, Tls, TlsConnection};
 use super::wire::{
     FRAME_MAX_BYTES, FramedStream, InheritedSettings, InvitedNode, WireError, into_framed, receive,
@@ -41,8 +42,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY_MS: u64 = 500;
 /// The domain separation label for the member's proof.
 const PROOF_LABEL: &[u8] = b"curfew join v1";
-/// Identifies a rejection from a node that has no cluster.
-const NO_CLUSTER: &str = "no cluster yet";
+const RELEASES_WITHOUT_CODES: [&str; 6] = ["0.0.", "0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
 const RELEASES_WITHOUT_PREVIEW: [&str; 4] = ["0.0.", "0.1.", "0.2.", "0.3."];
 
 /// The new node's first message.
@@ -63,6 +63,8 @@ tagged! {
         3 => Unknown,
         /// Like `Proof`, for a new node that runs version 0.4.0 or later.
         4 => ProofWithPreview(([u8; 32], JoinPreview)),
+        /// Like `Rejected`, for a new node that runs version 0.6.0 or later.
+        5 => Coded(PeerRejection),
     }
 }
 
@@ -93,6 +95,8 @@ tagged! {
         1 => Admitted(JoinGrant),
         2 => Rejected(String),
         3 => RetryLater(String),
+        /// Like `Rejected`, for a new node that runs version 0.6.0 or later.
+        4 => Coded(PeerRejection),
     }
 }
 
@@ -129,6 +133,7 @@ pub(crate) fn root_invitation(
 pub(crate) struct PendingJoin {
     frames: FramedStream,
     pub(crate) node: InvitedNode,
+    has_codes: bool,
 }
 
 /// Runs the member's side of the mutual authentication. Returns `None` after sending a rejection.
@@ -149,18 +154,26 @@ pub(crate) async fn authenticate(
         release,
     } = receive(&mut frames).await?;
     let local_cluster = local.cluster_id();
+    let has_codes = !RELEASES_WITHOUT_CODES
+        .iter()
+        .any(|old| release.starts_with(old));
     if local_cluster != Some(cluster) {
-        let description = local_cluster.map_or_else(
-            || NO_CLUSTER.to_owned(),
-            |local_cluster| format!("cluster {local_cluster}"),
-        );
+        let (code, description) = match local_cluster {
+            Some(local_cluster) => (RejectionCode::Other, format!("cluster {local_cluster}")),
+            None => (
+                RejectionCode::SenderHasNoCluster,
+                NO_CLUSTER_TEXT.to_owned(),
+            ),
+        };
         let reason = format!(
             "node {} belongs to {description}, and the invitation is from cluster {cluster}",
             local.node_id()
         );
-        return send(&mut frames, &JoinResponse::Rejected(reason))
-            .await
-            .map(|()| None);
+        let response = match has_codes {
+            true => JoinResponse::Coded(code.with(reason)),
+            false => JoinResponse::Rejected(reason),
+        };
+        return send(&mut frames, &response).await.map(|()| None);
     }
     let (root_hash, root_key_hash) = root_invitation(local, invitation).unzip();
     let Some(hash) = local
@@ -221,6 +234,7 @@ pub(crate) async fn authenticate(
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
     Ok(Some(PendingJoin {
         frames,
+        has_codes,
         node: InvitedNode {
             invitation,
             store_uuid,
@@ -238,10 +252,18 @@ impl PendingJoin {
             AdmissionResponse::Admitted(grant) => {
                 tracing::info!(node = grant.node_id, peer, "a new node has joined")
             }
-            AdmissionResponse::Rejected(reason) | AdmissionResponse::RetryLater(reason) => {
-                local.warn_throttled(peer, reason, "a new node was not admitted")
-            }
+            AdmissionResponse::Rejected(reason)
+            | AdmissionResponse::RetryLater(reason)
+            | AdmissionResponse::Coded(PeerRejection {
+                message: reason, ..
+            }) => local.warn_throttled(peer, reason, "a new node was not admitted"),
         }
+        let response = match response {
+            AdmissionResponse::Coded(rejection) if !self.has_codes => {
+                &AdmissionResponse::Rejected(rejection.message.clone())
+            }
+            response => response,
+        };
         if let Err(error) = response.send(&mut self.frames).await {
             local.warn_throttled(
                 peer,
@@ -366,7 +388,7 @@ async fn accept_probes(tls: &Arc<Tls>, listener: &TcpListener) {
 /// The outcome of a join attempt with one member.
 enum JoinOutcome {
     Admitted(JoinGrant),
-    Rejected(String),
+    Rejected(PeerRejection),
     RetryLater(String),
     UnknownInvitation,
 }
@@ -380,16 +402,17 @@ pub(crate) async fn try_join_once(
     code: &InvitationCode,
     node: &JoinCandidate,
     tls: &Tls,
-) -> Result<Option<JoinGrant>, JoinError> {
+) -> Result<Option<JoinGrant>, PeerRejection> {
     let mut result = Ok(None);
     for address in &code.addresses {
         match request_admission(code, node, tls, address).await {
             Ok(JoinOutcome::Admitted(grant)) => return Ok(Some(grant)),
             // After a recovery, other nodes may be empty too, so try the next address.
-            Ok(JoinOutcome::Rejected(reason)) if reason.contains(NO_CLUSTER) => {}
-            Ok(JoinOutcome::Rejected(reason)) => result = Err(JoinError(reason)),
+            Ok(JoinOutcome::Rejected(rejection))
+                if rejection.code == RejectionCode::SenderHasNoCluster => {}
+            Ok(JoinOutcome::Rejected(rejection)) => result = Err(rejection),
             Ok(JoinOutcome::RetryLater(reason)) => {
-                result = result.and(Err(JoinError(reason)));
+                result = result.and(Err(RejectionCode::Other.with(reason)));
             }
             Ok(JoinOutcome::UnknownInvitation) | Err(_) => {}
         }
@@ -412,7 +435,7 @@ async fn join_with_retry(
         for address in &code.addresses {
             match request_admission(code, node, tls, address).await {
                 Ok(JoinOutcome::Admitted(grant)) => return Ok(grant),
-                Ok(JoinOutcome::Rejected(reason)) => return Err(JoinError(reason)),
+                Ok(JoinOutcome::Rejected(rejection)) => return Err(JoinError(rejection.message)),
                 Ok(JoinOutcome::RetryLater(reason)) => {
                     has_responded = true;
                     errors.push(format!("{address}: {reason}"));
@@ -460,9 +483,9 @@ async fn request_admission(
         ..
     } = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.connect_to_join(prepare(stream))).await?;
     if !is_join {
-        return Ok(JoinOutcome::Rejected(format!(
+        return Ok(JoinOutcome::Rejected(RejectionCode::Other.with(format!(
             "{address} runs an earlier release, which does not support invitations: upgrade the cluster first"
-        )));
+))));
     }
     let mut frames = into_framed(stream);
     let exchange = async {
@@ -478,21 +501,26 @@ async fn request_admission(
         receive::<JoinResponse>(&mut frames).await
     };
     let (proof, preview) = match with_timeout(HANDSHAKE_TIMEOUT_MS, exchange).await? {
-        JoinResponse::Rejected(reason) => return Ok(JoinOutcome::Rejected(reason)),
+        JoinResponse::Coded(rejection) => return Ok(JoinOutcome::Rejected(rejection)),
+        JoinResponse::Rejected(reason) => {
+            return Ok(JoinOutcome::Rejected(PeerRejection::from_earlier_release(
+                reason,
+            )));
+        }
         JoinResponse::Unknown => return Ok(JoinOutcome::UnknownInvitation),
         JoinResponse::Proof(proof) => (proof, None),
         JoinResponse::ProofWithPreview((proof, preview)) => (proof, Some(preview)),
     };
     let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
     if hmac::verify(&key, &[PROOF_LABEL, &binding].concat(), &proof).is_err() {
-        return Ok(JoinOutcome::Rejected(format!(
+        return Ok(JoinOutcome::Rejected(RejectionCode::Other.with(format!(
             "{address} does not know the invitation: another program or another cluster uses this address"
-        )));
+))));
     }
     if let Some((preflight, preview)) = node.preflight.as_ref().zip(preview)
         && let Err(reason) = preflight(&preview)
     {
-        return Ok(JoinOutcome::Rejected(reason));
+        return Ok(JoinOutcome::Rejected(RejectionCode::Other.with(reason)));
     }
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
     let request = AdmissionRequest {
@@ -516,7 +544,10 @@ async fn request_admission(
                 inherited: receive_inherited_settings(&mut frames).await?,
                 ..grant
             }),
-            AdmissionResponse::Rejected(reason) => JoinOutcome::Rejected(reason),
+            AdmissionResponse::Coded(rejection) => JoinOutcome::Rejected(rejection),
+            AdmissionResponse::Rejected(reason) => {
+                JoinOutcome::Rejected(PeerRejection::from_earlier_release(reason))
+            }
             AdmissionResponse::RetryLater(reason) => JoinOutcome::RetryLater(reason),
         },
     )

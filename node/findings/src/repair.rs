@@ -1,0 +1,60 @@
+//! Findings about what the leader can't repair by itself.
+
+use super::check::{Check, Finding};
+use super::formatting::{format_nodes, pluralize};
+use curfew_consensus::raft::{ClusterStatus, MemberStatus, RejoinProblem};
+
+pub(crate) fn check_missing_voters(status: &ClusterStatus) -> Option<Finding> {
+    let intended = usize::try_from(status.intended_voters?).ok()?;
+    let count = status.members.iter().filter(|member| member.voter).count();
+    (count < intended).then(|| {
+        let title = format!("The cluster has {} instead of {intended}", pluralize(count, "voter"));
+        Check::VotersMissing
+            .finding(title, "The cluster may tolerate fewer node failures than you intended.")
+            .with_summary("Voters are missing")
+            .step("Start more nodes. If you meant to shrink the cluster, lower the policy's `voters` instead. The Helm chart does that within two minutes.")
+    })
+}
+
+/// Reports a zone without which the remaining voters would not be a majority.
+pub(crate) fn check_zones(status: &ClusterStatus) -> Option<Finding> {
+    let voters = status.members.iter().filter(|member| member.voter);
+    let total = voters.clone().count();
+    let zones: Vec<_> = voters.filter_map(|member| member.zone.as_deref()).collect();
+    let count_voters = |zone| zones.iter().filter(|other| **other == zone).count();
+    let (count, zone) = zones.iter().map(|zone| (count_voters(*zone), zone)).max()?;
+    (count > 1 && count * 2 >= total).then(|| {
+        let title = format!("Zone {zone} has {count} of the {total} voters");
+        Check::ZoneHasMajority
+            .finding(title, "Logins will stop if that zone fails.")
+            .step("Run healthy nodes in at least three zones, and set the policy's `voters` to an odd number. The leader then moves the votes.")
+    })
+}
+
+pub(crate) fn check_rejoin(status: &ClusterStatus, problem: RejoinProblem) -> Option<Finding> {
+    let reported = |member: &MemberStatus| {
+        let readiness = member.health.as_ref()?.production_readiness.as_ref()?;
+        (readiness.rejoin_problem == Some(problem)).then_some(member.node_id)
+    };
+    let ids: Vec<_> = status.members.iter().filter_map(reported).collect();
+    const STAYS_OUT: &str = "If such a node loses its data, it can't join again by itself.";
+    let (title, effect, remedy) = match problem {
+        RejoinProblem::FormsNewCluster => (
+            "no `cluster.join` setting",
+            "If such a node loses its data, it may form a second cluster that receives no logouts.",
+            "Set `cluster.join`",
+        ),
+        RejoinProblem::NoRootKey => ("no root API key", STAYS_OUT, "Set `cluster.root_key_file`"),
+        RejoinProblem::OldRootKey => (
+            "an old root API key",
+            STAYS_OUT,
+            "Replace the key in `cluster.root_key_file` or `CURFEW_ROOT_KEY`",
+        ),
+    };
+    (!ids.is_empty()).then(|| {
+        Check::CannotRejoin
+            .finding(format!("{} {title}", format_nodes(&ids, "has", "have")), effect)
+            .with_summary("Self-repair is incomplete")
+            .step(format!("{remedy}, also in the template for new machines, and restart the nodes one at a time."))
+    })
+}
