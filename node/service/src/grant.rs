@@ -18,7 +18,6 @@ impl Caller {
         &self,
         command: &Command,
         state: impl FnOnce() -> S,
-        now: impl FnOnce() -> Timestamp,
     ) -> Result<(), Problem> {
         let new_key = |key: &CreateApiKey| self.check_grant(key.scopes, key.expires_at);
         match command {
@@ -37,13 +36,10 @@ impl Caller {
                 });
                 if grants_nothing { Ok(()) } else { new_key(new) }
             }
-            // The caller chooses the new root key.
-            Command::RevokeExposed(_) => self.check_grant(ApiScopes::known().bits(), None),
-            // A member has full access to the cluster.
-            Command::CreateInvitation(invitation) => self.check_grant(
-                ApiScopes::known().bits(),
-                Some(now().plus_ms(invitation.ttl_ms)),
-            ),
+            // The caller chooses the new root key, and so can a member that joins.
+            Command::RevokeExposed(_) | Command::CreateInvitation(_) => {
+                self.check_grant(ApiScopes::known().bits(), None)
+            }
             Command::SetFields(set) if set.keys.revoke_logins => {
                 self.require_scope(ApiScope::SessionsRevoke)
             }
@@ -71,7 +67,7 @@ impl Caller {
             .filter(|own| outlasts(expires_at, Some(*own)))
         {
             Some(own) => Err(Problem::invalid_field(format!(
-                "expires_at: your API key expires at {own}, so it cannot create, rotate, or extend a credential that lasts longer; set an earlier expiry, or use a key that doesn't expire"
+                "expires_at: the secret of your API key stops working at {own}, so it cannot grant access that lasts longer; use a key that lasts at least as long as that access"
             ))),
             None => Ok(()),
         }

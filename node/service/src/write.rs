@@ -43,7 +43,7 @@ impl ServiceCall<'_> {
         secret: Option<&[u8; 32]>,
     ) -> Result<CommittedWrite, Problem> {
         self.caller
-            .authorize_side_effects(&command, || self.state(), || self.now())?;
+            .authorize_side_effects(&command, || self.state())?;
         let id = match &command {
             Command::Start(start) => CommandId(start.session_id.0),
             Command::StoreSession(put) => CommandId(put.session_id.0),

@@ -218,11 +218,7 @@ fn expiring_secret_obtains_nothing_that_outlasts_it() {
             "apply",
             json!({"applications": {"new": {"key": secret}}, "dry_run": true}),
         ),
-        (
-            "POST",
-            "cluster/invitations",
-            json!({"expires_in_seconds": 7_200}),
-        ),
+        ("POST", "cluster/invitations", json!({})),
         ("POST", "secrets/replace", json!({"dry_run": true})),
     ];
     let allowed = [
@@ -232,7 +228,6 @@ fn expiring_secret_obtains_nothing_that_outlasts_it() {
             "api-keys/permanent",
             json!({"scopes": ["sessions:read"]}),
         ),
-        ("POST", "cluster/invitations", json!({})),
     ];
     let send = |key: &str, (method, path, body): &(&str, &str, Value)| {
         node.request_as(key, method, &format!("/admin/v1/{path}"), Some(body))

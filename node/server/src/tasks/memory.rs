@@ -9,29 +9,31 @@ use std::time::Duration;
 const LOG_TARGET: &str = "curfew_node::boot";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// After a warning, use must drop by this many percentage points before it is logged again.
+/// After a warning, use must drop by this many percentage points, or the limit must change, before
+/// it is logged again.
 const REARM_PERCENT: u64 = 5;
 
 /// Runs until the node stops.
 pub(crate) async fn watch(cluster: Cluster) {
-    let mut has_warned = false;
+    let mut warned_at_max = None;
     loop {
         cluster.set_memory_limit(memory::limit());
+        // This gives the leader time to record a new limit.
+        wait::sleep(CHECK_INTERVAL).await;
         let now = cluster.now();
         let capacity = cluster.view().read().memory_capacity_if_low(now);
         let percent = capacity.as_ref().map_or(0, Capacity::percent);
-        if let Some(capacity) =
-            capacity.filter(|_| percent >= CAPACITY_WARNING_PERCENT && !has_warned)
-        {
+        if let Some(capacity) = capacity.filter(|capacity| {
+            percent >= CAPACITY_WARNING_PERCENT && warned_at_max != Some(capacity.max)
+        }) {
             tracing::warn!(
                 target: LOG_TARGET,
                 used_bytes = capacity.used,
                 memory_max_bytes = capacity.max,
                 "the cluster is running out of memory, and rejects new sessions at the limit; add memory to every voter"
             );
-            has_warned = true;
+            warned_at_max = Some(capacity.max);
         }
-        has_warned &= percent + REARM_PERCENT >= CAPACITY_WARNING_PERCENT;
-        wait::sleep(CHECK_INTERVAL).await;
+        warned_at_max.take_if(|_| percent + REARM_PERCENT < CAPACITY_WARNING_PERCENT);
     }
 }

@@ -208,6 +208,15 @@ impl StoredSessions<'_> {
         }
         let late_tokens = self.find_late_saves(&writes, &starts);
         let start_count = u64::from(!starts.is_empty());
+        // A save that removes or changes the user also ends a login.
+        let replaced = draft.keys.iter().filter_map(|key| {
+            let session = &key.retained_session()?.session;
+            starts
+                .iter()
+                .any(|put| put.token == key.token)
+                .then_some(session)
+        });
+        let replaced: Vec<_> = replaced.collect();
         let mut starts = starts.into_iter().map(StoredWrite::Store);
         writes.extend(starts.next());
         if writes.is_empty() {
@@ -218,7 +227,12 @@ impl StoredSessions<'_> {
             .iter()
             .filter(|key| key.is_removed)
             .filter_map(|key| key.original.as_ref());
-        self.audit_revocations(removed.clone().map(|original| &original.session));
+        self.audit_revocations(
+            removed
+                .clone()
+                .map(|original| &original.session)
+                .chain(replaced),
+        );
         let is_committed = if self.call.state().has_level(APPLICATIONS_LEVEL) {
             let may_skip = draft.may_skip_renewal
                 && watched.is_empty()

@@ -543,7 +543,7 @@ fn change_reports_overriding_settings_and_shortened_sessions() {
     for (body, cap) in [
         (
             json!({"session_ttl_seconds": week, "session_ttl_max_seconds": week}),
-            "session_max_age_seconds, which is 86400",
+            "session_max_age_seconds=86400",
         ),
         (
             json!({"idle_timeout_seconds": null}),

@@ -183,3 +183,19 @@ fn rejected_key_does_not_block_a_logout_in_the_same_transaction() {
         }
     }
 }
+
+#[test]
+fn logout_by_a_save_in_a_transaction_is_audited() {
+    let (node, _stopper) = start_node_with("redis-audited-transaction", with_redis);
+    let mut redis = node.redis_as(ROOT_KEY);
+    let key = new_key();
+    assert_eq!(redis.call(&["SET", &key, &passport(Some("ada"), 10)]), OK);
+    assert_eq!(redis.call(&["WATCH", &key]), OK);
+    assert_eq!(redis.run("MULTI"), OK);
+    redis.call(&["SET", &key, &passport(None, 10)]);
+    assert!(redis.run("EXEC").contains("OK"));
+    test_support::wait_until("the audit log has the logout", || {
+        let log = node.request_as(ROOT_KEY, "GET", "/admin/v1/audit", None);
+        log.body.to_string().contains(r#""reason":"logout""#)
+    });
+}

@@ -77,7 +77,7 @@ impl<'a> Plan<'a> {
         let now = self.call.service().now();
         self.call
             .caller
-            .authorize_side_effects(&command, || &self.draft, || now)?;
+            .authorize_side_effects(&command, || &self.draft)?;
         let request = Request {
             id: random::command_id(),
             created_at: now,

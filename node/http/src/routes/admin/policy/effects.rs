@@ -76,8 +76,7 @@ fn describe_cap(policy: &Policy, name: &str) -> Option<String> {
         // Removing a timeout has no effect while it has a maximum.
         None => *cap == "idle_timeout_max_seconds",
     };
-    is_overridden
-        .then(|| format!("{name} is overridden by {cap}, which is {max}; change that setting too"))
+    is_overridden.then(|| format!("{name} is overridden by {cap}={max}; change that setting too"))
 }
 
 fn describe_memory_cap(state: &State, policy: &Policy, name: &str) -> Option<String> {
