@@ -9,6 +9,7 @@ pub(crate) mod core;
 mod election_timer;
 mod feed_heartbeats;
 pub(crate) mod handle;
+mod health;
 pub(crate) mod leadership;
 pub(crate) mod maintenance;
 pub(crate) mod members;

@@ -1,6 +1,6 @@
 //! Tracks the other members' replication progress, health, and wall clocks.
 
-use super::status::health::HealthTracker;
+use super::health::HealthTracker;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{MemberInfo, PeerRequest, PeerResponse};

@@ -12,7 +12,6 @@ pub(crate) mod latency;
 pub(crate) mod local_node;
 pub(crate) mod network;
 pub(crate) mod peer_warnings;
-pub(crate) mod rejection;
 pub(crate) mod replication;
 mod replication_stalls;
 pub(crate) mod requests;

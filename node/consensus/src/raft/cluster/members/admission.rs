@@ -1,5 +1,5 @@
 //! Admits nodes that join by invitation or with the root API key. The leader adds such a node as a
-//! learner, and `planner.rs` decides when it votes.
+//! learner, and the planner decides when it votes.
 
 use super::membership::{MEMBERS_MAX, MembershipManager, check_addresses};
 use super::replaced_members::JoiningNode;
@@ -9,8 +9,8 @@ use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::types::{Member, Promotion};
 use crate::raft::peers::join::{check_address, root_invitation};
 use crate::raft::peers::local_node::LocalNode;
-use crate::raft::peers::rejection::REMOVED_TEXT;
 use crate::raft::peers::wire::InvitedNode;
+use crate::raft::peers::wire::rejection::REMOVED_TEXT;
 use curfew_model::command::{Command, Outcome, UseInvitation};
 use curfew_model::domain::{Invitation, NodeId};
 use curfew_platform::random;

@@ -2,9 +2,9 @@
 
 use super::membership::MembershipManager;
 use super::planner::{Intent, Node, Roster, Step};
+use crate::raft::cluster::health::{HealthTracker, Observation};
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::monitor::MemberMonitor;
-use crate::raft::cluster::status::health::{HealthTracker, Observation};
 use crate::raft::engine::types::{Member, Promotion, TypeConfig};
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::MemberInfo;

@@ -1,8 +1,8 @@
-//! Computes how many more node failures the cluster can tolerate, and logs changes to that number.
+//! Logs changes to the number of node failures that the cluster can tolerate.
 
+use crate::raft::cluster::health::{failure_tolerance, majority};
 use crate::raft::cluster::monitor::{MemberMonitor, is_healthy};
 use crate::raft::peers::local_node::LocalNode;
-use curfew_model::domain::NodeId;
 use curfew_platform::clock::BootTime;
 use std::collections::BTreeSet;
 
@@ -11,23 +11,6 @@ const LOG_TARGET: &str = "curfew_consensus::raft::cluster::tolerance";
 /// How long a change must last before it is logged. A new leader needs some time to contact the
 /// members.
 const DEBOUNCE_MS: u64 = 2_000;
-
-/// Returns how many more voters can fail without losing quorum. A joint configuration has two voter
-/// sets, and both need a majority.
-pub(crate) fn failure_tolerance(
-    voter_sets: &[BTreeSet<NodeId>],
-    is_up: impl Fn(NodeId) -> bool,
-) -> usize {
-    let margins = voter_sets.iter().map(|voters| {
-        let reachable = voters.iter().filter(|id| is_up(**id)).count();
-        reachable.saturating_sub(majority(voters.len()))
-    });
-    margins.min().unwrap_or(0)
-}
-
-fn majority(voters: usize) -> usize {
-    voters / 2 + 1
-}
 
 /// Logs changes in failure tolerance while this node is the leader.
 #[derive(Default)]
@@ -100,6 +83,7 @@ impl ToleranceLogger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use curfew_model::domain::NodeId;
 
     #[test]
     fn dead_voters_lower_the_tolerance() {

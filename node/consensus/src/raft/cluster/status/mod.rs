@@ -1,8 +1,8 @@
 //! Node and cluster status reporting.
 
 pub(crate) mod failure_tolerance;
-pub(crate) mod health;
 
+use super::health::failure_tolerance;
 use super::leadership::{Leadership, ObservedLeader};
 use super::members::announce::Announcer;
 use super::members::bootstrap::Bootstrap;
@@ -24,7 +24,6 @@ use curfew_model::codec::{
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
 use curfew_store::Stats;
-use failure_tolerance::failure_tolerance;
 use futures::future::{join, join_all};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;

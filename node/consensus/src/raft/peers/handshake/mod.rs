@@ -11,10 +11,10 @@ mod disk_check;
 use super::known_peers::PeerInfo;
 use super::latency::{WORST_CASE_RTT_MS, extra_timeout_ms};
 use super::local_node::LocalNode;
-use super::rejection::{
+use super::tls::TlsConnection;
+use super::wire::rejection::{
     PeerRejection, REMOVED_TEXT, REPLACED_TEXT, RejectionCode, SAME_ID_TEXT, STOPPED_COPY_TEXT,
 };
-use super::tls::TlsConnection;
 use super::wire::{
     ConnectionKind, FRAME_MAX_BYTES, FramedStream, HandshakeResult, Hello, Proof, RequiredSecrets,
     WireError, into_framed, receive, send, with_timeout,

@@ -11,8 +11,8 @@ pub(crate) mod invitation_code;
 
 use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
 use super::local_node::{LocalNode, RELEASE, RootKey};
-use super::rejection::{NO_CLUSTER_TEXT, PeerRejection, RejectionCode};
 use super::tls::{NodeKey, Tls, TlsConnection};
+use super::wire::rejection::{NO_CLUSTER_TEXT, PeerRejection, RejectionCode};
 use super::wire::{
     FRAME_MAX_BYTES, FramedStream, InheritedSettings, InvitedNode, WireError, into_framed, receive,
     send, with_timeout,

@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 
 /// Releases before 0.6.0 send no codes and search for these texts, so they must not change.
 pub(crate) const REMOVED_TEXT: &str = "was removed from the cluster";
-pub(super) const REPLACED_TEXT: &str = "was replaced after an entry that no member could apply";
-pub(super) const NO_CLUSTER_TEXT: &str = "no cluster yet";
-pub(super) const SAME_ID_TEXT: &str = "both nodes have the id";
+pub(crate) const REPLACED_TEXT: &str = "was replaced after an entry that no member could apply";
+pub(crate) const NO_CLUSTER_TEXT: &str = "no cluster yet";
+pub(crate) const SAME_ID_TEXT: &str = "both nodes have the id";
 /// This names no node, because the copy has the ID of a healthy one.
-pub(super) const STOPPED_COPY_TEXT: &str = "the node at this address is a copy and has stopped serving: on that machine, move the data directory aside and join as a new node";
+pub(crate) const STOPPED_COPY_TEXT: &str = "the node at this address is a copy and has stopped serving: on that machine, move the data directory aside and join as a new node";
 
 tagged! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,7 +45,7 @@ impl RejectionCode {
 
 impl PeerRejection {
     /// Translates a rejection from a release that sends no codes.
-    pub(super) fn from_earlier_release(message: String) -> Self {
+    pub(crate) fn from_earlier_release(message: String) -> Self {
         let texts = [
             (REPLACED_TEXT, RejectionCode::ClusterReplaced),
             (REMOVED_TEXT, RejectionCode::Removed),

@@ -1,8 +1,9 @@
 //! The peer protocol's messages, sent as length-prefixed frames. Enum tags are part of the wire
 //! format.
 
+pub(crate) mod rejection;
+
 use super::holders::ProcessId;
-use super::rejection::PeerRejection;
 use crate::machine::TcpStream;
 use bytes::Bytes;
 use curfew_model::codec::{self, DecodeError};
@@ -16,6 +17,7 @@ use curfew_model::tagged;
 use curfew_platform::clock::wait::timeout;
 use curfew_store::{LogEntry, LogPos, SnapshotMeta, Vote};
 use futures::{Sink, SinkExt, StreamExt};
+use rejection::PeerRejection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

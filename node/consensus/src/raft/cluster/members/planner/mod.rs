@@ -2,7 +2,7 @@
 //! that returns one step at a time, and `repair.rs` carries the steps out.
 
 use super::membership::MEMBERS_MAX;
-use crate::raft::cluster::status::failure_tolerance::failure_tolerance;
+use crate::raft::cluster::health::failure_tolerance;
 use crate::raft::peers::wire::MemberFault;
 use curfew_model::domain::NodeId;
 use std::cmp::Reverse;

@@ -3,7 +3,7 @@
 
 use crate::raft::peers::wire::{MemberFault, MemberInfo, MemberReport};
 use curfew_model::domain::{LogIndex, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A member has caught up if it has the entries that are at least this old.
 const CATCH_UP_MS: u64 = 1_000;
@@ -11,6 +11,23 @@ const CATCH_UP_MS: u64 = 1_000;
 const GLITCH_MS: u64 = 1_000;
 /// Any other member is stable after it has worked for this long.
 const STABLE_AFTER_MS: u64 = 3_000;
+
+/// Returns how many more voters can fail without losing quorum. A joint configuration has two voter
+/// sets, and both need a majority.
+pub(crate) fn failure_tolerance(
+    voter_sets: &[BTreeSet<NodeId>],
+    is_up: impl Fn(NodeId) -> bool,
+) -> usize {
+    let margins = voter_sets.iter().map(|voters| {
+        let healthy = voters.iter().filter(|id| is_up(**id)).count();
+        healthy.saturating_sub(majority(voters.len()))
+    });
+    margins.min().unwrap_or(0)
+}
+
+pub(crate) fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
 
 /// A member's recent health.
 #[derive(Clone, Copy, Default)]
