@@ -42,7 +42,7 @@ fn login_ends_only_what_its_key_could_revoke() {
     let (_, other) = create_key(node, &json!({"name": "other", "scopes": READ_WRITE}));
     // The key's scopes, `own_sessions`, the field, the login's status, and whether the other
     // application's session and the key's own session survive.
-    let rows: [(&[&str], bool, &str, u16, [bool; 2]); 11] = [
+    let rows: [(&[&str], _, _, u16, _); 11] = [
         (
             &READ_WRITE,
             true,

@@ -276,10 +276,7 @@ impl Roster {
         }
         let (node, fault) = self.spares().find_map(|node| Some((node, node.fault?)))?;
         if node.is_reachable || node.intent == Intent::Joining || missing > 0 {
-            return Some(format!(
-                "node {} can't vote yet, because it {fault}",
-                node.id
-            ));
+            return Some(format!("node {} can't vote, because it {fault}", node.id));
         }
         let wait_ms = self.spare_timeout_ms().saturating_sub(node.stalled_ms);
         Some(format!(

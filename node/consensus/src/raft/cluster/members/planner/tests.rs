@@ -57,11 +57,7 @@ fn each_situation_has_one_step() {
         ("V J", None, "keep node 2 as a spare"),
         ("V S", None, "waiting for 1 more healthy node"),
         ("V S J", None, "promote node 2 and node 3"),
-        (
-            "V SX",
-            None,
-            "node 2 can't vote yet, because it is unreachable",
-        ),
+        ("V SX", None, "node 2 can't vote, because it is unreachable"),
         ("V JX", None, "remove node 2"),
         ("V V V J", None, "promote node 4"),
         (
@@ -94,7 +90,7 @@ fn each_situation_has_one_step() {
         (
             "Va Vb Scr Va",
             Some(3),
-            "node 3 can't vote yet, because it has only just recovered",
+            "node 3 can't vote, because it has only just recovered",
         ),
         ("Va Vb Va Sb S", Some(3), ""),
         (
@@ -106,7 +102,7 @@ fn each_situation_has_one_step() {
         (
             "V V V LX Sf",
             Some(3),
-            "node 5 can't vote yet, because it cannot write to its disk",
+            "node 5 can't vote, because it cannot write to its disk",
         ),
     ] {
         assert_eq!(describe(&roster(members, voters)), expected, "{members}");
