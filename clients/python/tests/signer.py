@@ -18,6 +18,7 @@ NOW_SECONDS = 1_767_261_600
 NOW = Reading(1_000_000_000, NOW_SECONDS * 1000, 0)
 SESSION = "ses_HsTA2AI3JSeru_YkMBu4qw"
 _KEY = ec.generate_private_key(ec.SECP256R1())
+_SIGNING_KEY = pyjwt.PyJWK(ECAlgorithm.to_jwk(_KEY, as_dict=True))
 PUBLIC_KEY = _KEY.public_key()
 JWKS = json.dumps({"keys": [{**json.loads(ECAlgorithm.to_jwk(PUBLIC_KEY)), "alg": "ES256", "kid": "k1"}]})
 
@@ -36,7 +37,7 @@ def sign(issued: int = NOW_SECONDS, **claims: Any) -> str:
         "rev": 10,
         **claims,
     }
-    return pyjwt.encode(payload, _KEY, algorithm="ES256", headers={"kid": "k1", "typ": "at+jwt"})
+    return pyjwt.encode(payload, _SIGNING_KEY, algorithm="ES256", headers={"kid": "k1", "typ": "at+jwt"})
 
 
 def fresh_core(until_us: int = 1 << 62, jumps: int = 0) -> Core:

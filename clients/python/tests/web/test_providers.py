@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from curfew.testing import StandIn
 
 KEY = ec.generate_private_key(ec.SECP256R1())
+SIGNING_KEY = pyjwt.PyJWK(ECAlgorithm.to_jwk(KEY, as_dict=True))
 
 
 class DiscoveryHandler(BaseHTTPRequestHandler):
@@ -47,7 +48,7 @@ class Provider:
     def sign(self, **claims: Any) -> str:
         now = int(time.time())
         defaults = {"iss": self.issuer, "aud": "shop", "sub": "ada", "iat": now, "exp": now + 120}
-        return pyjwt.encode({**defaults, **claims}, KEY, "ES256", {"kid": "one"})
+        return pyjwt.encode({**defaults, **claims}, SIGNING_KEY, "ES256", {"kid": "one"})
 
     def log_out(self, sid: str) -> None:
         events: Any = {"http://schemas.openid.net/event/backchannel-logout": {}}
