@@ -236,7 +236,7 @@ fn expiring_secret_obtains_nothing_that_outlasts_it() {
         for row in &denied {
             let response = send(key, row);
             let is_denied =
-                response.status == 400 && response.detail().contains("your API key expires");
+                response.status == 400 && response.detail().contains("stops working at");
             assert!(is_denied, "{row:?}: {response:?}");
         }
     }

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::admission";
+const LOG_TARGET: &str = "curfew_consensus::raft::cluster::handle";
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,7 +40,7 @@ impl ChangeDispatcher {
         if self.local.is_leader()
             && let Err(error) = self.leadership.transfer(None).await
         {
-            tracing::info!(reason = %error, "leadership transfer failed");
+            tracing::info!(target: LOG_TARGET, reason = %error, "leadership transfer failed");
         }
     }
 
