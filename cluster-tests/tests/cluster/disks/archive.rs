@@ -208,5 +208,5 @@ fn completed_upgrade_triggers_backup() {
     cluster.kill(3);
     cluster.clear_protocol_limit(3);
     cluster.start(3);
-    wait_for_level(25);
+    wait_for_level(26);
 }

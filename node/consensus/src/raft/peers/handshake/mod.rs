@@ -202,8 +202,9 @@ async fn initiate(
     send(&mut frames, &local_hello).await?;
     let peer_hello: Hello = receive(&mut frames).await?;
     // A new node replays old memberships, in which another node may have had its address.
-    let is_harmless =
-        seeks_original || expected_id.is_none() || local.member(local.node_id()).is_none();
+    let is_harmless = seeks_original
+        || local.member(local.node_id()).is_none()
+        || expected_id.and_then(|id| local.member(id)).is_none();
     if peer_hello.nonce.starts_with(&local.process) && is_harmless {
         return Err(WireError::ReachedSelf);
     }
