@@ -151,7 +151,7 @@ impl MemberRepair {
         let (new_spares, new_voters): (BTreeSet<NodeId>, BTreeSet<NodeId>) = match step {
             Step::Remove(id, _) => return self.membership.evict(id).await,
             Step::KeepAsSpare(id) => {
-                tracing::info!(target: LOG_TARGET, node = id, "a new node has caught up; it will be promoted to voter when it is needed, and a second node only together with a third node");
+                tracing::info!(target: LOG_TARGET, node = id, "a new node has caught up; it is a spare until it is needed. The second node of a cluster is promoted to voter together with a third node");
                 ([id].into(), [].into())
             }
             Step::Promote(ids) => {
