@@ -3,7 +3,7 @@
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
-/// Releases before 0.6.0 send no codes and search for these texts, so they must not change.
+/// These strings must not change, because releases before 0.6.0 match on them instead of a code.
 pub(crate) const REMOVED_TEXT: &str = "was removed from the cluster";
 pub(crate) const REPLACED_TEXT: &str = "was replaced after an entry that no member could apply";
 pub(crate) const NO_CLUSTER_TEXT: &str = "no cluster yet";
@@ -46,14 +46,14 @@ impl RejectionCode {
 impl PeerRejection {
     /// Translates a rejection from a release that sends no codes.
     pub(crate) fn from_earlier_release(message: String) -> Self {
-        let texts = [
+        let markers = [
             (REPLACED_TEXT, RejectionCode::ClusterReplaced),
             (REMOVED_TEXT, RejectionCode::Removed),
             (STOPPED_COPY_TEXT, RejectionCode::SenderIsStoppedCopy),
             (NO_CLUSTER_TEXT, RejectionCode::SenderHasNoCluster),
             (SAME_ID_TEXT, RejectionCode::SameId),
         ];
-        let known = texts.into_iter().find(|(text, _)| message.contains(text));
+        let known = markers.into_iter().find(|(text, _)| message.contains(text));
         known
             .map_or(RejectionCode::Other, |(_, code)| code)
             .with(message)
