@@ -382,7 +382,7 @@ export interface components {
             /**
              * @description The session token or refresh token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
              *
-             *     This field requires the additional scope `sessions:revoke`, and the call is recorded in the audit log. While any member runs an earlier release, the node returns 400.
+             *     This field requires the additional scope `sessions:revoke`, and a logout is recorded in the audit log. While any member runs an earlier release, the node returns 400.
              */
             replaces_token?: string | null;
             /** @description If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the session if a retired refresh token is reused. Requires `user_id`, and cannot be combined with `session_token` or `actor`. While any member runs an earlier release, the node returns 400. */

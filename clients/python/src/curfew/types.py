@@ -81,7 +81,7 @@ class StartRequest(TypedDict):
     """The session token or refresh token from the browser's previous login. That session is revoked in the
     same write and does not count toward the session limit. If the node rejects the request, that
     session remains active. An unknown or ended session is not an error.  This field requires the
-    additional scope `sessions:revoke`, and the call is recorded in the audit log. While any member runs
+    additional scope `sessions:revoke`, and a logout is recorded in the audit log. While any member runs
     an earlier release, the node returns 400."""
     rotation: NotRequired[bool | None]
     """If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the

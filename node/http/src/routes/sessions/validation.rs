@@ -155,7 +155,7 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// in the same write and does not count toward the session limit. If the node rejects the request, that
     /// session remains active. An unknown or ended session is not an error.
     ///
-    /// This field requires the additional scope `sessions:revoke`, and the call is recorded in the
+    /// This field requires the additional scope `sessions:revoke`, and a logout is recorded in the
     /// audit log. While any member runs an earlier release, the node returns 400.
     // Older releases reject this field even if it is `null`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
