@@ -23,7 +23,8 @@ pub async fn begin_backup(
 ) -> Result<(impl Read + Send + use<>, BackupHeader, bool), String> {
     // Continue without a quorum, because that is when a backup is needed most.
     let is_current = cluster.barrier().await.is_ok();
-    let snapshot = cluster.ensure_snapshot(SNAPSHOT_TIMEOUT).await?;
+    let snapshot = cluster.ensure_snapshot(SNAPSHOT_TIMEOUT).await;
+    let snapshot = snapshot.map_err(|error| error.to_string())?;
     // An inconsistency may have been detected while the snapshot was being built.
     cluster.data_problem().map_or(Ok(()), Err)?;
     let header = BackupHeader {

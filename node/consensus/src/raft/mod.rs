@@ -12,6 +12,7 @@
 
 mod cluster;
 mod engine;
+mod lifecycle_error;
 mod peers;
 #[cfg(test)]
 mod testing;
@@ -45,7 +46,8 @@ pub use engine::recovery::{
     recover_with_tracker,
 };
 pub use engine::state_machine::Listener;
-pub use engine::types::Member;
+pub use engine::types::{InvalidMembership, Member};
+pub use lifecycle_error::{EngineError, ShutdownError, SnapshotError, StartError};
 pub use peers::addresses::{is_loopback, outbound_ip};
 pub use peers::former_cluster::{OldCluster, OtherCluster};
 pub use peers::join::invitation_code::{
@@ -53,7 +55,7 @@ pub use peers::join::invitation_code::{
 };
 pub use peers::join::{JoinError, JoinGrant, JoinPreflight, JoinPreview, NewNode, join};
 pub use peers::local_node::{AdvertisedAddresses, ConsensusSettings, Peer, RootKey};
-pub use peers::tls::NodeKey;
+pub use peers::tls::{InvalidNodeKey, NodeKey};
 pub use peers::wire::{
     ArchiveStatus, BackupStatus, MemberFault, MemberHealth, ProductionReadiness, RedisEndpoint,
     RejoinProblem,

@@ -577,7 +577,7 @@ fn bind_listener() -> (TcpListener, String) {
 fn init_factory(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -> InitFactory {
     Arc::new(move |cluster_id, now| {
         if !can_init.load(Ordering::Relaxed) {
-            return Err("the test has not begun".to_owned());
+            return Err("the test has not begun".into());
         }
         let policy = Policy::default();
         let keyring =

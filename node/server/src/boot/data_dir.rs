@@ -63,8 +63,8 @@ pub(super) async fn recover(
     let start_tracking =
         change_tracker_factory(config.backup.directory.is_some() && config.backup.revocations);
     run_on_thread(move || {
-        let recovered =
-            raft::recover_with_tracker(&store, start_tracking).map_err(BootError::Store)?;
+        let recovered = raft::recover_with_tracker(&store, start_tracking)
+            .map_err(|error| BootError::Store(error.to_string()))?;
         Ok((store, recovered))
     })
     .await

@@ -53,10 +53,7 @@ pub(super) async fn join(
     let api = config.api_address();
     let preflight = {
         let flags = flags.clone();
-        move |preview: &JoinPreview| {
-            check_can_join(&flags, preview)
-                .map_err(|error| format!("{error}. The invitation was not used"))
-        }
+        move |preview: &JoinPreview| Ok(check_can_join(&flags, preview)?)
     };
     let node = NewNode {
         preflight: Some(Arc::new(preflight)),

@@ -327,11 +327,11 @@ impl Node {
         // Use the Raft runtime, because a hung upload on the current one would block process exit.
         let [raft, _] = &self.runtimes;
         let _ = raft.spawn(self.backups.flush()).await;
-        result.unwrap_or_else(|_| {
-            Err(format!(
-                "Raft and the store did not stop within {STOP_TIMEOUT_SECONDS} s"
-            ))
-        })
+        result
+            .map_err(|_| {
+                format!("Raft and the store did not stop within {STOP_TIMEOUT_SECONDS} s")
+            })?
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -375,7 +375,7 @@ async fn start_cluster(
     let result = runtime.spawn(Cluster::start(parts)).await;
     result
         .map_err(|error| BootError::Runtime(error.to_string()))?
-        .map_err(BootError::Raft)
+        .map_err(|error| BootError::Raft(error.to_string()))
 }
 
 /// Spawns the background tasks. If a clock recovery request is pending, waits up to a few seconds

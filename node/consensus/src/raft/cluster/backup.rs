@@ -4,6 +4,7 @@
 use super::handle::Cluster;
 use crate::machine;
 use crate::raft::engine::types::{Member, Promotion, encode_membership};
+use crate::raft::lifecycle_error::{EngineError, SnapshotError};
 use crate::raft::peers::former_cluster::{OldCluster, OtherCluster};
 use crate::raft::peers::local_node::AdvertisedAddresses;
 use crate::raft::peers::wire::{BackupStatus, ProductionReadiness};
@@ -125,15 +126,17 @@ impl Cluster {
     /// For a large state, this takes minutes.
     ///
     /// # Errors
-    /// Returns a message for the operator if the snapshot fails or times out.
-    pub async fn ensure_snapshot(&self, timeout: Duration) -> Result<SnapshotFile, String> {
-        self.data_problem().map_or(Ok(()), Err)?;
+    /// See [`SnapshotError`].
+    pub async fn ensure_snapshot(&self, timeout: Duration) -> Result<SnapshotFile, SnapshotError> {
+        if let Some(problem) = self.data_problem() {
+            return Err(SnapshotError::UnsafeData(problem));
+        }
         let raft = self
             .0
             .local
             .raft()
             .cloned()
-            .ok_or("Raft is still starting")?;
+            .ok_or(SnapshotError::Starting)?;
         let min_index = self.last_applied();
         let find_snapshot = async || {
             let newest = self.0.local.store.snapshots.newest();
@@ -158,7 +161,7 @@ impl Cluster {
         // backoff.
         while !deadline.has_passed() {
             if !self.is_writable() {
-                return Err("the disk has too little free space".to_owned());
+                return Err(SnapshotError::DiskFull);
             }
             let trigger = raft.clone();
             let result = self
@@ -167,8 +170,8 @@ impl Cluster {
                 .spawn(async move { trigger.trigger().snapshot().await })
                 .await;
             result
-                .map_err(|error| error.to_string())?
-                .map_err(|error| error.to_string())?;
+                .map_err(EngineError::new)?
+                .map_err(EngineError::new)?;
             let retry_at = Deadline::after(backoff);
             while !retry_at.has_passed() && !deadline.has_passed() {
                 if let Some(file) = find_snapshot().await {
@@ -178,7 +181,7 @@ impl Cluster {
             }
             backoff *= 2;
         }
-        Err("it took too long; the log of the node says why".to_owned())
+        Err(SnapshotError::TimedOut)
     }
 }
 

@@ -22,11 +22,13 @@ use crate::raft::peers::wire::RedisEndpoint;
 use arc_swap::ArcSwapOption;
 use curfew_model::command::Init;
 use curfew_model::domain::{ClusterId, Timestamp};
+use std::error::Error;
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 
 /// Builds the `Init` command for a new cluster.
-pub type InitFactory = Arc<dyn Fn(ClusterId, Timestamp) -> Result<Init, String> + Send + Sync>;
+pub type InitFactory =
+    Arc<dyn Fn(ClusterId, Timestamp) -> Result<Init, Box<dyn Error + Send + Sync>> + Send + Sync>;
 
 /// The components shared by all `Cluster` handles.
 pub(crate) struct ClusterCore {

@@ -13,6 +13,7 @@ use super::rewrap::{
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, FreshnessFields};
 use crate::propose::{CommittedWrite, ProposeError, WriteDeadline};
+use crate::raft::lifecycle_error::{EngineError, ShutdownError, SnapshotError};
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
 use curfew_model::command::Command;
@@ -621,8 +622,8 @@ impl Cluster {
     /// Builds a snapshot on this node and returns its last index. Waits at most a minute.
     ///
     /// # Errors
-    /// Returns a message for the operator if the snapshot fails or times out.
-    pub async fn snapshot(&self) -> Result<LogIndex, String> {
+    /// See [`SnapshotError`].
+    pub async fn snapshot(&self) -> Result<LogIndex, SnapshotError> {
         let file = self.ensure_snapshot(Duration::from_secs(60)).await?;
         Ok(file.meta().last.map_or(0, |last| last.index))
     }
@@ -643,14 +644,14 @@ impl Cluster {
     /// Stops openraft and syncs the tables.
     ///
     /// # Errors
-    /// Returns a message for the operator if either step fails.
-    pub async fn shutdown(&self) -> Result<(), String> {
+    /// Returns an error if either step fails.
+    pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         self.0.local.is_stopped.store(true, Ordering::Relaxed);
         let raft = self.0.local.raft().cloned();
         let tables = self.0.local.store.tables.clone();
         let shutdown = async move {
             if let Some(raft) = raft {
-                raft.shutdown().await.map_err(|error| error.to_string())?;
+                raft.shutdown().await.map_err(EngineError::new)?;
             }
             tables.stop_compacting();
             let Ok(result) =
@@ -661,13 +662,13 @@ impl Cluster {
                 );
                 return Ok(());
             };
-            result.map(drop).map_err(|error| error.to_string())
+            result.map(drop).map_err(ShutdownError::Store)
         };
         self.0
             .runtime
             .spawn(shutdown)
             .await
-            .map_err(|error| error.to_string())?
+            .map_err(EngineError::new)?
     }
 
     /// Waits for openraft to fail and returns the error. The process must then exit.

@@ -16,6 +16,7 @@ use crate::raft::engine::member_history::MemberHistory;
 use crate::raft::engine::recovery::RecoveredState;
 use crate::raft::engine::state_machine::{AppliedIndex, Listener, StateMachine};
 use crate::raft::engine::types::{decode_membership, member_ids};
+use crate::raft::lifecycle_error::{EngineError, StartError};
 use crate::raft::peers::local_node::{ConsensusSettings, LocalNode};
 use crate::raft::peers::network::Network;
 use crate::raft::peers::rpc::PeerCalls;
@@ -62,14 +63,14 @@ impl Cluster {
     /// its store.
     ///
     /// # Errors
-    /// Returns a message for the operator if startup fails.
-    pub fn start(params: ClusterParams) -> BoxFuture<'static, Result<Self, String>> {
+    /// See [`StartError`].
+    pub fn start(params: ClusterParams) -> BoxFuture<'static, Result<Self, StartError>> {
         // Boxing instantiates openraft's generics in this crate rather than in the caller's, which
         // is unoptimized in test builds.
         Box::pin(Self::start_tasks(params))
     }
 
-    async fn start_tasks(params: ClusterParams) -> Result<Self, String> {
+    async fn start_tasks(params: ClusterParams) -> Result<Self, StartError> {
         let ClusterParams {
             settings,
             store,
@@ -152,7 +153,7 @@ fn build_state_machine(
     local: &LocalNode,
     recovered: RecoveredState,
     listener: Arc<dyn Listener>,
-) -> Result<(StateMachine, AppliedIndex, Arc<Mutex<MemberHistory>>), String> {
+) -> Result<(StateMachine, AppliedIndex, Arc<Mutex<MemberHistory>>), StartError> {
     let RecoveredState {
         view,
         changes,
@@ -192,7 +193,7 @@ async fn start_engine(
     local: &Arc<LocalNode>,
     calls: &Arc<PeerCalls>,
     machine: StateMachine,
-) -> Result<(), String> {
+) -> Result<(), StartError> {
     let config = Arc::new(engine_config(&local.settings)?);
     let network = Network {
         local: local.clone(),
@@ -205,10 +206,10 @@ async fn start_engine(
             .disks
             .record_start(u64::from_le_bytes(random::bytes()))
     });
-    task.await.map_err(|error| error.to_string())?;
+    task.await.map_err(EngineError::new)?;
     let raft = Raft::new(local.node_id(), config, network, log, machine)
         .await
-        .map_err(|error| error.to_string())?;
+        .map_err(EngineError::new)?;
     check_node_identity(local, &raft).await?;
     local.set_raft(raft.clone());
     let contradiction = local.consistency.clone();
@@ -220,7 +221,7 @@ async fn start_engine(
     Ok(())
 }
 
-fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
+fn engine_config(settings: &ConsensusSettings) -> Result<Config, StartError> {
     let config = Config {
         cluster_name: "curfew".to_owned(),
         max_payload_entries: curfew_model::paging::page_size(APPEND_ENTRIES_MAX) as u64,
@@ -233,11 +234,11 @@ fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
         allow_log_reversion: Some(false),
         ..election_timer::timer_config(settings)
     };
-    config.validate().map_err(|error| error.to_string())
+    Ok(config.validate().map_err(EngineError::new)?)
 }
 
 /// Checks that the node ID and the data directory belong to the same member.
-async fn check_node_identity(local: &LocalNode, raft: &Raft) -> Result<(), String> {
+async fn check_node_identity(local: &LocalNode, raft: &Raft) -> Result<(), StartError> {
     let id = local.node_id();
     let local_store = local.store_uuid();
     // Read openraft's state directly, because its metrics may lag during startup.
@@ -248,16 +249,19 @@ async fn check_node_identity(local: &LocalNode, raft: &Raft) -> Result<(), Strin
             .map(|(id, member)| (*id, member.store_uuid))
             .collect::<Vec<_>>()
     });
-    for (member, store) in members.await.map_err(|error| error.to_string())? {
+    for (member, store) in members.await.map_err(EngineError::new)? {
         if store == local_store && member != id {
-            return Err(format!(
-                "this data directory belongs to node {member}, but node.id is {id}: start it as node {member}"
-            ));
+            return Err(StartError::WrongNodeId {
+                owner: member,
+                configured: id,
+            });
         }
         if member == id && store != local_store {
-            return Err(format!(
-                "the cluster has node {id} registered with store {store}, but this data directory contains store {local_store}: start the node with its own data directory"
-            ));
+            return Err(StartError::WrongStore {
+                id,
+                registered: store,
+                found: local_store,
+            });
         }
     }
     Ok(())
@@ -267,10 +271,8 @@ fn serve_peers(
     core: &Arc<ClusterCore>,
     listener: BoundListener,
     handshake_runtime: &Handle,
-) -> Result<(), String> {
-    listener
-        .set_nonblocking(true)
-        .map_err(|error| error.to_string())?;
+) -> Result<(), StartError> {
+    listener.set_nonblocking(true)?;
     let server = PeerServer {
         local: core.local.clone(),
         handler: core.clone(),

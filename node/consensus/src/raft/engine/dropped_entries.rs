@@ -1,13 +1,13 @@
 //! The log suffix that an operator discards because its first entry cannot be applied.
 
 use super::failed_entry::{FailedEntry, decode, try_apply};
-use super::types::{BATCH_BYTES_MAX, Proposal};
+use super::types::{BATCH_BYTES_MAX, InvalidMembership, Proposal};
 use curfew_model::domain::{LogIndex, Timestamp};
-use curfew_state::State;
-use curfew_store::{Log, LogEntry, Payload};
+use curfew_state::{LoadError, State};
+use curfew_store::{Log, LogEntry, Payload, StoreError};
 use std::ops::Range;
 
-/// The reason a node cannot be recovered to the point before a given log entry.
+/// Why a node's state cannot be loaded, completely or up to a given log entry.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The tables or a snapshot already contain the entry.
@@ -32,15 +32,18 @@ pub enum RecoveryError {
          nodes with this release, or use the index from the last log line of a node that failed"
     )]
     EntryIsValid { index: LogIndex },
-    /// The store is corrupt, or an earlier entry cannot be applied.
+    #[error("the log is empty")]
+    EmptyLog,
+    #[error("the log has no entry {0}")]
+    MissingEntry(LogIndex),
+    #[error("tables/ in the data directory is damaged: {0}")]
+    DamagedTables(#[from] LoadError),
     #[error("{0}")]
-    Unreadable(String),
-}
-
-impl From<String> for RecoveryError {
-    fn from(reason: String) -> Self {
-        Self::Unreadable(reason)
-    }
+    FailedEntry(FailedEntry),
+    #[error(transparent)]
+    Membership(#[from] InvalidMembership),
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// A log entry that is discarded during recovery.
@@ -92,16 +95,18 @@ impl DroppedEntry {
 }
 
 /// Reads all entries in the range. Blocks on disk I/O.
-pub(super) fn read(log: &Log, mut range: Range<LogIndex>) -> Result<Vec<DroppedEntry>, String> {
+pub(super) fn read(
+    log: &Log,
+    mut range: Range<LogIndex>,
+) -> Result<Vec<DroppedEntry>, RecoveryError> {
     let mut dropped = Vec::new();
     while !range.is_empty() {
-        let entries = log.read_blocking(&range, BATCH_BYTES_MAX);
-        let entries = entries.map_err(|error| error.to_string())?;
+        let entries = log.read_blocking(&range, BATCH_BYTES_MAX)?;
         if entries
             .first()
             .is_none_or(|entry| entry.pos.index != range.start)
         {
-            return Err(format!("the log has no entry {}", range.start));
+            return Err(RecoveryError::MissingEntry(range.start));
         }
         range.start += entries.len() as u64;
         dropped.extend(entries.into_iter().map(|LogEntry { pos, payload }| {

@@ -27,7 +27,7 @@ pub struct RecoveredState {
 ///
 /// # Errors
 /// Fails if the store is corrupt or an entry cannot be applied.
-pub fn recover(store: &OpenStore) -> Result<RecoveredState, String> {
+pub fn recover(store: &OpenStore) -> Result<RecoveredState, RecoveryError> {
     recover_with_tracker(store, |_| None)
 }
 
@@ -39,7 +39,7 @@ pub fn recover(store: &OpenStore) -> Result<RecoveredState, String> {
 pub fn recover_with_tracker(
     store: &OpenStore,
     track: fn(&State) -> Option<ChangeTracker>,
-) -> Result<RecoveredState, String> {
+) -> Result<RecoveredState, RecoveryError> {
     let mut replay = Replay::from_tables(store)?;
     replay.changes = track(&replay.state);
     if let Some(committed) = store.log.committed().max(store.log.durable_committed()) {
@@ -47,9 +47,7 @@ pub fn recover_with_tracker(
             store.tables.queue(pos, membership, rows)
         })?;
     }
-    store
-        .shrink_tables(replay.state.rows())
-        .map_err(|error| error.to_string())?;
+    store.shrink_tables(replay.state.rows())?;
     let writer = StateWriter::new(replay.state);
     Ok(RecoveredState {
         view: writer.view().clone(),
@@ -77,7 +75,7 @@ pub struct SalvagedState {
 ///
 /// # Errors
 /// Fails if the store is corrupt or the log is empty.
-pub fn recover_entire_log(store: &OpenStore) -> Result<SalvagedState, String> {
+pub fn recover_entire_log(store: &OpenStore) -> Result<SalvagedState, RecoveryError> {
     store.tables.stop_compacting();
     let mut replay = Replay::from_tables(store)?;
     let last = store
@@ -85,7 +83,7 @@ pub fn recover_entire_log(store: &OpenStore) -> Result<SalvagedState, String> {
         .bounds()
         .last
         .max(replay.last_applied)
-        .ok_or("the log is empty")?;
+        .ok_or(RecoveryError::EmptyLog)?;
     replay.apply_log(store, last.index, |_, _, _| Ok(()))?;
     replay.into_salvaged_state(last, Vec::new())
 }
@@ -123,7 +121,7 @@ pub fn recover_before(
         replay.apply_log(store, last_index, |_, _, _| Ok(()))?;
     }
     let dropped = dropped_entries::read(&store.log, index..last.index + 1)?;
-    Ok(replay.into_salvaged_state(last, dropped)?)
+    replay.into_salvaged_state(last, dropped)
 }
 
 /// The state being rebuilt from the tables and the log.
@@ -136,7 +134,7 @@ struct Replay {
 }
 
 impl Replay {
-    fn from_tables(store: &OpenStore) -> Result<Self, String> {
+    fn from_tables(store: &OpenStore) -> Result<Self, RecoveryError> {
         let mut loader = Loader::parallel(curfew_platform::threads::join);
         let mut memory = MemoryCheck::new();
         let mut add_row = |key: &[u8], value: &[u8]| {
@@ -145,13 +143,8 @@ impl Replay {
                 .add_row(key, value)
                 .map_err(|error| error.to_string())
         };
-        let meta = store
-            .tables
-            .load(&mut add_row)
-            .map_err(|error| error.to_string())?;
-        let state = loader
-            .finish(meta.last_applied.map_or(0, |last| last.index))
-            .map_err(|error| format!("tables/ in the data directory is damaged: {error}"))?;
+        let meta = store.tables.load(&mut add_row)?;
+        let state = loader.finish(meta.last_applied.map_or(0, |last| last.index))?;
         Ok(Self {
             state,
             changes: None,
@@ -165,7 +158,7 @@ impl Replay {
         self,
         last: LogPos,
         dropped: Vec<DroppedEntry>,
-    ) -> Result<SalvagedState, String> {
+    ) -> Result<SalvagedState, RecoveryError> {
         let members = decode_membership(&self.membership.1)?
             .nodes()
             .map(|(id, member)| (*id, member.clone()))
@@ -184,18 +177,16 @@ impl Replay {
         store: &OpenStore,
         last_index: LogIndex,
         on_change: impl Fn(LogPos, Option<(LogPos, Bytes)>, Vec<Row>) -> Result<(), StoreError>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RecoveryError> {
         loop {
             let next = self.last_applied.map_or(0, |last| last.index + 1);
             if next > last_index {
                 return Ok(());
             }
-            let result = store
-                .log
-                .read_blocking(&(next..last_index + 1), BATCH_BYTES_MAX);
-            let entries = result.map_err(|error| error.to_string())?;
+            let range = next..last_index + 1;
+            let entries = store.log.read_blocking(&range, BATCH_BYTES_MAX)?;
             if entries.first().is_none_or(|first| first.pos.index != next) {
-                return Err(format!("the log has no entry {next}"));
+                return Err(RecoveryError::MissingEntry(next));
             }
             for LogEntry { pos, payload } in entries {
                 let rows = self.apply(pos, payload)?;
@@ -205,19 +196,19 @@ impl Replay {
                 }
                 let (changed_at, members) = &self.membership;
                 let membership = (*changed_at == Some(pos)).then(|| (pos, members.clone()));
-                on_change(pos, membership, rows).map_err(|error| error.to_string())?;
+                on_change(pos, membership, rows)?;
             }
         }
     }
 
-    fn apply(&mut self, pos: LogPos, payload: Payload) -> Result<Vec<Row>, String> {
+    fn apply(&mut self, pos: LogPos, payload: Payload) -> Result<Vec<Row>, RecoveryError> {
         self.last_applied = Some(pos);
         match payload {
             Payload::Blank => {}
             Payload::Membership(bytes) => self.membership = (Some(pos), bytes),
             Payload::Command(bytes) => {
                 let result = try_apply(&mut self.state, pos.index, &Proposal::from_log(bytes));
-                return Ok(result.map_err(|failure| failure.to_string())?.rows);
+                return Ok(result.map_err(RecoveryError::FailedEntry)?.rows);
             }
         }
         self.state.skip(pos.index);

@@ -12,6 +12,7 @@ use curfew_model::tagged;
 use curfew_store::{LogEntry, LogPos, Payload, Vote};
 #[cfg(not(curfew_simulation))]
 use openraft::TokioRuntime as RaftRuntime;
+use openraft::errors::NodeNotFound;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::type_config::alias::{
     CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
@@ -266,11 +267,22 @@ pub(crate) fn member_ids(membership: &Membership<NodeId, Member>) -> BTreeSet<No
     membership.nodes().map(|(id, _)| *id).collect()
 }
 
+/// Why stored or received bytes are not a membership.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidMembership {
+    #[error(transparent)]
+    Malformed(#[from] DecodeError),
+    #[error(transparent)]
+    UnknownVoter(#[from] NodeNotFound<NodeId>),
+}
+
 /// Decodes a membership.
 ///
 /// # Errors
 /// Fails if the bytes are malformed or the membership is inconsistent.
-pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Member>, String> {
+pub(crate) fn decode_membership(
+    bytes: &[u8],
+) -> Result<Membership<NodeId, Member>, InvalidMembership> {
     if bytes.is_empty() {
         return Ok(Membership::default());
     }
@@ -291,11 +303,11 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Membe
         Some((&FORMAT_WITH_KEYS, rest)) => decode::<MemberWithNodeKey>(rest),
         _ => decode::<MemberWithoutNodeKey>(bytes),
     };
-    let record = decoded.map_err(|error| error.to_string())?;
+    let record = decoded?;
     if record.configs.is_empty() {
         return Ok(Membership::default());
     }
-    Membership::new(record.configs, record.nodes).map_err(|error| error.to_string())
+    Ok(Membership::new(record.configs, record.nodes)?)
 }
 
 pub(crate) fn to_store_entry(entry: EntryOf<TypeConfig>) -> LogEntry {
@@ -314,7 +326,7 @@ pub(crate) fn to_store_entry(entry: EntryOf<TypeConfig>) -> LogEntry {
 ///
 /// # Errors
 /// Fails if the entry contains an invalid membership.
-pub(crate) fn to_raft_entry(entry: LogEntry) -> Result<EntryOf<TypeConfig>, String> {
+pub(crate) fn to_raft_entry(entry: LogEntry) -> Result<EntryOf<TypeConfig>, InvalidMembership> {
     let payload = match entry.payload {
         Payload::Blank => EntryPayload::Blank,
         Payload::Command(bytes) => EntryPayload::Normal(Proposal(bytes)),
@@ -333,7 +345,7 @@ pub(crate) fn to_raft_entry(entry: LogEntry) -> Result<EntryOf<TypeConfig>, Stri
 pub(crate) fn stored_membership(
     pos: Option<LogPos>,
     bytes: &[u8],
-) -> Result<StoredMembershipOf<TypeConfig>, String> {
+) -> Result<StoredMembershipOf<TypeConfig>, InvalidMembership> {
     Ok(StoredMembership::new(
         pos.map(to_log_id),
         decode_membership(bytes)?,
@@ -346,7 +358,7 @@ pub(crate) fn stored_membership(
 /// Fails if the snapshot's membership is invalid.
 pub(crate) fn snapshot_meta(
     meta: &curfew_store::SnapshotMeta,
-) -> Result<SnapshotMetaOf<TypeConfig>, String> {
+) -> Result<SnapshotMetaOf<TypeConfig>, InvalidMembership> {
     Ok(SnapshotMetaOf::<TypeConfig> {
         last_log_id: meta.last.map(to_log_id),
         last_membership: stored_membership(meta.membership_pos, &meta.membership)?,

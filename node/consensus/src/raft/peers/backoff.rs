@@ -17,6 +17,12 @@ struct RetryState {
     last_error: String,
 }
 
+/// The next connection attempt must wait.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct NotDue {
+    pub(crate) last_error: String,
+}
+
 /// The retry state of each node whose last connection attempt failed.
 #[derive(Default)]
 pub(crate) struct Backoff(Mutex<BTreeMap<NodeId, RetryState>>);
@@ -27,13 +33,14 @@ impl Backoff {
     ///
     /// # Errors
     /// Returns the previous error if the next attempt is not due yet.
-    pub(crate) fn begin_attempt(&self, id: NodeId) -> Result<(), String> {
+    pub(crate) fn begin_attempt(&self, id: NodeId) -> Result<(), NotDue> {
         let mut nodes = self.lock();
         let Some(state) = nodes.get_mut(&id) else {
             return Ok(());
         };
         if !state.next_attempt.has_passed() {
-            return Err(state.last_error.clone());
+            let last_error = state.last_error.clone();
+            return Err(NotDue { last_error });
         }
         state.delay = (state.delay * 2).min(DELAY_MAX);
         state.next_attempt = Deadline::after(state.delay);
@@ -80,7 +87,7 @@ mod tests {
             schedule_attempt(Duration::ZERO);
         }
         schedule_attempt(HANG_TIMEOUT);
-        assert_eq!(backoff.begin_attempt(2), Err("refused".to_owned()));
+        assert_eq!(backoff.begin_attempt(2).unwrap_err().last_error, "refused");
         assert_eq!(backoff.begin_attempt(3), Ok(()), "another node");
         backoff.reset(2);
         assert_eq!(

@@ -5,6 +5,7 @@
 //! has acknowledged. Every member fetches this information from the leader once per second and
 //! persists it, so that the next leader has it too.
 
+use super::wire::rejection::{PeerRejection, RejectionCode};
 use curfew_model::domain::{DiskState, DiskTracker, DiskVerdict, KnownDisk, LogIndex, NodeId};
 use curfew_store::HistoryFile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,37 +104,36 @@ impl DiskHistory {
         local_id: NodeId,
         voters: &[NodeId],
         legacy_voters: &BTreeSet<NodeId>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, PeerRejection> {
         let verdict = self
             .tracker()
             .evaluate(peer, local_id, voters, legacy_voters);
         let problem = format!(
             "node {peer} has an older disk than the cluster remembers, as if it was restored from a copy"
         );
-        match verdict {
-            DiskVerdict::Consistent => Ok(false),
+        let message = match verdict {
+            DiskVerdict::Consistent => return Ok(false),
             DiskVerdict::ClusterRestored => {
                 tracing::warn!(target: LOG_TARGET,
                     peer,
                     "most disks were restored from copies; the cluster continues from the newest one"
                 );
-                Ok(true)
+                return Ok(true);
             }
-            DiskVerdict::RolledBack => {
-                Err(format!("{problem}: {}", replacement_instructions(peer)))
-            }
+            DiskVerdict::RolledBack => format!("{problem}: {}", replacement_instructions(peer)),
             DiskVerdict::Undecided(missing) => {
                 let nodes: Vec<_> = missing.iter().map(NodeId::to_string).collect();
-                Err(format!(
+                format!(
                     "{problem}. To find out whether all disks were restored, also start node {}",
                     nodes.join(" and node ")
-                ))
+                )
             }
-            DiskVerdict::LeftBehind => Err(format!(
+            DiskVerdict::LeftBehind => format!(
                 "{problem}, and the cluster went on from there without node {local_id}: {}",
                 replacement_instructions(local_id)
-            )),
-        }
+            ),
+        };
+        Err(RejectionCode::Other.with(message))
     }
 
     pub(crate) fn build_leader_report(

@@ -326,10 +326,9 @@ impl LocalNode {
             })
             .copied()
             .collect();
-        let log_may_have_shrunk = self
-            .disks
-            .check_peer(peer, self.node_id(), &voters, &legacy_voters)
-            .map_err(|reason| RejectionCode::Other.with(reason))?;
+        let log_may_have_shrunk =
+            self.disks
+                .check_peer(peer, self.node_id(), &voters, &legacy_voters)?;
         if let Some(raft) = self
             .raft()
             .filter(|_| log_may_have_shrunk && self.is_leader())

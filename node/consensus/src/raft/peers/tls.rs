@@ -89,10 +89,13 @@ pub(crate) struct Tls {
     acceptor: TlsAcceptor,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the key of this node cannot be used: {0}")]
+pub struct InvalidNodeKey(String);
+
 impl Tls {
-    pub(crate) fn new(key: &NodeKey) -> Result<Self, String> {
-        let key_error =
-            |error: &dyn fmt::Display| format!("the key of this node cannot be used: {error}");
+    pub(crate) fn new(key: &NodeKey) -> Result<Self, InvalidNodeKey> {
+        let key_error = |error: &dyn fmt::Display| InvalidNodeKey(error.to_string());
         let pair =
             Ed25519KeyPair::from_seed_unchecked(&key.0).map_err(|error| key_error(&error))?;
         let pkcs8 = pair.to_pkcs8v1().map_err(|error| key_error(&error))?;

@@ -253,7 +253,7 @@ impl WriteRequest for BuildSnapshot {
             .cluster
             .snapshot()
             .await
-            .map_err(|reason| problems::snapshot_failed(&reason))?;
+            .map_err(|error| problems::snapshot_failed(&error.to_string()))?;
         Ok(record_for_retries(call, index).await)
     }
 

@@ -105,7 +105,7 @@ fn read_survivor(config: &Config, plan: RecoveryPlan) -> Result<SurvivorReport, 
         Some(index) => {
             raft::recover_before(&store, index, plan.accepts_resurrection).map_err(to_boot_error)?
         }
-        None => raft::recover_entire_log(&store).map_err(BootError::Store)?,
+        None => raft::recover_entire_log(&store).map_err(to_boot_error)?,
     };
     let store_uuid = store.identity.store_uuid();
     let Some((node_id, _)) = survivor

@@ -116,7 +116,7 @@ async fn initialize_if_needed(
     let now = core.local.time.now();
     // RSA key generation is slow and must not block heartbeats.
     let result = machine::spawn_blocking(move || build(cluster, now)).await;
-    let init = match result.unwrap_or_else(|error| Err(error.to_string())) {
+    let init = match result.unwrap_or_else(|error| Err(error.into())) {
         Ok(init) => Init {
             format_level: core.local.common_protocol(),
             ..init
@@ -124,7 +124,7 @@ async fn initialize_if_needed(
         Err(error) => {
             return core.local.warn_throttled(
                 "",
-                &error,
+                &error.to_string(),
                 "the node could not prepare the first command of the cluster",
             );
         }

@@ -103,10 +103,10 @@ pub(crate) async fn dial_with_backoff(
     address: &str,
     connection_kind: ConnectionKind,
 ) -> Result<AuthenticatedPeer, WireError> {
-    if let Err(reason) = local.backoff.begin_attempt(id) {
+    if let Err(not_due) = local.backoff.begin_attempt(id) {
         return Err(match local.known_peers.has_reported_removal(id) {
-            true => WireError::Removed(reason),
-            false => WireError::BackingOff(reason),
+            true => WireError::Removed(not_due.last_error),
+            false => WireError::BackingOff(not_due.last_error),
         });
     }
     let result = dial(local, Some(id), address, connection_kind).await;

@@ -28,6 +28,7 @@ use curfew_platform::clock::wait::{Deadline, sleep};
 use futures::SinkExt as _;
 use invitation_code::{InvitationCode, hash_secret};
 use serde::{Deserialize, Serialize};
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +77,7 @@ pub struct JoinPreview {
 }
 
 /// Returns why the new node could not start as a member of the previewed cluster.
-pub type JoinPreflight = Arc<dyn Fn(&JoinPreview) -> Result<(), String> + Send + Sync>;
+pub type JoinPreflight = Arc<dyn Fn(&JoinPreview) -> Result<(), Box<dyn Error>> + Send + Sync>;
 
 /// Sent by the new node after it has verified the member's proof.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -351,7 +352,7 @@ pub async fn join(
     node: &NewNode,
     peer_listener: BoundListener,
 ) -> Result<JoinGrant, JoinError> {
-    let tls = Arc::new(Tls::new(&node.key).map_err(JoinError)?);
+    let tls = Arc::new(Tls::new(&node.key).map_err(|error| JoinError(error.to_string()))?);
     peer_listener
         .set_nonblocking(true)
         .map_err(|error| JoinError(error.to_string()))?;
@@ -520,6 +521,7 @@ async fn request_admission(
     if let Some((preflight, preview)) = node.preflight.as_ref().zip(preview)
         && let Err(reason) = preflight(&preview)
     {
+        let reason = format!("{reason}. The invitation was not used");
         return Ok(JoinOutcome::Rejected(RejectionCode::Other.with(reason)));
     }
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
@@ -569,18 +571,12 @@ pub(crate) async fn check_address(
     tls: &Tls,
     address: &str,
     key: NodeKeyHash,
-) -> Result<(), String> {
-    let stream: Result<TcpStream, WireError> =
-        with_timeout(CONNECT_TIMEOUT_MS, connect(address)).await;
-    let stream = stream.map_err(|error| error.to_string())?;
-    let connection = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.connect(prepare(stream)))
-        .await
-        .map_err(|error| error.to_string())?;
-    if connection.peer_key_hash == key {
-        Ok(())
-    } else {
-        Err("another node answers there".to_owned())
-    }
+) -> Result<(), WireError> {
+    let stream = with_timeout(CONNECT_TIMEOUT_MS, connect(address)).await?;
+    let connection = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.connect(prepare(stream))).await?;
+    (connection.peer_key_hash == key)
+        .then_some(())
+        .ok_or(WireError::OtherNode)
 }
 
 #[cfg(test)]

@@ -81,6 +81,8 @@ pub(crate) enum WireError {
     BackingOff(String),
     #[error("this node has reached itself")]
     ReachedSelf,
+    #[error("another node answers there")]
+    OtherNode,
 }
 
 impl WireError {
