@@ -191,6 +191,7 @@ fn start_command(session_id: SessionId) -> Command {
         rotation: false,
         sessions_per_user_max: None,
         restrictions: Default::default(),
+        browser: None,
     })
 }
 

@@ -103,6 +103,7 @@ impl ServiceCall<'_> {
             rotation: false,
             sessions_per_user_max: None,
             restrictions: Default::default(),
+            browser: None,
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

@@ -14,9 +14,10 @@ use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
-    Acr, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionId, Timestamp, TokenHash,
+    Acr, EndCause, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionEnd, SessionId,
+    SessionStatus, Timestamp, TokenHash,
 };
-use curfew_state::State;
+use curfew_state::{REASON_NEW_LOGIN, State};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub const TOKEN_IN_JWT_FIELD: &str =
     "session_jwt contains a session token; send it as session_token";
 pub const JWT_IN_TOKEN_FIELD: &str = "session_token contains a JWT; send it as session_jwt";
 const REFRESH_HINT: &str = "send the refresh token to /v1/sessions/refresh";
+/// How long a rejection reports that a login replaced the session. Later, no response is in transit.
+const REPLACED_WINDOW_MS: u64 = 10 * 60_000;
 
 /// Says what kind of credential `text` looks like and which route takes it, without quoting it.
 pub fn describe_credential(text: &str) -> Option<&'static str> {
@@ -186,14 +189,32 @@ fn validate_against_state(
             VerifiedCredential::Jwt(verified) if verified.rev <= state.last_applied() => {
                 unknown_credential().mark_final()
             }
-            _ => unknown_credential(),
+            VerifiedCredential::Jwt(_) => unknown_credential(),
+            VerifiedCredential::Token(token) => {
+                let stepped_up = state.session_to_revoke(token).filter(|session| {
+                    !session.is_console()
+                        && can_access(session)
+                        && state.session_status(session, now) == SessionStatus::Active
+                });
+                unknown_credential().with_replaced(stepped_up.is_some())
+            }
         })?;
     let found = SessionWithStatus::new(state, session, now);
-    validate_against_session(&found, state.policy(), credential, step_up, now)?;
+    validate_against_session(&found, state.policy(), credential, step_up, now).map_err(
+        |problem| match problem.kind() {
+            Kind::SessionRevoked => problem.with_replaced(is_recently_replaced(&found.status, now)),
+            _ => problem,
+        },
+    )?;
     Ok(ValidatedSession {
         session: found.session,
         validated_at: now,
     })
+}
+
+fn is_recently_replaced(status: &SessionStatus, now: Timestamp) -> bool {
+    matches!(status, SessionStatus::Ended(SessionEnd { at, cause: EndCause::Revoked(details), .. })
+        if details.reason.as_deref() == Some(REASON_NEW_LOGIN) && now.ms_since(*at) <= REPLACED_WINDOW_MS)
 }
 
 fn validate_against_session(

@@ -29,5 +29,6 @@ pub(crate) fn session() -> Session {
         rotation: None,
         replaced_tokens: Vec::new(),
         max_age_at: None,
+        browser: None,
     }
 }

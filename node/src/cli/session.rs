@@ -181,6 +181,7 @@ fn revoke(
     const PATH: &str = "/v1/sessions/revoke";
     let selector = &args.selector;
     let body = RevokeRequest {
+        browser_id: None,
         session_id: selector.session_id.clone(),
         session_token: read_credential(console, selector.token_file.as_deref(), SESSION_TOKEN)?,
         session_jwt: read_credential(console, selector.jwt_file.as_deref(), SESSION_JWT)?,

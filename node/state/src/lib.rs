@@ -34,6 +34,7 @@ mod timeline;
 mod tests;
 
 pub use activity::{ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS, ActivityPoint, Logout, LogoutScope};
+pub use apply::sessions::session::REASON_NEW_LOGIN;
 pub use apply::{INDEX_GAP, IdempotencyMatch, NewCluster, SessionRestoreMode};
 pub use capacity::Resource;
 pub use capacity::memory::{SESSION_MIN_BYTES, required_node_memory, state_memory_max};

@@ -166,7 +166,7 @@ names! {
         Gauge Count CAPACITY_USED_RATIO = "curfew_capacity_used_ratio" {limit}:
             "The used fraction of each capacity limit. Anything that a login can evict counts as free.";
         Counter Count LOGOUT_ITEMS_DROPPED_TOTAL = "curfew_logout_items_dropped_total" {item}:
-            "Logouts that were applied although their remaining `session_data` or their `idempotency_record` didn't fit. Every node counts each of them.";
+            "Logouts that were applied although their remaining `session_data` or their `idempotency_record` didn't fit, or that displaced the oldest `retired_browser` ID. Every node counts each of them.";
         Gauge Count SESSIONS_ALMOST_FULL = "curfew_sessions_almost_full":
             "1 if less than 10% of `sessions_max` remains available for logins, otherwise 0.";
         Gauge Bytes SESSION_DATA_BYTES = "curfew_session_data_bytes":

@@ -100,6 +100,7 @@ fn session(ended: Option<SessionEnd>) -> Session {
         rotation: None,
         replaced_tokens: Vec::new(),
         max_age_at: None,
+        browser: None,
     }
 }
 
@@ -227,6 +228,7 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         rotation: false,
         sessions_per_user_max: None,
         restrictions: Default::default(),
+        browser: None,
     }
 }
 
@@ -1630,7 +1632,17 @@ fn level_26_commands() -> Vec<Command> {
                 own_sessions: true,
                 cannot_revoke: false,
             },
+            browser: Some(BrowserHash([26; 16])),
             ..start(26, "ada")
+        }),
+        Command::Revoke(Revoke {
+            selector: Selector::Browser(BrowserLogout {
+                browser: BrowserHash([27; 16]),
+                token: None,
+                session_id: Some(start(26, "ada").session_id),
+            }),
+            reason: Some("logout".to_owned()),
+            revoked_by: "shop".to_owned(),
         }),
     ]
 }
@@ -1713,6 +1725,8 @@ fn outcomes_match_golden_bytes() {
         Rejection::SecretReused,
         Rejection::PreviousSecretValid,
         Rejection::EvictionDenied,
+        Rejection::BrowserLoggedOut,
+        Rejection::BrowserLoggedIn,
     ];
     let replayed = ReplayedWrite {
         index: 7,

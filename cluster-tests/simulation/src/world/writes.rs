@@ -288,6 +288,7 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         rotation: params.user >= Some(FIRST_ROTATING_USER),
         sessions_per_user_max: None,
         restrictions: Default::default(),
+        browser: None,
     }
 }
 

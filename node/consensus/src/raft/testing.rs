@@ -511,6 +511,7 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         rotation: false,
         sessions_per_user_max: None,
         restrictions: Default::default(),
+        browser: None,
     })
 }
 

@@ -82,6 +82,7 @@ pub(super) fn session() -> Session {
         rotation: None,
         replaced_tokens: Vec::new(),
         max_age_at: None,
+        browser: None,
     }
 }
 

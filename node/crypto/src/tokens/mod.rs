@@ -39,7 +39,7 @@ pub use mint::{
 pub use provider_jwt::{ProviderJwt, ProviderJwtError, ProviderKeySet};
 pub use refresh_token::{RefreshToken, hash_session_secret};
 pub use session_token::{
-    SessionToken, hash_presented_token, hash_session_key, placeholder_session_id,
+    SessionToken, hash_browser_id, hash_presented_token, hash_session_key, placeholder_session_id,
 };
 pub use signing_keys::{SigningKeyError, SigningKeys};
 pub use verify::{UnverifiedJwt, VerifiedJwt, VerifyError, unverified_session_id};

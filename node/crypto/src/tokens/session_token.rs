@@ -4,7 +4,9 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_model::domain::{InvalidId, SESSION_TOKEN_PREFIX, SecretHash, TokenHash, decode_exact};
+use curfew_model::domain::{
+    BrowserHash, InvalidId, SESSION_TOKEN_PREFIX, SecretHash, TokenHash, decode_exact,
+};
 use std::fmt;
 
 /// A random 256-bit token. It is returned to the client once, and only its hash is stored or
@@ -73,6 +75,13 @@ impl SessionToken {
 pub fn hash_presented_token(text: &str) -> TokenHash {
     SessionToken::parse(text)
         .map_or_else(|_| TokenHash(sha256(text.as_bytes())), |token| token.hash())
+}
+
+/// Returns the lookup hash for a browser ID. Different applications get different hashes.
+#[must_use]
+pub fn hash_browser_id(application: &str, id: &TokenHash) -> BrowserHash {
+    let hash = sha256(&[&id.0, application.as_bytes()].concat());
+    BrowserHash(std::array::from_fn(|index| hash[index]))
 }
 
 /// Returns the lookup hash for a session key chosen by an application.

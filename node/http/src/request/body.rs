@@ -117,7 +117,9 @@ impl Call {
     fn add_setting_hint(&self, problem: Problem) -> Problem {
         let settings = match self.body_limit {
             BodyLimit::Data => "session_data_max_bytes",
-            BodyLimit::StandardPlusData => "api.body_max_bytes and session_data_max_bytes",
+            BodyLimit::StandardPlusData | BodyLimit::KeyChanges => {
+                "api.body_max_bytes and session_data_max_bytes"
+            }
             BodyLimit::Standard | BodyLimit::Batch => return problem,
         };
         if problem.kind() == Kind::BodyTooLarge {
@@ -140,6 +142,7 @@ impl Call {
             BodyLimit::Batch => BATCH_MAX_BYTES,
             // Base64 encodes three bytes as four characters.
             BodyLimit::StandardPlusData => body_limit.saturating_add(data_limit().div_ceil(3) * 4),
+            BodyLimit::KeyChanges => body_limit.saturating_add(data_limit().saturating_mul(2)),
         }
     }
 }

@@ -61,6 +61,8 @@ pub(crate) enum BodyLimit {
     Batch,
     /// The standard limit plus space for Base64-encoded session data.
     StandardPlusData,
+    /// The standard limit plus space for the expected and the new session data.
+    KeyChanges,
 }
 
 /// An admitted request.

@@ -44,9 +44,9 @@ use super::health::{self, Readiness};
 use super::oauth::endpoints::{IntrospectionResponse, Metadata};
 use super::revocations::{AckRequest, AckResponse, RevocationList};
 use super::sessions::{
-    self, AuthenticateRequest, ChangeRequest, DeviceList, EndDevicesRequest, EndRequest,
-    ExplainRequest, ExplainResponse, RefreshRequest, RevokeRequest, RevokeResponse, SessionPage,
-    SessionResponse, StartRequest,
+    self, AuthenticateRequest, ChangeRequest, DataRequest, DeviceList, EndDevicesRequest,
+    EndRequest, ExplainRequest, ExplainResponse, RefreshRequest, RevokeRequest, RevokeResponse,
+    SessionPage, SessionResponse, StartRequest,
 };
 use super::{admin, ca, console, oauth, openapi, providers};
 use super::{forward_auth, revocations};
@@ -124,7 +124,7 @@ routes! {
         "Create a session": POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::CreateSession>,
             takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
-            or [AbovePolicyCap SessionLimit TokenTaken LoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
+            or [AbovePolicyCap SessionLimit TokenTaken LoggedOut BrowserLoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
         /// Validates a credential and returns its session and a fresh JWT.
@@ -198,6 +198,16 @@ routes! {
         /// node returns 404 `data_not_found`.
         "Get session data": GET "/v1/sessions/{session_id}/data" API Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowData>, returns 200, or [UnknownSession NoData];
+
+        /// Sets or removes keys without overwriting the changes of concurrent requests.
+        ///
+        /// The session's data must be a JSON object whose values are strings; otherwise, the node
+        /// returns 409 `conflict`. To read it, authenticate with `with_data`.
+        "Change keys in session data": POST "/v1/sessions/data" API Needs(SessionsWrite), Write, []
+            => write::<sessions::ChangeData>,
+            takes DataRequest, up to KeyChanges, returns 204,
+            or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld
+                BrowserLoggedOut BrowserLoggedIn VersionMismatch];
 
         /// Stores the request body as the session's data.
         ///

@@ -149,6 +149,8 @@ pub const CLOSED_KEYS_LEVEL: u32 = 26;
 pub const SPARES_LEVEL: u32 = 26;
 /// Peers reject each other with codes.
 pub const REJECTION_CODES_LEVEL: u32 = 26;
+/// From this level on, sessions can belong to a browser.
+pub const BROWSERS_LEVEL: u32 = 26;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

@@ -23,11 +23,11 @@ pub use webhook::*;
 
 use crate::codec::{Since, TextSince};
 use crate::domain::{
-    APPLICATION_SCOPED, ApiKey, ApiKeyId, AuditRecord, Blob, CaChange, ClusterId, CommandId,
-    EncryptedKind, Factor, HashedRefreshToken, Idempotency, InvitationId, JwtTyp, Keyring,
-    LogIndex, NodeId, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLink, ProviderLogout,
-    Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId, SigningKeyRecord,
-    StateLimit, StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
+    APPLICATION_SCOPED, ApiKey, ApiKeyId, AuditRecord, Blob, BrowserHash, CaChange, ClusterId,
+    CommandId, EncryptedKind, Factor, HashedRefreshToken, Idempotency, InvitationId, JwtTyp,
+    Keyring, LogIndex, NodeId, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLink,
+    ProviderLogout, Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId,
+    SigningKeyRecord, StateLimit, StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -339,17 +339,19 @@ pub struct Start {
     /// Lowers the policy's per-user session limit for this login.
     #[serde(with = "Since::<25>")]
     pub sessions_per_user_max: Option<u64>,
-    /// What the caller may do to enforce `sessions_per_user_max`.
+    /// What the caller may do to enforce `sessions_per_user_max` or to replace a browser's logins.
     #[serde(with = "Since::<26>")]
     pub restrictions: LoginRestrictions,
+    #[serde(with = "Since::<26>")]
+    pub browser: Option<BrowserHash>,
 }
 
-/// The restrictions of the API key that requested a lower per-user limit.
+/// The restrictions of the API key that requested a login.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct LoginRestrictions {
     /// Whether the limit applies only to the sessions of the caller's application.
     pub own_sessions: bool,
-    /// Whether the login must be rejected instead of evicting a session.
+    /// Whether the login must be rejected instead of ending another one.
     pub cannot_revoke: bool,
 }
 
@@ -455,7 +457,17 @@ tagged! {
         6 => Version(SessionVersion),
         /// All sessions with this `client_id`.
         7 => Application(String) since 24,
+        8 => Browser(BrowserLogout) since 26,
     }
+}
+
+/// Selects a browser's sessions, and the session that it presented along with the others in that
+/// session's browser. The revocation also retires the IDs of these browsers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BrowserLogout {
+    pub browser: BrowserHash,
+    pub token: Option<TokenHash>,
+    pub session_id: Option<SessionId>,
 }
 
 /// Identifies a specific version of a session.
@@ -914,8 +926,12 @@ tagged! {
         46 => SecretReused,
         /// The update would give an API key's previous secret more permissions.
         47 => PreviousSecretValid,
-        /// The login would have to evict a session, but its caller may not revoke sessions.
+        /// The login would have to end another one, but its caller may not revoke sessions.
         48 => EvictionDenied,
+        /// A recent logout has retired the browser's ID.
+        49 => BrowserLoggedOut,
+        /// The browser has just logged in, so a new anonymous session would be hidden by that login.
+        50 => BrowserLoggedIn,
     }
 }
 
@@ -951,10 +967,16 @@ pub enum DroppedItem {
     /// The value that the application saved in place of the login.
     SessionData,
     IdempotencyRecord,
+    /// The record of the oldest retired browser ID.
+    RetiredBrowser,
 }
 
 impl DroppedItem {
-    pub const ALL: [Self; 2] = [Self::SessionData, Self::IdempotencyRecord];
+    pub const ALL: [Self; 3] = [
+        Self::SessionData,
+        Self::IdempotencyRecord,
+        Self::RetiredBrowser,
+    ];
 
     /// Returns the name used in metrics.
     #[must_use]
@@ -962,6 +984,7 @@ impl DroppedItem {
         match self {
             Self::SessionData => "session_data",
             Self::IdempotencyRecord => "idempotency_record",
+            Self::RetiredBrowser => "retired_browser",
         }
     }
 }

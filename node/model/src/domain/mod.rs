@@ -29,8 +29,9 @@ pub use audit::{AUDIT_KIND_COUNT, AuditKind, LOGIN_RETURNED};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
 pub use basic::blob::Blob;
 pub use basic::ids::{
-    ClusterId, CommandId, InvalidId, LogIndex, NodeId, NodeKeyHash, Position, SESSION_ID_PREFIX,
-    SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash, decode_exact,
+    BrowserHash, ClusterId, CommandId, InvalidId, LogIndex, NodeId, NodeKeyHash, Position,
+    SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash,
+    decode_exact,
 };
 pub use basic::pattern::matches_pattern;
 pub use basic::timestamp::{Stamp, Timestamp};

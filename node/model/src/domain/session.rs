@@ -1,7 +1,9 @@
 //! The session record, and queries on it that need no clock or I/O.
 
 use super::basic::validation::NAME_MAX_BYTES;
-use super::{Actor, LogIndex, Rotation, SessionId, StoredSessionKey, Timestamp, TokenHash};
+use super::{
+    Actor, BrowserHash, LogIndex, Rotation, SessionId, StoredSessionKey, Timestamp, TokenHash,
+};
 use crate::codec::{Since, TextSince};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -66,6 +68,9 @@ pub struct Session {
     /// When the session reaches its maximum age. `expires_at` is never later.
     #[serde(with = "Since::<25>")]
     pub max_age_at: Option<Timestamp>,
+    /// The browser in which the session started, if the application identified it.
+    #[serde(with = "Since::<26>")]
+    pub browser: Option<BrowserHash>,
 }
 
 /// Describes when and why a session ended.

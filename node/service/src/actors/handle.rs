@@ -23,7 +23,7 @@ use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{MintedJwt, PresentedJwt, SigningKeys};
 use curfew_model::command::ClosedKey;
-use curfew_model::command::{DisabledTasks, Event, Patch, PeriodicTask};
+use curfew_model::command::{Command, DisabledTasks, Event, Patch, PeriodicTask};
 use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
     Timestamp,
@@ -122,13 +122,24 @@ impl Actors {
         &self,
         session: &Arc<Session>,
         idempotency: Option<Idempotency>,
-        build_patch: impl FnMut(&Session) -> Result<Patch, E> + Send + 'static,
+        mut build_patch: impl FnMut(&Session) -> Result<Patch, E> + Send + 'static,
     ) -> Result<CommittedWrite, PatchError<E>> {
-        let (queued, handle) = update::with_handle(update::patch_with_retry(
+        let build = move |session: &Session| build_patch(session).map(Command::Patch);
+        self.update(session, idempotency, build).await
+    }
+
+    /// Like [`Self::patch`], for any command that expects a version.
+    pub(crate) async fn update<E: Send + 'static>(
+        &self,
+        session: &Arc<Session>,
+        idempotency: Option<Idempotency>,
+        build: impl FnMut(&Session) -> Result<Command, E> + Send + 'static,
+    ) -> Result<CommittedWrite, PatchError<E>> {
+        let (queued, handle) = update::with_handle(update::propose_with_retry(
             self.shared.proposer.clone(),
             session.clone(),
             idempotency,
-            build_patch,
+            build,
         ));
         self.dispatch(
             session,

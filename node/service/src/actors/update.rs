@@ -3,7 +3,7 @@
 
 use super::proposer::Proposer;
 use curfew_consensus::propose::{CommittedWrite, ProposeError};
-use curfew_model::command::{Command, Outcome, Patch, Rejection};
+use curfew_model::command::{Command, Outcome, Rejection};
 use curfew_model::domain::{Idempotency, LogIndex, Session};
 use curfew_platform::random;
 use futures::future::BoxFuture;
@@ -65,27 +65,23 @@ pub(super) fn with_handle<T: Send + 'static>(
     )
 }
 
-/// Builds a patch from the current record and proposes it, retrying on version conflicts. Each
+/// Builds a command from the current record and proposes it, retrying on version conflicts. Each
 /// attempt keeps the idempotency key but uses a new command ID, because the previous attempt was
 /// definitely rejected.
-pub(super) async fn patch_with_retry<E>(
+pub(super) async fn propose_with_retry<E>(
     proposer: Arc<dyn Proposer>,
     session: Arc<Session>,
     idempotency: Option<Idempotency>,
-    mut build_patch: impl FnMut(&Session) -> Result<Patch, E> + Send,
+    mut build: impl FnMut(&Session) -> Result<Command, E> + Send,
 ) -> Result<CommittedWrite, PatchError<E>> {
     let mut current = session;
     let mut attempts = 1;
     let started_at = proposer.now();
     loop {
         current = current_session(&*proposer, current.rev).unwrap_or(current);
-        let patch = build_patch(&current).map_err(PatchError::Aborted)?;
+        let command = build(&current).map_err(PatchError::Aborted)?;
         let applied = proposer
-            .propose_idempotent(
-                random::command_id(),
-                Command::Patch(patch),
-                idempotency.clone(),
-            )
+            .propose_idempotent(random::command_id(), command, idempotency.clone())
             .await?;
         let is_conflict = matches!(
             applied.outcome,

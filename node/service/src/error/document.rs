@@ -1,6 +1,6 @@
 //! The JSON representation of an error, which every listener uses.
 
-use super::{Kind, Problem};
+use super::{Kind, Problem, RejectionCause};
 use curfew_platform::random;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,10 @@ pub struct ProblemDocument {
     pub detail: String,
     pub code: String,
     pub request_id: String,
+    /// For a revoked or unknown credential, `true` if a recent login or a step-up replaced it. The
+    /// browser may then have a newer cookie, so don't delete it or report a logout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<bool>,
 }
 
 /// Serializes `problem` as a [`ProblemDocument`].
@@ -29,6 +33,10 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
         detail: problem.detail().to_owned(),
         code: code.to_owned(),
         request_id: request_id.to_owned(),
+        replaced: match problem.cause {
+            Some(RejectionCause::Replaced(is_replaced)) => Some(is_replaced),
+            _ => None,
+        },
     };
     serde_json::to_string(&document).expect("strings and numbers always serialize")
 }

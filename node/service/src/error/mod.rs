@@ -91,6 +91,8 @@ kinds! {
     SessionEnded = 409 "session_ended" "The session has ended";
     /// The provider reported the logout before the session could start.
     LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the identity provider";
+    BrowserLoggedOut = 409 "browser_logged_out" "The browser has just logged out";
+    BrowserLoggedIn = 409 "browser_logged_in" "The browser has just logged in";
     Conflict = 409 "conflict" "The current state does not allow the request";
     NextKeyTooYoung = 409 "next_key_too_young" "The next signing key was published too recently to sign";
     /// A member is missing the cluster secret needed to encrypt the signing keys.
@@ -165,6 +167,8 @@ pub enum RejectionCause {
     /// Another session has the same token.
     TokenInUse,
     ValueTooLarge,
+    /// Whether a newer login or a step-up has replaced the rejected credential.
+    Replaced(bool),
     /// The key holds a string where a hash is required, or vice versa.
     WrongType,
     MissingScope(&'static str),
@@ -236,6 +240,13 @@ impl Problem {
     #[must_use]
     pub fn with_detail(self, detail: String) -> Self {
         Self { detail, ..self }
+    }
+
+    pub(crate) fn with_replaced(self, is_replaced: bool) -> Self {
+        Self {
+            cause: Some(RejectionCause::Replaced(is_replaced)),
+            ..self
+        }
     }
 
     pub(crate) fn value_too_large(detail: impl Into<String>) -> Self {

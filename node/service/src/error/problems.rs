@@ -439,9 +439,17 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         Rejection::EvictionDenied => {
             let scope = ApiScope::SessionsRevoke.name();
             Problem::insufficient_scope(scope).with_detail(format!(
-                "the user has reached this login's sessions_per_user_max, and evicting a session requires the scope {scope}; no changes were made"
+                "this login would end another one, because of sessions_per_user_max or browser_id, which requires the scope {scope}; no changes were made"
             ))
         }
+        Rejection::BrowserLoggedOut => Problem::new(
+            Kind::BrowserLoggedOut,
+            "this browser logged out less than a minute ago; try again",
+        ),
+        Rejection::BrowserLoggedIn => Problem::new(
+            Kind::BrowserLoggedIn,
+            "this browser logged in less than a minute ago, but the request lacks that login's token; try again",
+        ),
         Rejection::Overloaded(limit @ StateLimit::Memory) => Problem::new(
             Kind::Overloaded,
             format!(

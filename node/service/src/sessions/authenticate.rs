@@ -154,8 +154,11 @@ impl ServiceCall<'_> {
     }
 }
 
-/// Returns the data attached to a session, provided that the session is still active.
-fn read_session_data(
+/// Returns the data attached to a session.
+///
+/// # Errors
+/// If the session is no longer active.
+pub fn read_session_data(
     service: &Service,
     session: &Session,
 ) -> Result<Option<SessionData>, ActorError> {

@@ -1,10 +1,12 @@
 //! Creates, authenticates, updates, and revokes sessions.
 
 pub mod authenticate;
+pub mod browser;
 pub mod bulk_revoke;
 mod data;
 pub mod fields;
 pub mod impersonation;
+pub mod keyed_data;
 pub mod refresh;
 pub mod revoke;
 pub mod start;

@@ -1,5 +1,6 @@
 //! Revokes sessions, selected by ID, credential, user, application, or start time.
 
+use super::browser::BrowserId;
 use super::bulk_revoke::{SessionSearch, UserFilter};
 use super::versions::ExpectedVersions;
 use crate::actors::AuditKind;
@@ -16,7 +17,7 @@ use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
 use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{
-    LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
+    BrowserLogout, LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
 };
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
 use curfew_state::State;
@@ -33,6 +34,8 @@ pub enum RevokeTarget {
     User(UserSelector, UserFilter),
     IssuedBefore(Timestamp),
     Application(String),
+    /// A browser's sessions, and the single session that it presented.
+    Browser(BrowserId, Option<Box<RevokeTarget>>),
 }
 
 /// How a revocation is written to the log: as a single entry, or as a search that lists the
@@ -98,6 +101,12 @@ impl ServiceCall<'_> {
     /// Keeps a call that has changed nothing out of the audit log if its credential is unknown.
     /// Anyone can cause such calls by sending a cookie, and they would push out real revocations.
     pub fn omit_from_audit_if_unknown(self, target: &RevokeTarget) {
+        if let RevokeTarget::Browser(_, presented) = target {
+            return match presented {
+                Some(target) => self.omit_from_audit_if_unknown(target),
+                None => self.audit.discard(),
+            };
+        }
         let state = self.state();
         let is_known = match target {
             RevokeTarget::Token(hash) => state.session_to_revoke(hash).is_some(),
@@ -108,7 +117,8 @@ impl ServiceCall<'_> {
             | RevokeTarget::Version(..)
             | RevokeTarget::User(..)
             | RevokeTarget::IssuedBefore(_)
-            | RevokeTarget::Application(_) => true,
+            | RevokeTarget::Application(_)
+            | RevokeTarget::Browser(..) => true,
         };
         if !is_known {
             self.audit.discard();
@@ -225,8 +235,32 @@ impl ServiceCall<'_> {
                 self.select_if_accessible(self.state().session_to_revoke(token))
             }
             RevokeTarget::Token(token) => Selector::Token(*token),
+            RevokeTarget::Browser(id, presented) => {
+                Box::pin(self.select_browser(*id, presented.as_deref())).await?
+            }
         };
         Ok(RevokePlan::Entry(selector))
+    }
+
+    async fn select_browser(
+        self,
+        id: BrowserId,
+        presented: Option<&RevokeTarget>,
+    ) -> Result<Selector, Problem> {
+        let mut logout = BrowserLogout {
+            browser: self.resolve_browser(id).await?,
+            token: None,
+            session_id: None,
+        };
+        if let Some(target) = presented {
+            match self.plan_revocation(target).await? {
+                RevokePlan::Entry(Selector::Token(token)) => logout.token = Some(token),
+                RevokePlan::Entry(Selector::SessionId(id)) => logout.session_id = Some(id),
+                // The caller may not access the session, so it counts as unknown.
+                _ => {}
+            }
+        }
+        Ok(Selector::Browser(logout))
     }
 
     /// Whether a user's sessions must be listed individually instead of covered by a cutoff. A user
@@ -314,6 +348,8 @@ impl RevokeTarget {
                 let parts: String = parts.into_iter().flatten().collect();
                 return format!("user_id {}{parts}", redact_credential(&user.user_id));
             }
+            Self::Browser(_, None) => return "browser".to_owned(),
+            Self::Browser(_, Some(presented)) => return presented.describe(state),
             Self::IssuedBefore(cutoff) => return format!("issued_before {cutoff}"),
             Self::Application(application) => {
                 return format!("application {}", redact_credential(application));

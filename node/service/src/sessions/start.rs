@@ -1,6 +1,7 @@
 //! Creates a session at login: validates the request, proposes the `Start` command, and issues the
 //! session's first JWT.
 
+use super::browser::BrowserId;
 use super::fields::policy_cap_error;
 use super::impersonation::NewActor;
 use super::revoke::RevokeTarget;
@@ -31,6 +32,7 @@ use std::sync::Arc;
 pub(crate) const REV_MAX: u64 = (1 << 53) - 1;
 
 /// A session to create. The caller has already checked each field against its limits.
+#[derive(Default)]
 pub struct NewSession {
     /// `None` for an anonymous session.
     pub user_id: Option<String>,
@@ -58,6 +60,7 @@ pub struct NewSession {
     pub rotation: bool,
     /// Lowers the policy's per-user session limit for this login.
     pub sessions_per_user_max: Option<u64>,
+    pub browser: Option<BrowserId>,
 }
 
 impl ServiceCall<'_> {
@@ -93,6 +96,10 @@ impl ServiceCall<'_> {
             self.require_format_level(INHERITED_DATA_LEVEL, "inherit_data")
                 .await?;
         }
+        let browser = match request.browser {
+            Some(id) => Some(self.resolve_browser(id).await?),
+            None => None,
+        };
         let replaced = request.replaced_token.map(RevokeTarget::Token);
         if let Some(target) = &replaced {
             self.ensure_can_replace()?;
@@ -110,11 +117,10 @@ impl ServiceCall<'_> {
             Some(id_token) => Some(self.build_provider_link(id_token).await?),
             None => None,
         };
-        let restrictions = match request.sessions_per_user_max {
-            Some(_) if self.state().has_level(LOGIN_PERMISSIONS_LEVEL) => {
-                self.caller.login_restrictions()
-            }
-            _ => LoginRestrictions::default(),
+        let may_end_logins = request.sessions_per_user_max.is_some() || browser.is_some();
+        let restrictions = match may_end_logins && self.state().has_level(LOGIN_PERMISSIONS_LEVEL) {
+            true => self.caller.login_restrictions(),
+            false => LoginRestrictions::default(),
         };
         let generated_token = request.custom_token.is_none().then(random::token_bytes);
         let start = Start {
@@ -124,6 +130,7 @@ impl ServiceCall<'_> {
             }),
             link,
             restrictions,
+            browser,
             ..build_start_command(request, generated_token, context, self.caller)
         };
         let draft = Session {
@@ -297,6 +304,7 @@ fn build_start_command(
         rotation: request.rotation,
         sessions_per_user_max: request.sessions_per_user_max,
         restrictions: LoginRestrictions::default(),
+        browser: None,
     }
 }
 
@@ -367,5 +375,6 @@ fn preview_session(start: &Start, context: &StartContext) -> Session {
         rotation: None,
         replaced_tokens: Vec::new(),
         max_age_at: None,
+        browser: None,
     }
 }

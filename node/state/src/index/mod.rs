@@ -22,7 +22,8 @@ use crate::parallel::Workers;
 use crate::queries::application_stores::StoredIndex;
 use api_keys::ApiKeyIndex;
 use curfew_model::domain::{
-    CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey, Timestamp,
+    BrowserHash, CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey,
+    Timestamp,
 };
 use cutoffs::{ApplicationCutoffs, CutoffSeries};
 use live_sessions::{UserHash, UserIndex};
@@ -48,6 +49,10 @@ pub(crate) struct Indexes {
     pub(crate) by_application: ApplicationSessions,
     /// Sessions by each of their [`Session::replaced_tokens`].
     pub(crate) by_replaced_token: BTreeSet<PrefixEntry>,
+    /// Live sessions by their [`Session::browser`].
+    pub(crate) by_browser: BTreeSet<PrefixEntry>,
+    /// Retired browser IDs, with the index of each logout.
+    pub(crate) retired_browsers: BTreeSet<(BrowserHash, LogIndex)>,
     pub(crate) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(crate) applications: HashMap<String, LogIndex>,
@@ -105,6 +110,11 @@ fn replaced_token_keys(session: &Session) -> impl Iterator<Item = PrefixEntry> {
     tokens.map(|token| (key_prefix(&token.0), session.rev))
 }
 
+fn browser_key(session: &Session) -> Option<PrefixEntry> {
+    let browser = session.browser.filter(|_| session.ended.is_none())?;
+    Some((key_prefix(&browser.0), session.rev))
+}
+
 impl Indexes {
     pub(crate) fn build(
         tables: &StateTables,
@@ -151,6 +161,8 @@ impl Indexes {
         indexes.stores = stores
             .map(|store| (store.application.clone(), store.index))
             .collect();
+        let retired = tables.retired_browsers.values();
+        indexes.retired_browsers = retired.flat_map(|row| row.index_keys()).collect();
         for receipt in tables.receipts.values() {
             indexes.receipts.add(receipt);
         }
@@ -196,7 +208,9 @@ impl Indexes {
             records,
             by_application,
             replaced_tokens,
+            browsers,
         } = entries;
+        self.by_browser = browsers.into_iter().collect();
         self.by_application = by_application;
         self.by_replaced_token = replaced_tokens.into_iter().collect();
         self.records = records;
@@ -441,6 +455,7 @@ impl Indexes {
         self.impersonations.extend(impersonation_key(session));
         self.console_sessions.extend(console_key(session));
         self.by_replaced_token.extend(replaced_token_keys(session));
+        self.by_browser.extend(browser_key(session));
         self.stored.add(session);
     }
 
@@ -457,6 +472,9 @@ impl Indexes {
         self.stored.remove(session);
         for key in replaced_token_keys(session) {
             self.by_replaced_token.remove(&key);
+        }
+        if let Some(key) = browser_key(session) {
+            self.by_browser.remove(&key);
         }
         if let Some(rank) = EvictionRank::for_session(session) {
             self.anonymous.remove(rank);
@@ -488,6 +506,7 @@ pub(crate) struct SessionIndexEntries {
     stored: StoredIndex,
     by_application: ApplicationSessions,
     replaced_tokens: Vec<PrefixEntry>,
+    browsers: Vec<PrefixEntry>,
     records: TotalsByApplication,
 }
 
@@ -521,6 +540,7 @@ impl SessionIndexEntries {
         self.ids.push((key_prefix(&session.id.0), rev));
         self.tokens.push((key_prefix(&session.token.0), rev));
         self.replaced_tokens.extend(replaced_token_keys(session));
+        self.browsers.extend(browser_key(session));
         self.anonymous.extend(EvictionRank::for_session(session));
         self.impersonations.extend(impersonation_key(session));
         self.console_sessions.extend(console_key(session));

@@ -174,6 +174,10 @@ impl State {
             Selector::Listed(revs) => {
                 describe_sessions("revocation of", self.sessions_by_revs(revs))
             }
+            Selector::Browser(logout) => {
+                let (_, revs) = self.select_for_logout(logout, self.last_applied_at());
+                describe_sessions("revocation of", self.sessions_by_revs(&revs))
+            }
             Selector::User(UserSelector {
                 user_id,
                 except_session_id,

@@ -488,6 +488,7 @@ impl State {
             Selector::IssuedBefore(time) => {
                 self.count_active_below(self.first_rev_since(*time), now)
             }
+            Selector::Browser(logout) => self.select_for_logout(logout, now).1.len() as u64,
             Selector::Listed(revs) => self.count_active(revs.iter().copied(), now),
             Selector::User(user) => {
                 let exempt_session = user

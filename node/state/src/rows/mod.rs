@@ -17,7 +17,7 @@ pub use cluster::ClusterMetadata;
 pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit, VoterMemory};
 pub(crate) use outcomes::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 pub use sessions::SessionData;
-pub(crate) use sessions::{Cutoff, CutoffScope, UserCutoff, Watermarks};
+pub(crate) use sessions::{Cutoff, CutoffScope, RetiredBrowsers, UserCutoff, Watermarks};
 
 use super::early_expiry::EarlyExpiry;
 use super::load::LoadError;
@@ -74,6 +74,7 @@ pub(crate) struct StateTables {
     pub(crate) early_expiries: Table<EarlyExpiry>,
     pub(crate) used_secrets: Table<UsedSecret>,
     pub(crate) voter_memory: Table<VoterMemory>,
+    pub(crate) retired_browsers: Table<RetiredBrowsers>,
 }
 
 impl StateTables {
@@ -118,6 +119,7 @@ impl StateTables {
             .chain(self.early_expiries.rows())
             .chain(self.used_secrets.rows())
             .chain(self.voter_memory.rows())
+            .chain(self.retired_browsers.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -186,6 +188,7 @@ impl StateTables {
             EarlyExpiry::TAG => self.early_expiries.load(key, value),
             UsedSecret::TAG => self.used_secrets.load(key, value),
             VoterMemory::TAG => self.voter_memory.load(key, value),
+            RetiredBrowsers::TAG => self.retired_browsers.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -3,8 +3,8 @@
 use crate::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    ApplicationScope, Blob, EndCause, ImportOrigin, LogIndex, RevocationDetails, RevocationEntry,
-    SealedSecret, Session, SessionEnd, Timestamp,
+    ApplicationScope, Blob, BrowserHash, EndCause, ImportOrigin, LogIndex, RevocationDetails,
+    RevocationEntry, SealedSecret, Session, SessionEnd, Timestamp,
 };
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -172,6 +172,31 @@ impl Record for SessionData {
 
     fn key(&self) -> LogIndex {
         self.rev
+    }
+}
+
+// Key space 40: retired browser IDs, keyed by the index of their logout. Removed after a minute.
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RetiredBrowsers {
+    pub(crate) index: LogIndex,
+    pub(crate) at: Timestamp,
+    #[serde(with = "Since::<26>")]
+    pub(crate) browsers: Vec<BrowserHash>,
+}
+
+impl RetiredBrowsers {
+    pub(crate) fn index_keys(&self) -> impl Iterator<Item = (BrowserHash, LogIndex)> {
+        self.browsers.iter().map(|browser| (*browser, self.index))
+    }
+}
+
+impl Record for RetiredBrowsers {
+    const TAG: u8 = 40;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
     }
 }
 

@@ -202,6 +202,7 @@ fn start(user: &str, n: u8) -> Start {
         rotation: false,
         sessions_per_user_max: None,
         restrictions: Default::default(),
+        browser: None,
     }
 }
 

@@ -103,5 +103,6 @@ fn start(number: u64) -> Command {
         rotation: false,
         sessions_per_user_max: None,
         restrictions: Default::default(),
+        browser: None,
     })
 }

@@ -249,6 +249,7 @@ impl Generator<'_> {
             rotation: self.one_in(2),
             sessions_per_user_max: self.one_in(8).then_some(2),
             restrictions: LoginRestrictions::default(),
+            browser: None,
             anonymous_token: pick_token(),
             data: self.one_in(2).then(|| self.blob()),
             actor: None,

@@ -498,6 +498,7 @@ impl Model {
             rotation: None,
             replaced_tokens: Vec::new(),
             max_age_at: None,
+            browser: None,
         };
         self.sessions.insert(
             index,
@@ -796,6 +797,7 @@ impl Model {
             Selector::IssuedBefore(cutoff) => session.record.started_at < *cutoff,
             Selector::Application(name) => session.record.client_id == *name,
             Selector::Listed(revs) => revs.contains(&session.record.rev),
+            Selector::Browser(_) => unreachable!("the generated logs have no browser IDs"),
             Selector::User(user) => {
                 session.record.user_id.as_ref() == Some(&user.user_id)
                     && Some(session.record.id) != user.except_session_id
@@ -851,6 +853,7 @@ impl Model {
                 Selector::SessionId(_)
                 | Selector::Version(_)
                 | Selector::Token(_)
+                | Selector::Browser(_)
                 | Selector::Listed(_) => false,
             };
             let unfinalized = self

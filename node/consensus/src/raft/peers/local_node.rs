@@ -12,7 +12,7 @@ use super::peer_warnings::WarningThrottle;
 use super::replication_stalls::ReplicationStalls;
 use super::spare_connections::SpareConnections;
 use super::tls::Tls;
-use super::wire::rejection::{PeerRejection, RejectionCode};
+use super::wire::rejection::PeerRejection;
 use super::wire::{ClientEndpoints, InheritedSettings, LeaderRank, MemberReport};
 use super::wire::{DISK_REPORTS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;

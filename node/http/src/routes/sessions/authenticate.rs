@@ -22,7 +22,10 @@ use curfew_service::credential::{
 };
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
-use curfew_service::sessions::authenticate::{AuthenticateParams, Authentication};
+use curfew_service::sessions::authenticate::{
+    AuthenticateParams, Authentication, read_session_data,
+};
+use curfew_service::sessions::browser::BrowserId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -30,6 +33,12 @@ use std::sync::Arc;
 /// `POST /v1/sessions/authenticate`
 pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
     let body: AuthenticateRequest = call.json().await?;
+    if let Some(id) = BrowserId::parse(body.browser_id.as_deref())?
+        && body.session_token.is_none()
+        && body.session_jwt.is_none()
+    {
+        return Box::pin(authenticate_browser(&call, id, &body)).await;
+    }
     if body.touch == Some(false) {
         return Box::pin(check_without_touch(&call, body)).await;
     }
@@ -52,6 +61,30 @@ pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
         }
     }
     Box::pin(authenticate_uncached(&call, &request)).await
+}
+
+/// Finds a browser's anonymous session. This always counts as activity.
+async fn authenticate_browser(
+    call: &Call,
+    id: BrowserId,
+    body: &AuthenticateRequest,
+) -> HandlerResult {
+    if body.extend_seconds.is_some() || step_up(body) != StepUp::default() {
+        return Err(Problem::invalid_field(
+            "with only browser_id, send no options other than with_data and consistency",
+        ));
+    }
+    let request = AuthenticateParams {
+        credential: call
+            .service()
+            .anonymous_credential(id, consistency(body))
+            .await?,
+        level: ReadConsistency::Local,
+        extend_ms: None,
+        step_up: StepUp::default(),
+        with_data: body.with_data == Some(true),
+    };
+    authenticate_uncached(call, &request).await
 }
 
 async fn authenticate_uncached(call: &Call, request: &AuthenticateParams) -> HandlerResult {
@@ -93,7 +126,10 @@ async fn authenticate_uncached(call: &Call, request: &AuthenticateParams) -> Han
 async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerResult {
     let presented_jwt = body.session_jwt.clone().unwrap_or_default();
     let AuthenticateParams {
-        credential, level, ..
+        credential,
+        level,
+        with_data,
+        ..
     } = validate_request(body)?;
     let (validated, verified) = call
         .service()
@@ -122,7 +158,13 @@ async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerR
             version: session.version,
         },
     };
-    let mut response = json_response(serialize_auth_response(&session, Some(&jwt), None)?);
+    let data = with_data.then(|| read_session_data(&call.shared, &session));
+    let data = data.transpose().map_err(Problem::from)?.flatten();
+    let mut response = json_response(serialize_auth_response(
+        &session,
+        Some(&jwt),
+        data.as_ref(),
+    )?);
     set_debug_log_subject(&mut response, &session.id.0);
     Ok(response)
 }
@@ -177,6 +219,9 @@ pub struct AuthenticateRequest {
     /// An expired JWT can be exchanged for as long as the policy's `refresh_by_expired_jwt` setting
     /// allows. The JWT of a session with rotation is validated, but never exchanged.
     pub session_jwt: Option<String>,
+    /// Without a credential, returns this browser's anonymous session. It never finds a login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub browser_id: Option<String>,
     /// The default is `local`.
     pub consistency: Option<Consistency>,
     /// Extends the session so that it expires this many seconds from now. This shortens the session
@@ -195,7 +240,8 @@ pub struct AuthenticateRequest {
     pub with_data: Option<bool>,
     /// If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't
     /// cause, such as those of an open stream. The session must have a user, a JWT is validated but
-    /// not exchanged, and the only other option allowed is `consistency`. The default is `true`.
+    /// not exchanged, and the only other options allowed are `consistency` and `with_data`. The
+    /// default is `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub touch: Option<bool>,
 }
@@ -205,54 +251,61 @@ fn is_cacheable(request: &AuthenticateParams) -> bool {
     request.extend_ms.is_none() && request.step_up == StepUp::default() && !request.with_data
 }
 
-fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Problem> {
-    let extend_ms = validation::validate_lifetime("extend_seconds", body.extend_seconds, None)?;
-    let step_up = StepUp {
+fn step_up(body: &AuthenticateRequest) -> StepUp {
+    StepUp {
         max_factor_age_seconds: body.max_factor_age_seconds,
         required_acr: body.required_acr.map(Acr::from),
+    }
+}
+
+/// Prefers a strict read for data, because it may have just been written through another node.
+fn consistency(body: &AuthenticateRequest) -> ReadConsistency {
+    let default = match body.with_data {
+        Some(true) => ReadConsistency::PreferStrict,
+        _ => ReadConsistency::Local,
     };
-    let with_data = body.with_data.unwrap_or(false);
-    if body.touch == Some(false)
-        && (extend_ms.is_some() || with_data || step_up != StepUp::default())
-    {
+    body.consistency.map_or(default, ReadConsistency::from)
+}
+
+fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Problem> {
+    let extend_ms = validation::validate_lifetime("extend_seconds", body.extend_seconds, None)?;
+    let step_up = step_up(&body);
+    if body.touch == Some(false) && (extend_ms.is_some() || step_up != StepUp::default()) {
         return Err(Problem::invalid_field(
-            "if touch is false, send only the credential and consistency",
+            "if touch is false, send only the credential, consistency, and with_data",
         ));
     }
-    // Prefer a strict read for data, because it may have just been written through another node.
-    let default = if with_data {
-        ReadConsistency::PreferStrict
-    } else {
-        ReadConsistency::Local
-    };
-    let level = body.consistency.map_or(default, ReadConsistency::from);
-    let credential = match (body.session_token, body.session_jwt) {
-        (Some(token), None) => SessionCredential::parse_token(&token)?,
+    Ok(AuthenticateParams {
+        level: consistency(&body),
+        with_data: body.with_data.unwrap_or(false),
+        credential: parse_credential(body.session_token, body.session_jwt)?,
+        extend_ms,
+        step_up,
+    })
+}
+
+pub(super) fn parse_credential(
+    token: Option<String>,
+    jwt: Option<String>,
+) -> Result<SessionCredential, Problem> {
+    match (token, jwt) {
+        (Some(token), None) => SessionCredential::parse_token(&token),
         (None, Some(jwt))
             if jwt.starts_with(SESSION_TOKEN_PREFIX) && RefreshToken::parse(&jwt).is_none() =>
         {
-            return Err(Problem::new(Kind::TokenInvalid, TOKEN_IN_JWT_FIELD));
+            Err(Problem::new(Kind::TokenInvalid, TOKEN_IN_JWT_FIELD))
         }
         (None, Some(jwt))
             if !jwt.contains('.')
                 && let Some(detail) = describe_credential(&jwt) =>
         {
-            return Err(Problem::new(Kind::TokenInvalid, detail));
+            Err(Problem::new(Kind::TokenInvalid, detail))
         }
-        (None, Some(jwt)) => SessionCredential::Jwt(jwt),
-        _ => {
-            return Err(Problem::invalid_field(
-                "send exactly one of session_token and session_jwt",
-            ));
-        }
-    };
-    Ok(AuthenticateParams {
-        credential,
-        level,
-        extend_ms,
-        step_up,
-        with_data,
-    })
+        (None, Some(jwt)) => Ok(SessionCredential::Jwt(jwt)),
+        _ => Err(Problem::invalid_field(
+            "send exactly one of session_token and session_jwt",
+        )),
+    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub(crate) mod validation;
 
 pub(crate) use authenticate::{AuthenticateRequest, RefreshRequest, authenticate, refresh};
 pub(crate) use create::CreateSession;
-pub(crate) use data::{ShowData, StoreData};
+pub(crate) use data::{ChangeData, DataRequest, ShowData, StoreData};
 pub(crate) use devices::{DeviceList, EndDevicesRequest, ListDevices, RevokeDevices};
 pub(crate) use explain::{ExplainRequest, ExplainResponse, ExplainSession};
 pub(crate) use lookup::{ListSessions, SessionPage, ShowSession};

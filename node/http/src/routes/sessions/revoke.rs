@@ -19,6 +19,7 @@ use curfew_service::credential::{JWT_IN_TOKEN_FIELD, TOKEN_IN_JWT_FIELD};
 use curfew_service::error::Problem;
 use curfew_service::json::{DateTime, JsonObject, is_jwt};
 use curfew_service::lookup;
+use curfew_service::sessions::browser::BrowserId;
 use curfew_service::sessions::bulk_revoke::UserFilter;
 use curfew_service::sessions::revoke::RevokeTarget;
 use curfew_service::write::AppliedWrite;
@@ -198,6 +199,9 @@ pub(super) fn log_subject(target: &RevokeTarget) -> Vec<u8> {
         RevokeTarget::User(user, _) => user.user_id.as_bytes().to_vec(),
         RevokeTarget::IssuedBefore(timestamp) => timestamp.0.to_be_bytes().to_vec(),
         RevokeTarget::Application(application) => application.as_bytes().to_vec(),
+        RevokeTarget::Browser(_, presented) => {
+            presented.as_deref().map(log_subject).unwrap_or_default()
+        }
     }
 }
 
@@ -209,6 +213,7 @@ fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
         RevokeTarget::User(user, _) => ReceiptTarget::User(user.user_id.clone()),
         RevokeTarget::IssuedBefore(_) => ReceiptTarget::All,
         RevokeTarget::Application(application) => ReceiptTarget::Application(application.clone()),
+        RevokeTarget::Browser(_, presented) => receipt_target(presented.as_deref()?)?,
     })
 }
 
@@ -234,6 +239,11 @@ pub struct RevokeRequest {
     pub session_token: Option<String>,
     /// Revokes the session that this JWT belongs to.
     pub session_jwt: Option<String>,
+    /// Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this
+    /// ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or
+    /// `session_jwt`. While any member runs a release before 0.6.0, the node returns 400.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub browser_id: Option<String>,
     /// Revokes all of this user's sessions.
     pub user_id: Option<String>,
     /// With `user_id`, a session to keep active.
@@ -307,7 +317,7 @@ impl RevokeParams {
                         .into_iter()
                         .find_map(|(field, value)| wrong_field_warning(field, value.as_deref()?))
                 }),
-            target: parse_target(body)?,
+            target: parse_with_browser(body)?,
             reason,
             confirm,
             dry_run,
@@ -323,6 +333,22 @@ fn validate_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
         .map_or(Ok(()), check_reason)
         .map_err(|error| Problem::invalid_field(error.to_string()))?;
     Ok(reason)
+}
+
+fn parse_with_browser(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
+    let Some(browser) = BrowserId::parse(body.browser_id.as_deref())? else {
+        return parse_target(body);
+    };
+    let others = [&body.user_id, &body.except_session_id, &body.application];
+    if body.issued_before.is_some() || others.into_iter().any(Option::is_some) {
+        return Err(Problem::invalid_field(
+            "browser_id can be combined only with session_id, session_token, or session_jwt",
+        ));
+    }
+    let credentials = [&body.session_id, &body.session_token, &body.session_jwt];
+    let has_session = credentials.into_iter().any(Option::is_some);
+    let presented = has_session.then(|| parse_target(body)).transpose()?;
+    Ok(RevokeTarget::Browser(browser, presented.map(Box::new)))
 }
 
 fn parse_target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {

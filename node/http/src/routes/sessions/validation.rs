@@ -12,6 +12,7 @@ use curfew_service::custom_token::{
 };
 use curfew_service::error::Problem;
 use curfew_service::json::{self, DateTime, JsonObject};
+use curfew_service::sessions::browser::BrowserId;
 use curfew_service::sessions::fields::{policy_cap_error, validate_attributes, validate_claims};
 use curfew_service::sessions::start::NewSession;
 use curfew_state::FACTORS_MAX;
@@ -69,6 +70,7 @@ pub(crate) fn validate_create_request(
     }
     let session = NewSession {
         sessions_per_user_max: request.sessions_per_user_max,
+        browser: BrowserId::parse(request.browser_id.as_deref())?,
         inherit_data: request.inherit_data == Some(true),
         rotation,
         id_token: request.id_token,
@@ -113,12 +115,19 @@ pub(crate) fn validate_create_request(
 fn validate_replacement(request: &StartRequest) -> Result<(), Problem> {
     let inherits_data = request.inherit_data == Some(true);
     let message = match request.replaces_token {
+        _ if request.browser_id.is_some() && (request.user_id.is_none() || inherits_data) => {
+            "browser_id applies only to a login; send it with user_id and without inherit_data"
+        }
         None if inherits_data => "inherit_data requires replaces_token",
         Some(_) if request.user_id.is_none() || request.actor.is_some() => {
             "replaces_token applies only to a login; send it with user_id and without actor"
         }
-        Some(_) if request.visitor_token.is_some() && !inherits_data => {
-            "replaces_token and visitor_token can be combined only with inherit_data"
+        Some(_)
+            if request.visitor_token.is_some()
+                && !inherits_data
+                && request.browser_id.is_none() =>
+        {
+            "replaces_token and visitor_token can be combined only with inherit_data or browser_id"
         }
         _ => return Ok(()),
     };
@@ -167,6 +176,12 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// member runs an earlier release, the node returns 400.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherit_data: Option<bool>,
+    /// The browser's random ID. The login replaces the browser's other sessions in the same write,
+    /// and inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`.
+    /// While any member runs a release before 0.6.0, the node returns 400.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = CUSTOM_TOKEN_CHARS_MIN, max = CUSTOM_TOKEN_CHARS_MAX))]
+    pub browser_id: Option<String>,
     /// The ID token from the login at your identity provider, which your application must have
     /// verified. A logout at the provider then revokes the session. The node does not store the
     /// token.

@@ -77,6 +77,16 @@ impl fmt::Debug for TokenHash {
     }
 }
 
+/// The hash of an application and one of its browser IDs. The ID itself is never stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BrowserHash(#[serde(with = "ByteArray")] pub [u8; 16]);
+
+impl fmt::Debug for BrowserHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BrowserHash(..)")
+    }
+}
+
 /// The SHA-256 hash of an API key secret or invitation secret.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SecretHash(pub [u8; 32]);

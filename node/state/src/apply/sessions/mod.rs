@@ -1,5 +1,6 @@
 //! Commands that create, update, and end sessions.
 
+mod browser;
 pub(crate) mod eviction;
 pub(crate) mod impersonation;
 mod max_age;

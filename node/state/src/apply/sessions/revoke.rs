@@ -56,6 +56,7 @@ impl State {
             }
             Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked),
             Selector::Application(name) => self.revoke_application(entry, &name, revoked),
+            Selector::Browser(logout) => self.log_out_browser(entry, &logout, revoked),
         }
     }
 
@@ -89,7 +90,7 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Count(1)))
     }
 
-    fn revoke_listed(
+    pub(super) fn revoke_listed(
         &mut self,
         entry: Entry,
         revs: &[LogIndex],

@@ -1,6 +1,7 @@
 //! Creates sessions, and updates the attributes, claims, factors, expiration time, and last-seen
 //! time of active sessions.
 
+use super::browser::may_inherit;
 use super::eviction::{AddedData, EVICTION_PLAN_LEVEL};
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
@@ -37,7 +38,14 @@ impl State {
         let previous = ends_both
             .then(|| self.find_previous_login(entry, &start))
             .flatten();
-        let data = self.initial_data(&start, anonymous.as_deref(), previous.as_deref());
+        let (mut replaced, data) =
+            match self.enter_browser(entry, &start, previous.as_ref(), anonymous.as_ref())? {
+                Some(login) => (login.replaced, login.data),
+                None => (
+                    Vec::new(),
+                    self.initial_data(&start, anonymous.as_deref(), previous.as_deref()),
+                ),
+            };
         let added = AddedData {
             bytes: data.as_ref().map_or(0, |data| data.0.len()),
             owner: anonymous.as_ref().map(|anonymous| anonymous.rev),
@@ -54,11 +62,12 @@ impl State {
             })
             .and_then(|anonymous| anonymous.stored_key);
         let also_ended = anonymous.clone().filter(|_| previous.is_some());
-        let replaced = previous
-            .or(anonymous)
-            .or_else(|| self.find_previous_login(entry, &start));
-        let session =
-            self.create_session(entry, start, replaced.as_ref(), stored_key, added, true)?;
+        replaced.extend(
+            previous
+                .or(anonymous)
+                .or_else(|| self.find_previous_login(entry, &start)),
+        );
+        let session = self.create_session(entry, start, &replaced, stored_key, added, true)?;
         if let Some(anonymous) = also_ended {
             self.remove_anonymous_session(entry, &anonymous);
         }
@@ -90,24 +99,20 @@ impl State {
             return start.data.clone().or_else(|| data_of(anonymous?));
         };
         // A token from before a step-up may revoke its session, but must not reveal the data.
-        let previous = previous.filter(|session| {
-            session.token == request.token
-                && session.user_id == start.user_id
-                && session.client_id == start.client_id
-                && session.actor.is_none()
-        });
+        let previous = previous
+            .filter(|session| session.token == request.token && may_inherit(start, session));
         anonymous
             .or(previous)
             .map_or_else(|| start.data.clone(), data_of)
     }
 
-    /// Creates a session and ends the one that it replaces. The per-user limit applies only if
+    /// Creates a session and ends those that it replaces. The per-user limit applies only if
     /// `is_new_login` is set.
     pub(crate) fn create_session(
         &mut self,
         entry: Entry,
         start: Start,
-        replaced: Option<&Arc<Session>>,
+        replaced: &[Arc<Session>],
         stored_key: Option<StoredSessionKey>,
         data: AddedData,
         is_new_login: bool,
@@ -115,12 +120,15 @@ impl State {
         let actor = self.resolve_actor(entry, &start)?;
         let evicted = match is_new_login {
             true => {
-                let previous = replaced.filter(|session| is_previous_login(session, &start));
-                self.check_user_session_limit(entry, &start, previous.map(|session| session.rev))?
+                let previous = replaced
+                    .iter()
+                    .filter(|session| is_previous_login(session, &start));
+                let previous: Vec<_> = previous.map(|session| session.rev).collect();
+                self.check_user_session_limit(entry, &start, &previous)?
             }
             false => Vec::new(),
         };
-        if replaced.is_some_and(|replaced| replaced.user_id.is_some()) {
+        if replaced.iter().any(|replaced| replaced.user_id.is_some()) {
             let share = if start.user_id.is_some() {
                 Share::Normal
             } else {
@@ -204,8 +212,13 @@ impl State {
         stored_key: Option<StoredSessionKey>,
     ) -> Session {
         let policy = self.policy();
+        let mut idle_timeout_ms = start.idle_timeout_ms.or(policy.idle_timeout_ms);
         let ttl_ms = if start.user_id.is_some() {
             start.ttl_ms.unwrap_or(policy.session_ttl_ms)
+        } else if start.browser.is_some() {
+            // A browser's anonymous session lasts while it is used.
+            idle_timeout_ms = cap_idle_timeout(idle_timeout_ms, Some(policy.visitor_ttl_ms));
+            policy.session_ttl_max_ms.max(policy.visitor_ttl_ms)
         } else {
             let requested = start.ttl_ms.unwrap_or(policy.visitor_ttl_ms);
             requested.min(policy.visitor_ttl_ms)
@@ -219,10 +232,7 @@ impl State {
             started_at: entry.at,
             last_seen_at: entry.at,
             expires_at: entry.at.plus_ms(ttl_ms),
-            idle_timeout_ms: cap_idle_timeout(
-                start.idle_timeout_ms.or(policy.idle_timeout_ms),
-                policy.idle_timeout_max_ms,
-            ),
+            idle_timeout_ms: cap_idle_timeout(idle_timeout_ms, policy.idle_timeout_max_ms),
             attributes: start.attributes,
             claims: start.claims,
             factors: start.factors,
@@ -235,6 +245,8 @@ impl State {
             rotation: start.rotation.then(Rotation::default),
             replaced_tokens: Vec::new(),
             max_age_at: None,
+            // An impersonation ends with the staff member's own session, so it needs no browser.
+            browser: start.browser.filter(|_| start.actor.is_none()),
         }
     }
 
@@ -282,26 +294,20 @@ impl State {
         &mut self,
         entry: Entry,
         evicted: &[Arc<Session>],
-        replaced: Option<&Arc<Session>>,
+        replaced: &[Arc<Session>],
         start: &Start,
     ) {
         let revocations = evicted
             .iter()
             .filter_map(|session| session_revocation(session, None));
-        let is_relogin = replaced.is_some_and(|session| is_previous_login(session, start));
-        let replaced_reason = || {
-            Some(
-                if is_relogin {
-                    REASON_NEW_LOGIN
-                } else {
-                    REASON_REPLACED
-                }
-                .to_owned(),
-            )
+        let reason = |session: &Session| match is_previous_login(session, start) {
+            true => Some(REASON_NEW_LOGIN.to_owned()),
+            false => Some(REASON_REPLACED.to_owned()),
         };
-        let revocations = revocations
-            .chain(replaced.and_then(|session| session_revocation(session, replaced_reason())))
-            .collect();
+        let replacements = replaced
+            .iter()
+            .filter_map(|session| session_revocation(session, reason(session)));
+        let revocations = revocations.chain(replacements).collect();
         self.publish_revocations(entry, revocations);
         for session in evicted {
             let cause = EndCause::Evicted(EvictionDetails {
@@ -316,34 +322,35 @@ impl State {
                 },
             );
         }
-        match replaced {
-            Some(session) if session.user_id.is_none() => {
-                self.remove_anonymous_session(entry, session)
+        for session in replaced {
+            if session.user_id.is_none() {
+                self.remove_anonymous_session(entry, session);
+                continue;
             }
-            Some(session) => self.mark_ended(
+            self.mark_ended(
                 session,
                 SessionEnd {
                     at: entry.at,
                     index: entry.index,
                     cause: EndCause::Revoked(RevocationDetails {
                         by: start.client_id.clone(),
-                        reason: replaced_reason(),
+                        reason: reason(session),
                     }),
                 },
-            ),
-            None => {}
+            );
         }
     }
 }
 
-/// The revocation reason for a replaced login. Client packages recognize it and don't clear the
+/// The revocation reason for a replaced login. The SDKs before 0.6.0 recognize it and don't clear the
 /// cookie, because the browser may already have the new one.
-const REASON_NEW_LOGIN: &str = "new login in the same browser";
+pub const REASON_NEW_LOGIN: &str = "new login in the same browser";
 
 fn is_previous_login(session: &Session, start: &Start) -> bool {
-    start.previous_login.as_ref().is_some_and(|previous| {
-        previous.token == session.token || session.replaced_tokens.contains(&previous.token)
-    })
+    start.browser.is_some() && start.browser == session.browser
+        || start.previous_login.as_ref().is_some_and(|previous| {
+            previous.token == session.token || session.replaced_tokens.contains(&previous.token)
+        })
 }
 
 /// Builds the feed revocation for a session. Returns `None` for anonymous sessions, which have no

@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 impl State {
     /// Returns the oldest sessions to evict under the per-user limits, or rejects the login. The
-    /// limits ignore `previous_login` and console, anonymous, and impersonation sessions.
+    /// limits ignore `previous_logins` and console, anonymous, and impersonation sessions.
     pub(super) fn check_user_session_limit(
         &self,
         entry: Entry,
         start: &Start,
-        previous_login: Option<LogIndex>,
+        previous_logins: &[LogIndex],
     ) -> Result<Vec<Arc<Session>>, Rejection> {
         let mut evicted: Vec<Arc<Session>> = Vec::new();
         if start.user_id.is_none() || start.client_id == CONSOLE_CLIENT_ID || start.actor.is_some()
@@ -40,7 +40,7 @@ impl State {
                 continue;
             };
             let is_counted = |session: &Session| {
-                Some(session.rev) != previous_login
+                !previous_logins.contains(&session.rev)
                     && evicted.iter().all(|other| other.rev != session.rev)
             };
             let Some(excess) =

@@ -364,6 +364,7 @@ impl State {
             rotation: false,
             sessions_per_user_max: None,
             restrictions: Default::default(),
+            browser: None,
         };
         let key = StoredSessionKey {
             writer: put.writer,
@@ -383,8 +384,14 @@ impl State {
                 ..KeyMetadata::default()
             },
         };
-        let session =
-            self.create_session(entry, start, replaced, Some(key), added, is_new_login)?;
+        let session = self.create_session(
+            entry,
+            start,
+            replaced.cloned().as_slice(),
+            Some(key),
+            added,
+            is_new_login,
+        )?;
         if !matches!(put.condition, PutCondition::Import) {
             self.activity.record_start(&session);
         }

@@ -1,6 +1,7 @@
 //! Creating, updating, and ending sessions.
 
 mod activity;
+mod browser;
 mod byte_limit;
 mod dropped_commands;
 mod global_revocation;

@@ -17,7 +17,7 @@ use super::wire::{
     FRAME_MAX_BYTES, FramedStream, InheritedSettings, InvitedNode, WireError, into_framed, receive,
     send, with_timeout,
 };
-use crate::machine::{BoundListener, TcpListener, TcpStream, prepare};
+use crate::machine::{BoundListener, TcpListener, prepare};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use curfew_crypto::tokens::{hash_api_key, keys_equal};

@@ -1,0 +1,218 @@
+//! Changes individual keys of a session's data, which must be a JSON object of strings. The session's
+//! actor queues the changes, so that writers of different keys never conflict.
+
+use super::browser::BrowserId;
+use super::start::{NewSession, StartContext};
+use crate::actors::{ActorError, PatchError};
+use crate::call::ServiceCall;
+use crate::caller::Access;
+use crate::consistency::ReadConsistency;
+use crate::credential::{
+    SessionCredential, StepUp, VerifiedCredential, unknown_credential, validate,
+};
+use crate::error::{Kind, Problem, problems};
+use crate::scope::ApiScope;
+use crate::sessions::authenticate::credential_error;
+use crate::write::AppliedWrite;
+use curfew_model::command::{Command, Outcome, PutData, Rejection};
+use curfew_model::domain::{Blob, Session};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A write starts over if another request has just created or ended the anonymous session.
+const ANONYMOUS_ATTEMPTS_MAX: usize = 4;
+const NO_KEYS: &[u8] = b"{}";
+
+/// Changes that take effect together, in the order of these fields.
+#[derive(Default)]
+pub struct KeyChanges {
+    /// The value that each key must have. `None` means that the key must be absent.
+    pub expect: BTreeMap<String, Option<String>>,
+    pub clear: bool,
+    pub remove: Vec<String>,
+    pub set: BTreeMap<String, String>,
+}
+
+impl KeyChanges {
+    fn apply_to(&self, old: &[u8], max_bytes: u64) -> Result<Blob, Problem> {
+        let mut entries: BTreeMap<String, String> = match old {
+            [] => BTreeMap::new(),
+            _ => serde_json::from_slice(old).map_err(|_| other_format())?,
+        };
+        if (self.expect.iter()).any(|(key, value)| entries.get(key) != value.as_ref()) {
+            let detail = "a key doesn't have the expected value; read the data again, then retry";
+            return Err(Problem::new(Kind::VersionMismatch, detail));
+        }
+        if self.clear {
+            entries.clear();
+        }
+        for key in &self.remove {
+            entries.remove(key);
+        }
+        entries.extend(self.set.clone());
+        let new = serde_json::to_vec(&entries).expect("strings always serialize");
+        // If the limit has been lowered, reject only changes that grow the data.
+        if new.len() as u64 > max_bytes && new.len() > old.len() {
+            let detail = format!(
+                "the data would be {} bytes, but session_data_max_bytes allows only {max_bytes}",
+                new.len()
+            );
+            return Err(Problem::new(Kind::BodyTooLarge, detail));
+        }
+        Ok(Blob(new.into()))
+    }
+}
+
+fn other_format() -> Problem {
+    let detail = "the session's data is not a JSON object of strings; replace it with PUT /v1/sessions/{session_id}/data";
+    Problem::new(Kind::Conflict, detail)
+}
+
+fn contention() -> Problem {
+    let detail = "other requests changed the data at the same time; no changes were made. Retry";
+    Problem::new(Kind::Overloaded, detail)
+}
+
+impl ServiceCall<'_> {
+    /// Changes the data of the credential's session, or else of the browser's anonymous session.
+    ///
+    /// # Errors
+    /// If the credential or the changes are rejected, or the outcome is unknown.
+    pub async fn change_keys(
+        self,
+        credential: Option<&SessionCredential>,
+        browser: Option<BrowserId>,
+        changes: &Arc<KeyChanges>,
+    ) -> Result<AppliedWrite, Problem> {
+        self.caller.require_scope(ApiScope::SessionsWrite)?;
+        if !changes.expect.is_empty() {
+            self.caller.require_scope(ApiScope::SessionsRead)?;
+        }
+        self.ensure_within_deadline()?;
+        let Some(credential) = credential else {
+            let missing =
+                || Problem::invalid_field("send session_token, session_jwt, or browser_id");
+            return self
+                .change_anonymous_keys(browser.ok_or_else(missing)?, changes)
+                .await;
+        };
+        let verified = credential.verify(self.service).await?;
+        let (level, step_up) = (ReadConsistency::Local, StepUp::default());
+        let session = validate(self, Access::Sessions, level, &verified, &step_up)
+            .await?
+            .session;
+        if let Some(id) = browser {
+            let result = self
+                .state()
+                .check_browser(self.browser_hash(id), self.now());
+            result.map_err(problems::from_rejection)?;
+        }
+        let needs_token = matches!(verified, VerifiedCredential::Token(_));
+        self.queue_changes(&session, needs_token, changes).await
+    }
+
+    async fn change_anonymous_keys(
+        self,
+        id: BrowserId,
+        changes: &Arc<KeyChanges>,
+    ) -> Result<AppliedWrite, Problem> {
+        let browser = self.resolve_browser(id).await?;
+        if changes.set.is_empty() {
+            // Such a write creates no session, so the log wouldn't reveal that this node is behind.
+            self.catch_up().await?;
+        }
+        for _ in 0..ANONYMOUS_ATTEMPTS_MAX {
+            let found = self.state().anonymous_session(browser, self.now());
+            let result = match found {
+                Some(session) => match self.service.actors.touch(&session, self.now()).await {
+                    Ok(_) => self.queue_changes(&session, false, changes).await,
+                    Err(ActorError::SessionEnded) => continue,
+                    Err(error) => Err(error.into()),
+                },
+                None => self.start_anonymous(id, changes).await,
+            };
+            match result {
+                Err(problem) if problem.is_token_in_use() || has_ended(&problem) => {}
+                result => return result,
+            }
+        }
+        Err(contention())
+    }
+
+    async fn start_anonymous(
+        self,
+        id: BrowserId,
+        changes: &KeyChanges,
+    ) -> Result<AppliedWrite, Problem> {
+        let context = StartContext::current(self.service)?;
+        let data = changes.apply_to(NO_KEYS, context.policy.session_data_max_bytes)?;
+        if changes.set.is_empty() {
+            return Ok(AppliedWrite::at_index(self.service.cluster.last_applied()));
+        }
+        let session = NewSession {
+            browser: Some(id),
+            data: Some(data),
+            attributes: "{}".to_owned(),
+            claims: "{}".to_owned(),
+            ..NewSession::default()
+        };
+        self.start(session, None, &context).await
+    }
+
+    /// With `needs_token`, the changes fail if a step-up replaces the token while they wait.
+    async fn queue_changes(
+        self,
+        session: &Arc<Session>,
+        needs_token: bool,
+        changes: &Arc<KeyChanges>,
+    ) -> Result<AppliedWrite, Problem> {
+        if session.stored_key.is_some() {
+            return Err(other_format());
+        }
+        let (service, changes, token) = (self.service.clone(), changes.clone(), session.token);
+        let build = move |current: &Session| {
+            if needs_token && current.token != token {
+                return Err(unknown_credential().with_replaced(true));
+            }
+            let (old, max_bytes) = {
+                let state = service.cluster.view().read();
+                (
+                    state.session_data(current.rev),
+                    state.policy().session_data_max_bytes,
+                )
+            };
+            let old_bytes = old.as_ref().map_or(NO_KEYS, |old| &old.data.0);
+            Ok(Command::PutData(PutData {
+                session_id: current.id,
+                expected_version: Some(old.as_ref().map_or(0, |old| old.version)),
+                data: changes.apply_to(old_bytes, max_bytes)?,
+            }))
+        };
+        let idempotency = self.idempotency_with_secret(None);
+        let applied = self
+            .service
+            .actors
+            .update(session, idempotency, build)
+            .await;
+        let applied = applied.map_err(|error| match error {
+            PatchError::Aborted(problem) => problem,
+            PatchError::Propose(error) => error.into(),
+        })?;
+        match applied.outcome {
+            Outcome::Rejected(Rejection::VersionConflict(_)) => Err(contention()),
+            Outcome::Rejected(rejection) => {
+                Err(credential_error(rejection, self.now()).mark_final())
+            }
+            _ => AppliedWrite::from_applied(applied),
+        }
+    }
+}
+
+fn has_ended(problem: &Problem) -> bool {
+    [
+        Kind::SessionNotFound,
+        Kind::SessionRevoked,
+        Kind::SessionExpired,
+    ]
+    .contains(&problem.kind())
+}
