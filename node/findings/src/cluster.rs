@@ -65,6 +65,7 @@ impl ClusterChecker<'_> {
         findings.extend(check_missing_voters(self.status));
         // Unlike the other problems, this one appears in a cluster that was set up correctly.
         findings.extend(check_rejoin(self.status, RejoinProblem::OldRootKey));
+        findings.extend(check_rejoin(self.status, RejoinProblem::OutdatedJoin));
         let is_shown =
             |application: &str| self.has_details || self.application == Some(application);
         for capacity in &self.capacity {

@@ -37,12 +37,17 @@ pub(crate) fn check_rejoin(status: &ClusterStatus, problem: RejoinProblem) -> Op
         (readiness.rejoin_problem == Some(problem)).then_some(member.node_id)
     };
     let ids: Vec<_> = status.members.iter().filter_map(reported).collect();
+    const SPLITS: &str =
+        "If such a node loses its data, it may form a second cluster that receives no logouts.";
     const STAYS_OUT: &str = "If such a node loses its data, it can't join again by itself.";
     let (title, effect, remedy) = match problem {
-        RejoinProblem::FormsNewCluster => (
-            "no `cluster.join` setting",
-            "If such a node loses its data, it may form a second cluster that receives no logouts.",
-            "Set `cluster.join`",
+        RejoinProblem::FormsNewCluster => {
+            ("no `cluster.join` setting", SPLITS, "Set `cluster.join`")
+        }
+        RejoinProblem::OutdatedJoin => (
+            "a `cluster.join` setting that leads to no other member",
+            SPLITS,
+            "Set `cluster.join` to the current machines",
         ),
         RejoinProblem::NoRootKey => ("no root API key", STAYS_OUT, "Set `cluster.root_key_file`"),
         RejoinProblem::OldRootKey => (

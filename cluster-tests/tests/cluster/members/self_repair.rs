@@ -261,6 +261,33 @@ fn rolling_replacement_is_safe_at_full_speed() {
 }
 
 #[test]
+fn doctor_reports_a_join_list_without_other_members() {
+    let cluster = prepare("outdated_join", 1);
+    let only_first = format!("{:?}", [cluster.peer(1)]);
+    cluster.set_env(4, "CURFEW__CLUSTER__JOIN", &only_first);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    cluster.start(4);
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+    let report = || {
+        let mut doctor = cluster.command(&["doctor"]);
+        doctor.env("CURFEW_URL", format!("http://{}", cluster.api(2)));
+        doctor.env("CURFEW_ADMIN_URL", format!("http://{}", cluster.admin(2)));
+        let output = doctor.output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let warning = "leads to no other member";
+    assert!(!report().contains(warning));
+    assert!(cluster.terminate(1).success());
+    wait_for_members(&cluster, &[2, 3, 4], &[]);
+    wait_until(warning, || {
+        let report = report();
+        report.contains(warning).then_some(()).ok_or(report)
+    });
+}
+
+#[test]
 fn vote_returns_to_a_zone_with_the_same_node() {
     let cluster = prepare("zones", 1);
     for (machine, zone) in (1..).zip(["a", "b", "c", "a"]) {

@@ -4,8 +4,8 @@ use super::core::{ClusterCore, InitFactory};
 use super::handle::Cluster;
 use super::leadership::watch_leader;
 use super::maintenance::{self, persist_disk_history};
-use super::members::announce;
 use super::members::bootstrap::run_bootstrap;
+use super::members::{announce, rejoin};
 use super::writes::lease_renewal::run_lease_renewal;
 use super::{election_timer, pings};
 use crate::feed::Hub;
@@ -115,6 +115,7 @@ impl Cluster {
         serve_peers(&core, peer_listener, &handshake_runtime)?;
         if local.consistency.stop_reason().is_none() {
             tokio::spawn(run_bootstrap(core.bootstrap.clone()));
+            tokio::spawn(rejoin::watch_join_addresses(local.clone()));
             if let Some(member) = recorded {
                 tokio::spawn(announce::look_for_original(local.clone(), member.peer));
             }

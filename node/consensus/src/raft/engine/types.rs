@@ -391,8 +391,8 @@ mod tests {
         let membership =
             Membership::new(vec![[1, 2].into(), [1].into()], nodes).expect("a joint membership");
         assert_eq!(
-            decode_membership(&encode_membership(&membership)),
-            Ok(membership.clone())
+            decode_membership(&encode_membership(&membership)).unwrap(),
+            membership
         );
         for payload in [
             EntryPayload::Blank,
@@ -403,7 +403,7 @@ mod tests {
                 log_id: to_log_id(LogPos { term: 3, index: 9 }),
                 payload,
             };
-            assert_eq!(to_raft_entry(to_store_entry(entry.clone())), Ok(entry));
+            assert_eq!(to_raft_entry(to_store_entry(entry.clone())).unwrap(), entry);
         }
         for committed in [false, true] {
             let vote = Vote {

@@ -158,6 +158,8 @@ pub(crate) struct LocalNode {
     pub(crate) was_removed: AtomicBool,
     /// Set when a shutdown begins. Periodic tasks continue until `draining` is set.
     pub(crate) is_stopping: AtomicBool,
+    /// Whether `cluster.join` led to no other member when it was last checked.
+    pub(crate) has_outdated_join: AtomicBool,
     pub(crate) draining: AtomicBool,
     /// The empty nodes that this one has found, in the format of `Hello::configured_peers`.
     pub(crate) discovered_peers: ArcSwap<Vec<(NodeId, String)>>,
@@ -213,6 +215,7 @@ impl LocalNode {
             holders: Holders::default(),
             was_removed: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            has_outdated_join: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             discovered_peers: ArcSwap::default(),
             is_stopped: AtomicBool::new(false),

@@ -271,7 +271,7 @@ async fn check_discovered_nodes(local: &LocalNode, required: u64) -> Result<(), 
         .hellos()
         .any(|hello| hello.configured_peers != stores)
     {
-        "the nodes in cluster.join have not all found each other; they need the same settings"
+        "the nodes in cluster.join have not all found each other yet; if this persists, check that they have the same settings"
             .to_owned()
     } else if stores.first() != Some(&(0, local.store_uuid().to_string())) {
         "another node in cluster.join is about to form the cluster".to_owned()

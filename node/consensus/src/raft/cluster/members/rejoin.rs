@@ -6,7 +6,7 @@
 //! from the cluster secret and the configured `node.id`. The empty node knows both, and keeps
 //! requesting admission with that invitation until it exists.
 
-use super::seeds::Survey;
+use super::seeds::{Survey, seed_addresses};
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
 use crate::raft::cluster::writes::Writes;
 use crate::raft::engine::types::Promotion;
@@ -22,6 +22,7 @@ use curfew_model::command::{Command, CreateInvitation, Outcome};
 use curfew_model::domain::{ClusterId, InvitationId, LogIndex, NodeId};
 use curfew_platform::clock::wait::{Deadline, sleep};
 use curfew_platform::random;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ const JOIN_TIMEOUT_MS: u64 = 10_000;
 const INVITATION_TTL_MS: u64 = 60_000;
 const POLL_INTERVAL_MS: u64 = 50;
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const JOIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a node has to restart.
 #[derive(Clone)]
@@ -269,6 +271,34 @@ pub(crate) fn find_rejoin_problem(local: &LocalNode) -> Option<RejoinProblem> {
         }
         _ if local.settings.forms_single_node_cluster() => Some(RejoinProblem::FormsNewCluster),
         None => Some(RejoinProblem::NoRootKey),
-        Some(_) => None,
+        Some(_) => {
+            (local.has_outdated_join.load(Ordering::Relaxed)).then_some(RejoinProblem::OutdatedJoin)
+        }
+    }
+}
+
+/// Keeps checking that `cluster.join` leads to another member, because machines are replaced.
+pub(crate) async fn watch_join_addresses(local: Arc<LocalNode>) {
+    while local.settings.peers.is_empty() && !local.settings.join.is_empty() {
+        sleep(JOIN_CHECK_INTERVAL).await;
+        if local
+            .view
+            .read()
+            .policy()
+            .voters
+            .is_none_or(|count| count == 1)
+        {
+            continue;
+        }
+        let (seeds, voters) = (seed_addresses(&local).await, local.other_voters());
+        let is_seed =
+            |(id, address): &(NodeId, String)| voters.contains(id) && seeds.contains(address);
+        // A member can also respond at an address other than its own.
+        let is_current = voters.is_empty()
+            || local.newest_addresses().iter().any(is_seed)
+            || Survey::take(&local).await.lists(&local);
+        local
+            .has_outdated_join
+            .store(!is_current, Ordering::Relaxed);
     }
 }

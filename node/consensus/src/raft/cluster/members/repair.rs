@@ -151,7 +151,13 @@ impl MemberRepair {
         let (new_spares, new_voters): (BTreeSet<NodeId>, BTreeSet<NodeId>) = match step {
             Step::Remove(id, _) => return self.membership.evict(id).await,
             Step::KeepAsSpare(id) => {
-                tracing::info!(target: LOG_TARGET, node = id, "a new node has caught up; it is a spare until it is needed. The second node of a cluster is promoted to voter together with a third node");
+                let condition = match planned.voter_ids().count() {
+                    1 => {
+                        "The second node of a cluster is promoted to voter together with a third node"
+                    }
+                    _ => "It votes when it is needed",
+                };
+                tracing::info!(target: LOG_TARGET, node = id, "a new node has caught up, and is now a spare. {condition}");
                 ([id].into(), [].into())
             }
             Step::Promote(ids) => {

@@ -47,6 +47,12 @@ impl ToleranceLogger {
                 ?silent,
                 "the cluster can now tolerate fewer node failures because a node is not responding or not healthy; check `curfew cluster status`. If its machine is lost, run `curfew cluster remove {first}`"
             );
+        } else if local.view.read().policy().voters.is_some() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                failure_tolerance = current,
+                "the cluster can now tolerate fewer node failures because it has fewer voters; the leader promotes spares until it has the policy's `voters`"
+            );
         } else {
             tracing::warn!(
                 target: LOG_TARGET,

@@ -249,9 +249,12 @@ async fn initiate(
     }
     handle_result(local, expected_id, &peer_hello, receive(&mut frames).await?)?;
     if expected_id.is_some_and(|id| id != peer_hello.node_id) {
+        let other = match peer_hello.is_empty {
+            true => "a node with an empty data directory".to_owned(),
+            false => format!("another node, node {},", peer_hello.node_id),
+        };
         return Err(WireError::Rejected(format!(
-            "another node, node {}, responds at this address",
-            peer_hello.node_id
+            "{other} responds at this address"
         )));
     }
     let identity = local_identity(local, required_secrets);
@@ -721,7 +724,7 @@ fn check_store_uuid(
 ) -> Result<(), PeerRejection> {
     match members.iter().find(|(member, _)| *member == id) {
         Some((_, expected)) if *expected != actual => Err(RejectionCode::Other.with(format!(
-            "the cluster knows node {id} with store {expected}, but its data directory now holds store {actual}, which must join under a new id"
+            "a node with store {actual} calls itself node {id}, but the cluster knows node {id} with store {expected}. This is normal for an empty node, which must join under a new id"
         ))),
         _ => Ok(()),
     }

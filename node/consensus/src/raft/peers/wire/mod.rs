@@ -385,6 +385,8 @@ tagged! {
         1 => FormsNewCluster,
         2 => NoRootKey,
         3 => OldRootKey,
+        /// No other member is at an address in `cluster.join`.
+        4 => OutdatedJoin,
     }
 }
 
