@@ -548,7 +548,7 @@ fn commands_match_golden_bytes() {
     );
     assert_covers_all_variants::<Selector>(
         "selector",
-        selectors().iter().map(Selector::tag).chain([7]),
+        selectors().iter().map(Selector::tag).chain([7, 8]),
     );
     assert_covers_all_variants::<SigningKeyState>(
         "key state",
@@ -2042,7 +2042,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq(1..=39),
+        (0..=u8::MAX).filter(is_known).eq(1..=40),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

@@ -172,6 +172,16 @@ routes! {
             => read::<sessions::ExplainSession>,
             takes ExplainRequest, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
+        /// Sets or removes keys without overwriting the changes of concurrent requests.
+        ///
+        /// The session's data must be a JSON object whose values are strings; otherwise, the node
+        /// returns 409 `conflict`. To read it, authenticate with `with_data`.
+        "Change keys in session data": POST "/v1/sessions/data" API Needs(SessionsWrite), Write, []
+            => write::<sessions::ChangeData>,
+            takes DataRequest, up to KeyChanges, returns 204,
+            or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld
+                BrowserLoggedOut BrowserLoggedIn VersionMismatch];
+
         /// Returns the rule that ended or will end a session.
         "Explain a session": GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ExplainSession>, returns 200 ExplainResponse<'static>, or [UnknownSession];
@@ -198,16 +208,6 @@ routes! {
         /// node returns 404 `data_not_found`.
         "Get session data": GET "/v1/sessions/{session_id}/data" API Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowData>, returns 200, or [UnknownSession NoData];
-
-        /// Sets or removes keys without overwriting the changes of concurrent requests.
-        ///
-        /// The session's data must be a JSON object whose values are strings; otherwise, the node
-        /// returns 409 `conflict`. To read it, authenticate with `with_data`.
-        "Change keys in session data": POST "/v1/sessions/data" API Needs(SessionsWrite), Write, []
-            => write::<sessions::ChangeData>,
-            takes DataRequest, up to KeyChanges, returns 204,
-            or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld
-                BrowserLoggedOut BrowserLoggedIn VersionMismatch];
 
         /// Stores the request body as the session's data.
         ///

@@ -154,7 +154,7 @@ pub static SETTINGS: &[Setting] = &[
     non_numeric("jwt_alg", "Algorithm of new signing keys: ES256, RS256 or EdDSA"),
     number!("idempotency_retention_seconds", idempotency_retention_ms * 1000, Seconds, 600..=DAY_SECONDS, "How long the cluster remembers a write with an Idempotency-Key"),
     number!("session_data_max_bytes", session_data_max_bytes, Bytes, 0..=1_048_576, "Maximum size of a session's data, and of its attributes and claims combined"),
-    number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime of an anonymous session"),
+    number!("visitor_ttl_seconds", visitor_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime of an anonymous session, or its idle timeout if it has a browser ID"),
     number!("visitors_max", visitors_max, Sessions, 0..=50_000_000, "Maximum number of anonymous sessions; at the limit, a new one evicts the oldest that was never modified"),
     number!("data_total_max_bytes", data_total_max_bytes, Bytes, 1_048_576..=1_099_511_627_776, "Maximum total size of the data attached to all sessions"),
     Setting {

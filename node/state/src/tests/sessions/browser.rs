@@ -205,7 +205,7 @@ fn impersonation_replaces_nothing_and_ends_with_the_browser() {
     );
     assert_eq!(env.active_ids(), [1, 2]);
     env.run(logout(BROWSER, None));
-    assert_eq!(env.active_ids(), []);
+    assert!(env.active_ids().is_empty());
 }
 
 #[test]
