@@ -15,7 +15,8 @@ await using cluster = await Cluster.start();
 const client = new Client(cluster.settings);
 const services: Service[] = [];
 // Start a few at a time, because startup is CPU-intensive.
-while (services.length < PROCESSES) services.push(...(await Promise.all([1, 2, 3, 4].map(() => Service.start(cluster.settings)))));
+while (services.length < PROCESSES)
+  services.push(...(await Promise.all([1, 2, 3, 4].map(() => Service.start(cluster.settings)))));
 
 const firstMs: number[] = [];
 const lastMs: number[] = [];
@@ -24,7 +25,9 @@ for (let count = 0; count < REVOCATIONS; count++) {
   await Promise.all(services.map((service) => service.request(`watch ${session_jwt}`)));
   await client.revoke({ session_id: session.session_id });
   const acknowledgedAt = process.hrtime.bigint();
-  const latenciesMs = await Promise.all(services.map(async (service) => Number(BigInt(await service.read()) - acknowledgedAt) / 1e6));
+  const latenciesMs = await Promise.all(
+    services.map(async (service) => Number(BigInt(await service.read()) - acknowledgedAt) / 1e6),
+  );
   firstMs.push(Math.min(...latenciesMs));
   lastMs.push(Math.max(...latenciesMs));
 }
@@ -34,6 +37,8 @@ function median(values: readonly number[]): string {
 }
 
 console.log(`${PROCESSES} processes, ${REVOCATIONS} revocations, from the acknowledgement to the refusal:`);
-console.log(`the first process ${median(firstMs)} ms, the last ${median(lastMs)} ms (medians), at worst ${Math.max(...lastMs).toFixed(1)} ms`);
+console.log(
+  `the first process ${median(firstMs)} ms, the last ${median(lastMs)} ms (medians), at worst ${Math.max(...lastMs).toFixed(1)} ms`,
+);
 client.close();
 await Promise.all(services.map((service) => service[Symbol.asyncDispose]()));

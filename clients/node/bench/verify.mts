@@ -15,7 +15,13 @@ const NEW_JWTS_PER_ROUND = 6_000;
 
 const test = new TestVerifier();
 const keys = createLocalJWKSet(test.jwks);
-const options = { algorithms: ["ES256"], typ: "at+jwt", issuer: "https://id.example.com", audience: "curfew", currentDate: new Date(test.clock.wallMs) };
+const options = {
+  algorithms: ["ES256"],
+  typ: "at+jwt",
+  issuer: "https://id.example.com",
+  audience: "curfew",
+  currentDate: new Date(test.clock.wallMs),
+};
 let counter = 0;
 
 /** Allocates a new string each time, as parsing a real request would. */
@@ -24,7 +30,9 @@ function nextJwt(jwts: readonly Buffer[]): string {
 }
 
 function sign(count: number): Buffer[] {
-  return Array.from({ length: count }, () => Buffer.from(test.sign(sessionId("a"), { jti: String(counter++), role: "admin" })));
+  return Array.from({ length: count }, () =>
+    Buffer.from(test.sign(sessionId("a"), { jti: String(counter++), role: "admin" })),
+  );
 }
 
 function cpuTimeMs(): number {
@@ -65,6 +73,12 @@ for (let round = 0; round <= ROUNDS; round++) {
 }
 
 const jose = median(rates.jose);
-for (const [name, rate] of Object.entries({ "jose": jose, "curfew, a new JWT": median(rates.new), "curfew, a JWT seen before": median(rates.seen) })) {
-  console.log(`${name.padEnd(26)} ${Math.round(rate).toLocaleString("en").padStart(10)} in a second ${(rate / jose).toFixed(2).padStart(8)} times jose`);
+for (const [name, rate] of Object.entries({
+  jose: jose,
+  "curfew, a new JWT": median(rates.new),
+  "curfew, a JWT seen before": median(rates.seen),
+})) {
+  console.log(
+    `${name.padEnd(26)} ${Math.round(rate).toLocaleString("en").padStart(10)} in a second ${(rate / jose).toFixed(2).padStart(8)} times jose`,
+  );
 }

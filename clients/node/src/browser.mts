@@ -7,7 +7,15 @@
  */
 
 // These declarations keep the DOM's types out of the package's server code.
-declare const navigator: { readonly locks: { request<Result>(name: string, options: { signal: AbortSignal } | { steal: true }, action: () => Promise<Result>): Promise<Result> } };
+declare const navigator: {
+  readonly locks: {
+    request<Result>(
+      name: string,
+      options: { signal: AbortSignal } | { steal: true },
+      action: () => Promise<Result>,
+    ): Promise<Result>;
+  };
+};
 
 const SAFE_METHODS = ["GET", "HEAD", "OPTIONS"];
 const RETRY_DELAYS_MS = [250, 1000, 3000];
@@ -84,18 +92,25 @@ export class BrowserSession {
   #nextLoginCheckMs = 0;
 
   constructor(options: BrowserSessionOptions) {
-    if (!("isSecureContext" in globalThis) || !("locks" in navigator)) throw new TypeError("BrowserSession requires a browser with Web Locks; serve the page over HTTPS or from localhost");
-    if (!options.refreshUrl) throw new TypeError("set refreshUrl to your backend's refresh route, such as /auth/refresh");
+    if (!("isSecureContext" in globalThis) || !("locks" in navigator))
+      throw new TypeError(
+        "BrowserSession requires a browser with Web Locks; serve the page over HTTPS or from localhost",
+      );
+    if (!options.refreshUrl)
+      throw new TypeError("set refreshUrl to your backend's refresh route, such as /auth/refresh");
     this.#options = options;
     this.#refreshRequest = postWithCookies(options.refreshUrl);
     this.#origins = new Set([this.#refreshRequest.url, ...(options.origins ?? [])].map(readOrigin));
-    this.#tabs = new Tabs(`curfew:${this.#refreshRequest.url}`, (state) => { this.#update(state); });
+    this.#tabs = new Tabs(`curfew:${this.#refreshRequest.url}`, (state) => {
+      this.#update(state);
+    });
   }
 
   /** Like `fetch`, but adds the JWT. Requests to other origins or with their own `Authorization` header are sent unchanged. */
   readonly fetch = async (input: Input, init?: RequestInit): Promise<Response> => {
     const request = new Request(input, init);
-    const send = (outgoing: Request): Promise<Response> => (SAFE_METHODS.includes(request.method) ? retry(() => fetch(outgoing), request.signal) : fetch(outgoing));
+    const send = (outgoing: Request): Promise<Response> =>
+      SAFE_METHODS.includes(request.method) ? retry(() => fetch(outgoing), request.signal) : fetch(outgoing);
     if (this.#caller !== null || !this.#needsJwt(request)) return this.#authorize(request, send);
     if (Date.now() >= this.#nextLoginCheckMs) {
       this.#nextLoginCheckMs = Date.now() + LOGIN_CHECK_INTERVAL_MS;
@@ -115,16 +130,21 @@ export class BrowserSession {
   /** Posts to your login route, which must return `{ "jwt": "..." }` on success. The request is never retried. */
   async login(input: Input, init?: RequestInit): Promise<Response> {
     const request = postWithCookies(input, init);
-    return this.#tabs.withLock((lock) => this.#changeCookie(lock, request, (response) => readActiveState(response.clone())), request.signal);
+    return this.#tabs.withLock(
+      (lock) => this.#changeCookie(lock, request, (response) => readActiveState(response.clone())),
+      request.signal,
+    );
   }
 
   /** Posts to a route that calls `addFactor`. Afterward, every tab uses a JWT that includes the new factor. */
   async stepUp(input: Input, init?: RequestInit): Promise<Response> {
     const caller = this.#caller;
-    return this.#authorize(postWithCookies(input, init), (request) => this.#tabs.withLock((lock) => {
-      checkCaller(caller, this.#caller);
-      return this.#changeCookie(lock, request, () => ({ kind: "unknown" }));
-    }, request.signal));
+    return this.#authorize(postWithCookies(input, init), (request) =>
+      this.#tabs.withLock((lock) => {
+        checkCaller(caller, this.#caller);
+        return this.#changeCookie(lock, request, () => ({ kind: "unknown" }));
+      }, request.signal),
+    );
   }
 
   /** Posts to your logout route and notifies every tab. Rejects unless the backend confirms the logout. */
@@ -135,16 +155,26 @@ export class BrowserSession {
       // A page that appears logged out may still revoke its last session.
       checkCaller(caller, caller === null ? this.#caller : active?.userId);
       const copy = request.clone();
-      return this.#changeCookie(lock, active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({ kind: "ended", reason: "logout" }));
+      return this.#changeCookie(lock, active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({
+        kind: "ended",
+        reason: "logout",
+      }));
     };
-    await retry(() => this.#tabs.withLock(async (lock) => {
-      // Without a JWT, the backend can't tell that another origin has put a different user in the cookie.
-      if (caller !== undefined && (this.#lastActive === null || !this.#needsJwt(request))) await this.#refresh(lock, this.#state);
-      // An outdated JWT can still revoke its session, so refresh only if the route requires a valid one.
-      let response = await send(lock, this.#lastActive);
-      if (response.status === 401 && this.#needsJwt(request)) response = await send(lock, await this.#refresh(lock, this.#state));
-      if (!response.ok) throw new SessionRequestError(`the logout route returned status ${response.status}`, response.status);
-    }, request.signal), request.signal);
+    await retry(
+      () =>
+        this.#tabs.withLock(async (lock) => {
+          // Without a JWT, the backend can't tell that another origin has put a different user in the cookie.
+          if (caller !== undefined && (this.#lastActive === null || !this.#needsJwt(request)))
+            await this.#refresh(lock, this.#state);
+          // An outdated JWT can still revoke its session, so refresh only if the route requires a valid one.
+          let response = await send(lock, this.#lastActive);
+          if (response.status === 401 && this.#needsJwt(request))
+            response = await send(lock, await this.#refresh(lock, this.#state));
+          if (!response.ok)
+            throw new SessionRequestError(`the logout route returned status ${response.status}`, response.status);
+        }, request.signal),
+      request.signal,
+    );
   }
 
   #needsJwt(request: Request): boolean {
@@ -168,7 +198,9 @@ export class BrowserSession {
   async #current(): Promise<ActiveState | null> {
     const state = this.#state;
     if (state.kind === "active" && Date.now() < state.refreshAtMs) return state;
-    this.#refreshing ??= retry(() => this.#tabs.withLock((lock) => this.#refresh(lock, state))).finally(() => (this.#refreshing = null));
+    this.#refreshing ??= retry(() => this.#tabs.withLock((lock) => this.#refresh(lock, state))).finally(
+      () => (this.#refreshing = null),
+    );
     const refreshing = this.#refreshing;
     if (!isUnexpired(state)) return refreshing;
     // The caller learns about a failed refresh only once the JWT is no longer usable.
@@ -181,13 +213,20 @@ export class BrowserSession {
   async #refresh(lock: AbortSignal, outdated: State): Promise<ActiveState | null> {
     if (this.#state === outdated || this.#state.kind === "unknown") {
       const response = await fetchWithTimeout(this.#refreshRequest, lock);
-      await this.#tabs.publish(lock, response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActiveState(response));
+      await this.#tabs.publish(
+        lock,
+        response.status === 401 ? { kind: "ended", reason: await readCode(response) } : await readActiveState(response),
+      );
     }
     return this.#state.kind === "active" ? this.#state : null;
   }
 
   /** Requires the lock, so that a slow refresh response can't overwrite the cookie that this request sets. */
-  async #changeCookie(lock: AbortSignal, request: Request, onSuccess: (response: Response) => State | Promise<State>): Promise<Response> {
+  async #changeCookie(
+    lock: AbortSignal,
+    request: Request,
+    onSuccess: (response: Response) => State | Promise<State>,
+  ): Promise<Response> {
     // Even a failed request may have changed the session.
     let state: State = { kind: "unknown" };
     try {
@@ -213,7 +252,10 @@ export class BrowserSession {
     if (state.kind === "active" && state.sessionId !== this.#reportedSessionId) {
       this.#reportedSessionId = state.sessionId;
       this.#options.onLogin?.(state.userId);
-    } else if (state.kind === "ended" && (this.#reportedSessionId !== null || ["logout", "refresh_token_reused"].includes(state.reason))) {
+    } else if (
+      state.kind === "ended" &&
+      (this.#reportedSessionId !== null || ["logout", "refresh_token_reused"].includes(state.reason))
+    ) {
       this.#reportedSessionId = null;
       this.#options.onLogout?.(state.reason);
     }
@@ -258,7 +300,10 @@ class Tabs {
   }
 
   /** Runs an action while no other tab does. The action's signal aborts if another tab takes over the lock. */
-  async withLock<Result>(action: (lock: AbortSignal) => Promise<Result>, signal = new AbortController().signal): Promise<Result> {
+  async withLock<Result>(
+    action: (lock: AbortSignal) => Promise<Result>,
+    signal = new AbortController().signal,
+  ): Promise<Result> {
     const lock = new AbortController();
     const { frozen, stop } = this.#watchHolder();
     const run = async (): Promise<Result> => {
@@ -282,12 +327,20 @@ class Tabs {
   #watchHolder(): { frozen: AbortSignal; stop: () => void } {
     const frozen = new AbortController();
     // The jitter keeps waiting tabs from taking the lock from each other.
-    const timer = setInterval(() => {
-      if (performance.now() - this.#lastMessageMs <= REQUEST_TIMEOUT_MS + TAKEOVER_MARGIN_MS) return;
-      this.#lastMessageMs = performance.now();
-      frozen.abort();
-    }, TAKEOVER_MARGIN_MS * (1 + Math.random() / 2));
-    return { frozen: frozen.signal, stop: () => { clearInterval(timer); } };
+    const timer = setInterval(
+      () => {
+        if (performance.now() - this.#lastMessageMs <= REQUEST_TIMEOUT_MS + TAKEOVER_MARGIN_MS) return;
+        this.#lastMessageMs = performance.now();
+        frozen.abort();
+      },
+      TAKEOVER_MARGIN_MS * (1 + Math.random() / 2),
+    );
+    return {
+      frozen: frozen.signal,
+      stop: () => {
+        clearInterval(timer);
+      },
+    };
   }
 }
 
@@ -296,7 +349,10 @@ function isUnexpired(state: State): state is ActiveState {
 }
 
 function waitBriefly(refresh: Promise<unknown>): Promise<void> {
-  return abortable(AbortSignal.timeout(OPTIONAL_REFRESH_WAIT_MS), () => refresh).then(() => undefined, () => undefined);
+  return abortable(AbortSignal.timeout(OPTIONAL_REFRESH_WAIT_MS), () => refresh).then(
+    () => undefined,
+    () => undefined,
+  );
 }
 
 function checkCaller(caller: Caller, current: Caller): void {
@@ -335,9 +391,19 @@ async function readActiveState(response: Response): Promise<ActiveState> {
     // The device's clock may be wrong, so both deadlines are bounded by the JWT's lifetime.
     const lifetimeMs = (exp - iat) * 1000;
     const expiresAtMs = Math.min(Math.max(exp * 1000, Date.now() + lifetimeMs / 2), Date.now() + lifetimeMs);
-    return { kind: "active", jwt, userId: sub, sessionId: sid, refreshAtMs: Date.now() + lifetimeMs * USABLE_LIFETIME_FRACTION, expiresAtMs };
+    return {
+      kind: "active",
+      jwt,
+      userId: sub,
+      sessionId: sid,
+      refreshAtMs: Date.now() + lifetimeMs * USABLE_LIFETIME_FRACTION,
+      expiresAtMs,
+    };
   } catch {
-    throw new SessionRequestError('the response contains no JWT; the login and refresh routes must return { "jwt": "..." }', status);
+    throw new SessionRequestError(
+      'the response contains no JWT; the login and refresh routes must return { "jwt": "..." }',
+      status,
+    );
   }
 }
 
@@ -351,7 +417,9 @@ async function readCode(response: Response): Promise<string> {
 /** Waits for the entire body, so that a stalled response can't hold the lock indefinitely. */
 async function fetchWithTimeout(request: Request, lock: AbortSignal): Promise<Response> {
   const timeout = new AbortController();
-  const timer = setTimeout(() => { timeout.abort(new DOMException("the request timed out", "TimeoutError")); }, REQUEST_TIMEOUT_MS);
+  const timer = setTimeout(() => {
+    timeout.abort(new DOMException("the request timed out", "TimeoutError"));
+  }, REQUEST_TIMEOUT_MS);
   try {
     const response = await fetch(request, { signal: AbortSignal.any([request.signal, timeout.signal, lock]) });
     await response.clone().arrayBuffer();
@@ -367,7 +435,8 @@ async function retry<Result>(attempt: () => Promise<Result>, signal = new AbortC
     try {
       return await attempt();
     } catch (error) {
-      if (error instanceof UserChangedError || (error instanceof SessionRequestError && error.status < 500)) throw error;
+      if (error instanceof UserChangedError || (error instanceof SessionRequestError && error.status < 500))
+        throw error;
     }
     await abortable(signal, () => new Promise((resolve) => setTimeout(resolve, delayMs * (0.5 + Math.random()))));
   }
@@ -378,8 +447,14 @@ async function retry<Result>(attempt: () => Promise<Result>, signal = new AbortC
 function abortable<Result>(signal: AbortSignal, action: () => Promise<Result>): Promise<Result> {
   return new Promise((resolve, reject) => {
     signal.throwIfAborted();
-    const abort = (): void => { reject(signal.reason as Error); };
+    const abort = (): void => {
+      reject(signal.reason as Error);
+    };
     signal.addEventListener("abort", abort);
-    action().finally(() => { signal.removeEventListener("abort", abort); }).then(resolve, reject);
+    action()
+      .finally(() => {
+        signal.removeEventListener("abort", abort);
+      })
+      .then(resolve, reject);
   });
 }

@@ -5,16 +5,24 @@
 /* eslint-disable @typescript-eslint/no-require-imports */
 const builtin = (process as Partial<typeof process>).getBuiltinModule;
 
-export const { AsyncLocalStorage } = builtin?.("node:async_hooks") ?? (require("node:async_hooks") as typeof import("node:async_hooks"));
+export const { AsyncLocalStorage } =
+  builtin?.("node:async_hooks") ?? (require("node:async_hooks") as typeof import("node:async_hooks"));
 export const { isUtf8 } = builtin?.("node:buffer") ?? (require("node:buffer") as typeof import("node:buffer"));
-export const { createCipheriv, createDecipheriv, createHash, createHmac, createPublicKey, randomBytes, randomUUID, verify } = builtin?.("node:crypto") ?? (require("node:crypto") as typeof import("node:crypto"));
-export const { subscribe } = builtin?.("node:diagnostics_channel") ?? (require("node:diagnostics_channel") as typeof import("node:diagnostics_channel"));
+export const { createHash, createPublicKey, randomBytes, randomUUID, verify } =
+  builtin?.("node:crypto") ?? (require("node:crypto") as typeof import("node:crypto"));
+export const { subscribe } =
+  builtin?.("node:diagnostics_channel") ??
+  (require("node:diagnostics_channel") as typeof import("node:diagnostics_channel"));
 export const { readFileSync } = builtin?.("node:fs") ?? (require("node:fs") as typeof import("node:fs"));
-export const http: typeof import("node:http") = builtin?.("node:http") ?? (require("node:http") as typeof import("node:http"));
-export const https: typeof import("node:https") = builtin?.("node:https") ?? (require("node:https") as typeof import("node:https"));
+export const http: typeof import("node:http") =
+  builtin?.("node:http") ?? (require("node:http") as typeof import("node:http"));
+export const https: typeof import("node:https") =
+  builtin?.("node:https") ?? (require("node:https") as typeof import("node:https"));
 export const { uptime } = builtin?.("node:os") ?? (require("node:os") as typeof import("node:os"));
-export const { setTimeout: sleep } = builtin?.("node:timers/promises") ?? (require("node:timers/promises") as typeof import("node:timers/promises"));
-export const tls: typeof import("node:tls") = builtin?.("node:tls") ?? (require("node:tls") as typeof import("node:tls"));
+export const { setTimeout: sleep } =
+  builtin?.("node:timers/promises") ?? (require("node:timers/promises") as typeof import("node:timers/promises"));
+export const tls: typeof import("node:tls") =
+  builtin?.("node:tls") ?? (require("node:tls") as typeof import("node:tls"));
 export const { urlToHttpOptions } = builtin?.("node:url") ?? (require("node:url") as typeof import("node:url"));
 
 /** Loaded on demand, because only AWS Lambda needs it and some runtimes lack it. */

@@ -9,6 +9,8 @@ export interface ErrorDetails {
   /** The number of seconds to wait before retrying. */
   retryAfter?: number | null | undefined;
   cause?: unknown;
+  /** @internal */
+  isReplaced?: boolean | null | undefined;
 }
 
 /** The base class of all errors in this package. Messages never contain credentials. */
@@ -22,6 +24,8 @@ export class CurfewError extends Error {
   readonly requestId: string | null;
   /** The number of seconds to wait before retrying, if waiting can help. */
   readonly retryAfter: number | null;
+  /** @internal Whether a recent login or a step-up replaced the rejected credential, if the node said so. */
+  readonly isReplaced: boolean | null;
 
   constructor(message: string, details: ErrorDetails) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
@@ -29,6 +33,7 @@ export class CurfewError extends Error {
     this.status = details.status;
     this.requestId = details.requestId ?? null;
     this.retryAfter = details.retryAfter ?? null;
+    this.isReplaced = details.isReplaced ?? null;
   }
 
   /**
@@ -37,7 +42,8 @@ export class CurfewError extends Error {
    */
   get statusCode(): number {
     if (this instanceof Unavailable) return 503;
-    const isApplicationError = this instanceof ApiKeyRefused || this.code === "unexpected_response" || [400, 413, 501].includes(this.status);
+    const isApplicationError =
+      this instanceof ApiKeyRefused || this.code === "unexpected_response" || [400, 413, 501].includes(this.status);
     return isApplicationError ? 500 : this.status;
   }
 
@@ -95,4 +101,9 @@ export class Refused extends CurfewError {
   constructor(code: RefusedCode, message: string, retryAfter?: number) {
     super(message, { code, status: code === "verifier_stale" ? 503 : 401, retryAfter });
   }
+}
+
+/** @internal */
+export function hasCode(error: unknown, ...codes: string[]): boolean {
+  return error instanceof CurfewError && codes.includes(error.code);
 }

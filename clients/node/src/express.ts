@@ -11,6 +11,7 @@ import { CurfewError, SettingsError } from "./errors.js";
 import { reportProblem } from "./problem.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type ExpressApp, registerGuard, assertGuardsReachable } from "./web/express-routes.js";
+import { attachSessionObject, type ExpressSession, warnAboutOtherLogins } from "./web/express-session.js";
 import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import { send } from "./web/handlers/handle-node.js";
 import type { Forwarded } from "./web/request.js";
@@ -35,21 +36,47 @@ export type Middleware = (request: IncomingMessage, response: ServerResponse, ne
 
 export type RequireLoginOptions = GuardOptions;
 
-/** Creates the middleware that sets `req.curfew`. Use its `sessions` property for WebSockets and `close`. */
-export function curfew(settings?: WebSettings): Middleware & { readonly sessions: Sessions } {
-  return makeMiddleware(new Sessions(settings));
+export type { ExpressSession };
+
+/** The settings of the Express middleware. */
+export interface ExpressSettings extends WebSettings {
+  /** Stores `req.session` in Curfew, in place of express-session. Default: `false`. */
+  session?: boolean | undefined;
+  /** The key of `req.session` that holds the user. Separate nested keys with dots. Default: `passport.user`. */
+  userKey?: string | undefined;
 }
 
+/** Creates the middleware that sets `req.curfew`. Use its `sessions` property for WebSockets and `close`. */
+export function curfew(settings: ExpressSettings = {}): Middleware & { readonly sessions: Sessions } {
+  // Let `Sessions` report a value that is not a settings object, such as a request.
+  if (typeof settings !== "object" || "headers" in settings) return makeMiddleware(new Sessions(settings));
+  const { session = false, userKey = "passport.user", ...rest } = settings;
+  if (typeof session !== "boolean") throw new SettingsError("session must be true or false");
+  if (typeof userKey !== "string" || userKey.split(".").includes(""))
+    throw new SettingsError("userKey must be a key of req.session, such as userId");
+  if (!session && settings.userKey !== undefined)
+    throw new SettingsError("userKey has no effect without session: true");
+  const attach: Attach = (request, response, opened) =>
+    attachSessionObject(request, response, opened, userKey, rest.onOutage === "continue");
+  return makeMiddleware(new Sessions(rest), session ? attach : undefined);
+}
+
+type Attach = (request: IncomingMessage, response: ServerResponse, session: RequestSession) => Promise<void>;
+
 /** @internal */
-export function makeMiddleware(sessions: Sessions): Middleware & { readonly sessions: Sessions } {
+export function makeMiddleware(sessions: Sessions, attach?: Attach): Middleware & { readonly sessions: Sessions } {
   const middleware: Middleware = (request: ExpressRequest & { curfew?: RequestSession }, response, next) => {
     if (request.app !== undefined) assertGuardsReachable(request.app);
     if (request.curfew !== undefined) {
       next();
       return;
     }
-    const onSession = (session: RequestSession): void => {
+    const onSession = async (session: RequestSession): Promise<void> => {
       Object.assign(request, { curfew: session });
+      if (attach !== undefined) await attach(request, response, session);
+      (response as Partial<ServerResponse>).once?.("finish", () => {
+        warnAboutOtherLogins(request, response, attach !== undefined);
+      });
       next();
     };
     sessions.handle(request, response, onSession, readForwarded(request)).catch(next);
@@ -63,7 +90,6 @@ export function requireLogin(options: RequireLoginOptions = {}): Middleware {
   const middleware: Middleware = (request, response, next) => {
     const rejection = guard(sessionOf(request), request.headers.accept);
     if (rejection === null) next();
-    else if ("then" in rejection) rejection.then((resolved) => { send(response, resolved); }).catch(next);
     else send(response, rejection);
   };
   registerGuard(middleware);
@@ -110,5 +136,9 @@ function readForwarded(request: ExpressRequest): Forwarded {
   const isTrustedProxy = request.app?.get?.("trust proxy fn");
   const isTrusted = isTrustedProxy?.(request.socket.remoteAddress, 0) === true;
   const host = isTrusted ? request.headers["x-forwarded-host"] : undefined;
-  return { secure: request.secure, ip: request.ip, host: typeof host === "string" ? host.split(",")[0]?.trim() : undefined };
+  return {
+    secure: request.secure,
+    ip: request.ip,
+    host: typeof host === "string" ? host.split(",")[0]?.trim() : undefined,
+  };
 }

@@ -12,7 +12,6 @@ export interface FakeRequest {
   readonly path: string;
   /** The JSON-encoded body. */
   readonly body: string | undefined;
-  readonly preconditions?: Readonly<Record<string, string>>;
   readonly idempotencyKey?: string | undefined;
   readonly bearer?: string | undefined;
 }
@@ -42,7 +41,9 @@ interface GlobalState {
 }
 
 /** Global, because bundlers and `jest.resetModules` load this module more than once. */
-export const globalState = ((globalThis as unknown as Record<symbol, GlobalState | undefined>)[Symbol.for("curfew.stand-in")] ??= {});
+export const globalState = ((globalThis as unknown as Record<symbol, GlobalState | undefined>)[
+  Symbol.for("curfew.stand-in")
+] ??= {});
 
 /** Returns the fake cluster for new clients and verifiers, or `null` if they should use a real cluster. */
 export function activeFakeCluster(): FakeCluster | null {

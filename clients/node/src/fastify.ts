@@ -43,7 +43,10 @@ const checkedApps = new WeakSet<FastifyInstance>();
 /** The plugin that sets `request.curfew`. */
 export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
   try {
-    addHooks(app, new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)))));
+    addHooks(
+      app,
+      new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)))),
+    );
   } catch (error) {
     // Fastify doesn't catch errors thrown by callback-style plugins.
     done(error as Error);
@@ -63,7 +66,8 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   checkRoutes(app);
   app.addHook("onRequest", (request, reply, next) => {
     // These Fastify getters need a socket, which `injectWS` requests lack.
-    const forwarded = "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
+    const forwarded =
+      "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
     sessions.open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent }).then(
       (session) => {
         request.curfew = session;
@@ -71,7 +75,11 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
         next();
       },
       (error: unknown) => {
-        if (error instanceof CurfewError) send(reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }), reportProblem(error));
+        if (error instanceof CurfewError)
+          send(
+            reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }),
+            reportProblem(error),
+          );
         else next(error as Error);
       },
     );
@@ -90,7 +98,12 @@ function checkRoutes(app: FastifyInstance): void {
   const routes: RouteOptions[] = [];
   app.addHook("onRoute", (route) => void routes.push(route));
   app.addHook("onReady", (done) => {
-    done(routes.splice(0).map(findMisplacedGuard).find((error) => error !== undefined));
+    done(
+      routes
+        .splice(0)
+        .map(findMisplacedGuard)
+        .find((error) => error !== undefined),
+    );
   });
 }
 
@@ -99,7 +112,10 @@ function findMisplacedGuard(route: RouteOptions): SettingsError | undefined {
   const effectiveHooks = hooksOf(route);
   const isIneffectiveGuard = (hook: unknown): boolean => guards.has(hook as object) && !effectiveHooks.includes(hook);
   const misplaced = Object.entries(route).find(([, value]) => [value, hooksOf(value)].flat().some(isIneffectiveGuard));
-  return misplaced && new SettingsError(`requireLogin does not guard ${route.url} in the option ${misplaced[0]}; pass it as preHandler`);
+  return (
+    misplaced &&
+    new SettingsError(`requireLogin does not guard ${route.url} in the option ${misplaced[0]}; pass it as preHandler`)
+  );
 }
 
 function hooksOf(options: unknown): unknown[] {
@@ -114,10 +130,14 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
   const guard = makeGuard(options);
   const hook: Hook = (request, reply, done) => {
     // An `onSend` hook receives the payload instead of `done`, and would run again for the rejection.
-    if (reply.sent || typeof done !== "function") throw toUserError(new SettingsError("requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook"));
+    if (reply.sent || typeof done !== "function")
+      throw toUserError(
+        new SettingsError(
+          "requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook",
+        ),
+      );
     const rejection = guard(request.curfew, request.headers.accept);
     if (rejection === null) done();
-    else if ("then" in rejection) rejection.then((resolved) => { send(reply, resolved); }).catch((error: unknown) => { done(error as Error); });
     else send(reply, rejection);
   };
   guards.add(hook);

@@ -1,7 +1,16 @@
 export * from "./errors.js";
 export type { Settings } from "./settings.js";
 export { Client } from "./client/client.js";
-export type { ApiRequest, AuthenticatedSession, CallOptions, ListOptions, RotatingSession, StartedSession, VisitorSession, WriteOptions } from "./client/client.js";
+export type {
+  ApiRequest,
+  AuthenticatedSession,
+  CallOptions,
+  ListOptions,
+  RotatingSession,
+  StartedSession,
+  VisitorSession,
+  WriteOptions,
+} from "./client/client.js";
 export type {
   AuthenticateRequest,
   ChangeRequest,

@@ -9,20 +9,33 @@
  * @module
  */
 import type { IncomingMessage } from "node:http";
-import { type ArgumentsHost, type CanActivate, Catch, createParamDecorator, type DynamicModule, type ExceptionFilter, type ExecutionContext, type FactoryProvider, HttpException, Inject, Module, type NestInterceptor, type OnModuleInit, type Type } from "@nestjs/common";
+import {
+  type ArgumentsHost,
+  type CanActivate,
+  Catch,
+  createParamDecorator,
+  type DynamicModule,
+  type ExceptionFilter,
+  type ExecutionContext,
+  type FactoryProvider,
+  HttpException,
+  Inject,
+  Module,
+  type NestInterceptor,
+  type OnModuleInit,
+  type Type,
+} from "@nestjs/common";
 import { APP_FILTER, ApplicationConfig, HttpAdapterHost, ModulesContainer } from "@nestjs/core";
 import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
 import { type Answer, graphqlExtensions, reportProblem } from "./problem.js";
-import { delayedRedirect, type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
+import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
 export { RequestSession } from "./web/session.js";
 export { Sessions };
-
-const UNKNOWN_TOKEN_MESSAGE = "the session token is unknown or was replaced; log in again";
 
 export type RequireLoginOptions = GuardOptions;
 
@@ -38,7 +51,6 @@ interface NestResponse {
   readonly headersSent: boolean;
   destroy(): void;
   header(name: string, value: string): unknown;
-  removeHeader(name: string): unknown;
   status(status: number): { send(body: string): unknown };
 }
 
@@ -52,9 +64,23 @@ export class CurfewModule {
   }
 
   static forRootAsync({ useFactory, imports = [], inject = [] }: AsyncSettings): DynamicModule {
-    const sessions = { provide: Sessions, inject, useFactory: async (...injected: never[]) => new Sessions(await useFactory(...injected)) };
-    const cacheCheck = { provide: "curfew cache check", inject: [ModulesContainer, ApplicationConfig], useFactory: makeCacheCheck };
-    return { module: CurfewModule, global: true, imports, providers: [sessions, cacheCheck, { provide: APP_FILTER, useClass: CurfewFilter }], exports: [Sessions] };
+    const sessions = {
+      provide: Sessions,
+      inject,
+      useFactory: async (...injected: never[]) => new Sessions(await useFactory(...injected)),
+    };
+    const cacheCheck = {
+      provide: "curfew cache check",
+      inject: [ModulesContainer, ApplicationConfig],
+      useFactory: makeCacheCheck,
+    };
+    return {
+      module: CurfewModule,
+      global: true,
+      imports,
+      providers: [sessions, cacheCheck, { provide: APP_FILTER, useClass: CurfewFilter }],
+      exports: [Sessions],
+    };
   }
 
   constructor(host: HttpAdapterHost, sessions: Sessions) {
@@ -80,14 +106,14 @@ Inject(Sessions)(CurfewModule, undefined, 1);
 /** Extends `HttpException` so that catch-all exception filters can read its status. */
 class GuardRejection extends HttpException {
   readonly answer: Answer;
-  /** Replaces `answer` once a node has responded. */
-  readonly pending: Promise<Answer> | undefined;
   readonly extensions: object;
 
-  constructor(answer: Answer, pending?: Promise<Answer>) {
-    super(answer.headers["content-type"] === "text/plain" ? answer.body : (JSON.parse(answer.body || "{}") as object), answer.status);
+  constructor(answer: Answer) {
+    super(
+      answer.headers["content-type"] === "text/plain" ? answer.body : (JSON.parse(answer.body || "{}") as object),
+      answer.status,
+    );
     this.answer = answer;
-    this.pending = pending?.catch(() => answer);
     this.extensions = graphqlExtensions(answer.headers.location === undefined ? answer.status : 401);
   }
 }
@@ -103,8 +129,7 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
       const request = requestOf(context);
       const rejection = guard(sessionOf(request), request.headers.accept);
       if (rejection === null) return true;
-      // A custom guard that calls this one could mistake a promise for permission, so the exception filter awaits it.
-      const error = "then" in rejection ? new GuardRejection(delayedRedirect(options.loginPage ?? "/", UNKNOWN_TOKEN_MESSAGE), rejection) : new GuardRejection(rejection);
+      const error = new GuardRejection(rejection);
       if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), error.answer);
       throw error;
     },
@@ -113,7 +138,9 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
 preventUseAsNestGuard(requireLogin);
 
 /** Injects the {@link RequestSession} into a handler parameter. */
-export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) => sessionOf(requestOf(context)));
+export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) =>
+  sessionOf(requestOf(context)),
+);
 
 /** The part of `CacheInterceptor` that Nest documents for subclasses. */
 interface KeyedCache {
@@ -123,19 +150,21 @@ interface KeyedCache {
 /**
  * Creates a `CacheInterceptor` that caches pages per session and invalidates them when a claim change is applied
  * immediately: `@UseInterceptors(perSession(CacheInterceptor))`. Visitors who aren't logged in share cached pages,
- * except those with an anonymous session, who bypass the cache.
+ * except those with a browser ID, who may have session data and bypass the cache.
  */
 export function perSession<Interceptor extends Type<NestInterceptor>>(interceptor: Interceptor): Interceptor {
   const Cache = interceptor as unknown as Type<KeyedCache>;
   if (typeof (Cache.prototype as Partial<KeyedCache> | undefined)?.trackBy !== "function") {
-    throw new SettingsError("perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager 3, or do not cache user-specific pages");
+    throw new SettingsError(
+      "perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager 3, or do not cache user-specific pages",
+    );
   }
   class SessionCache extends Cache {
     override async trackBy(context: ExecutionContext): Promise<unknown> {
       const key = (await super.trackBy(context)) as string | null | undefined;
       if (!key) return key;
-      const { sessionId, claims, hasAnonymousCookie } = sessionOf(requestOf(context));
-      if (sessionId === null && hasAnonymousCookie) return undefined;
+      const { sessionId, claims, hasBrowserId } = sessionOf(requestOf(context));
+      if (sessionId === null && hasBrowserId) return undefined;
       return `${sessionId ?? "visitor"} ${claims?.curfew_change ?? 0} ${key}`;
     }
   }
@@ -153,10 +182,18 @@ function makeCacheCheck(modules: ModulesContainer, config: ApplicationConfig): O
 
 /** This is only a warning, because the plain class is correct for pages that are the same for all users. */
 function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfig): void {
-  const classes = [...modules.values()].flatMap(({ injectables, providers }) => [...injectables.values(), ...providers.values()]);
-  const names = [...classes.map(({ metatype }) => metatype?.name), ...config.getGlobalInterceptors().map((interceptor) => interceptor.constructor.name)];
+  const classes = [...modules.values()].flatMap(({ injectables, providers }) => [
+    ...injectables.values(),
+    ...providers.values(),
+  ]);
+  const names = [
+    ...classes.map(({ metatype }) => metatype?.name),
+    ...config.getGlobalInterceptors().map((interceptor) => interceptor.constructor.name),
+  ];
   if (names.includes("CacheInterceptor")) {
-    process.emitWarning("CacheInterceptor serves one user's page to other users; use `perSession(CacheInterceptor)` from curfew/nest, or your own subclass for public pages");
+    process.emitWarning(
+      "CacheInterceptor serves one user's page to other users; use `perSession(CacheInterceptor)` from curfew/nest, or your own subclass for public pages",
+    );
   }
 }
 
@@ -168,11 +205,6 @@ export class CurfewFilter implements ExceptionFilter {
     const raw = response.raw ?? response;
     if (raw.headersSent) {
       raw.destroy();
-      return;
-    }
-    if (error instanceof GuardRejection && error.pending !== undefined) {
-      for (const name of Object.keys(error.answer.headers)) response.removeHeader(name);
-      error.pending.then((resolved) => { this.catch(new GuardRejection(resolved), host); }).catch(() => { raw.destroy(); });
       return;
     }
     const answer = error instanceof GuardRejection ? error.answer : reportProblem(error);
@@ -188,9 +220,16 @@ function setHeaders(response: NestResponse, { headers }: Answer): void {
 
 function requestOf(host: ArgumentsHost): NestRequest {
   const type = host.getType<string>();
-  const request = type === "graphql" ? host.getArgByIndex<{ req?: NestRequest }>(2).req : type === "http" ? host.switchToHttp().getRequest<NestRequest>() : undefined;
+  const request =
+    type === "graphql"
+      ? host.getArgByIndex<{ req?: NestRequest }>(2).req
+      : type === "http"
+        ? host.switchToHttp().getRequest<NestRequest>()
+        : undefined;
   if (request !== undefined) return request;
-  throw new SettingsError("this handler has no HTTP request; for a WebSocket, open the session with `sessions.upgrade`");
+  throw new SettingsError(
+    "this handler has no HTTP request; for a WebSocket, open the session with `sessions.upgrade`",
+  );
 }
 
 function sessionOf({ curfew }: NestRequest): RequestSession {

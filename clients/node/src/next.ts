@@ -10,8 +10,7 @@ import { after, type NextRequest, NextResponse } from "next/server.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
 import type { Cookie } from "./web/cookies/cookies.js";
 import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { activeSessionWarning, type GuardOptions, makeGuard } from "./web/guard.js";
-import { isNewerLoginWarning } from "./web/identity/newer-login.js";
+import { type GuardOptions, makeGuard, warnBeforeRedirect } from "./web/guard.js";
 import type { WebRequest } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
@@ -19,7 +18,11 @@ import { mustBeAwaited } from "./web/unawaited.js";
 
 export type RouteHandler<Context> = (request: NextRequest, context: Context) => Promise<Response>;
 /** A route handler that also receives the session. */
-export type SessionHandler<Context> = (request: NextRequest, session: RequestSession, context: Context) => Response | Promise<Response>;
+export type SessionHandler<Context> = (
+  request: NextRequest,
+  session: RequestSession,
+  context: Context,
+) => Response | Promise<Response>;
 
 export type ProtectOptions = GuardOptions;
 
@@ -76,7 +79,9 @@ async function currentSession(): Promise<RequestSession> {
   // After a login in a server action, only the cookie store contains the new cookie.
   const currentCookies = store.getAll().map(({ name, value }) => `${name}=${value}`);
   // After a logout, the header still contains the deleted cookies.
-  const sentCookies = (requestHeaders.get("cookie") ?? "").split(/; */).filter((pair) => !currentCookies.includes(pair.replace(/=.*/, "=")));
+  const sentCookies = (requestHeaders.get("cookie") ?? "")
+    .split(/; */)
+    .filter((pair) => !currentCookies.includes(pair.replace(/=.*/, "=")));
   const cookie = [...currentCookies, ...sentCookies].join("; ");
   const requests = ((shared[SHARED] ??= {}).requests ??= new WeakMap());
   const opened = requests.get(store);
@@ -86,7 +91,11 @@ async function currentSession(): Promise<RequestSession> {
   return session;
 }
 
-async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: CookieStore, cookieHeader: string): Promise<RequestSession> {
+async function openSession(
+  requestHeaders: Pick<Headers, "get" | "has">,
+  store: CookieStore,
+  cookieHeader: string,
+): Promise<RequestSession> {
   const header = (name: string): string | null => (name === "cookie" ? cookieHeader : requestHeaders.get(name));
   // Next.js doesn't expose the method here, but browsers send `Origin` with every POST.
   const method = requestHeaders.has("origin") ? "POST" : "GET";
@@ -95,16 +104,17 @@ async function openSession(requestHeaders: Pick<Headers, "get" | "has">, store: 
   const session = await sessions().openFacts(request, {
     mayBeReadOnly: !hasBody && !requestHeaders.has("origin"),
     hasBegun: () => false,
-    hasAddedCookie: ({ name, token }) => requestHeaders.get("cookie")?.includes(`${name}=${token}`) !== true,
     setCookie: (cookie) => {
       setNextCookie(store, cookie);
     },
   });
   // A body indicates a POST, such as a server action, whose response is never cached.
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
-  const isAction = requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
+  const isAction =
+    requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
   // While the session is active, a redirect would make a failed logout look successful.
-  if (isAction && !sessions().isInFetch && !(await session.hasReplacedCookie().catch(() => true))) session.adaptErrors(owner().redirectIfUncaught);
+  if (isAction && !sessions().isInFetch && session.activeLoginWarning === undefined)
+    session.adaptErrors(owner().redirectIfUncaught);
   after(() => {
     shared[SHARED]?.requests?.delete(store);
     session.endHandler();
@@ -149,20 +159,23 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
         const mayBeLogout = session.mayBeRejectedLogout;
         const leavesPage = isAction || (request.headers.get("sec-fetch-mode") ?? "navigate") === "navigate";
         if (mayBeLogout && leavesPage) {
-          if (await session.hasReplacedCookie()) {
-            const warning = activeSessionWarning(options.loginPage ?? "/", session.newerLoginWarning);
+          if (session.activeLoginWarning !== undefined) {
+            const warning = warnBeforeRedirect(options.loginPage ?? "/", session.activeLoginWarning);
             return new Response(warning.body, warning);
           }
           await session.revokeRejectedTokens();
         }
         // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
-        const rejection = await owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
+        const rejection = owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
         // Override the page's header, which would let a CDN cache a static page for a year.
         if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
         const { status, headers, body } = rejection;
-        const location = (isAction || isFormAction(request)) && status === 401 && !session.hasUser ? "/" : headers.location;
+        const location =
+          (isAction || isFormAction(request)) && status === 401 && !session.hasUser ? "/" : headers.location;
         if (location === undefined) return new Response(body, { status, headers });
-        return isAction ? redirectAction(request, location) : NextResponse.redirect(new URL(location, request.url), 303);
+        return isAction
+          ? redirectAction(request, location)
+          : NextResponse.redirect(new URL(location, request.url), 303);
       },
       readForwarded(request.headers),
     );
@@ -179,28 +192,37 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
 
 /** Without JavaScript, a browser submits a server action as a multipart form. */
 function isFormAction({ headers }: NextRequest): boolean {
-  return headers.get("sec-fetch-mode") === "navigate" && headers.get("content-type")?.startsWith("multipart/form-data") === true;
+  return (
+    headers.get("sec-fetch-mode") === "navigate" &&
+    headers.get("content-type")?.startsWith("multipart/form-data") === true
+  );
 }
 
 /** Makes the router navigate. The browser would follow an HTTP redirect itself and pass HTML to the router, which fails. */
 function redirectAction(request: NextRequest, location: string): Response {
   // Behind a proxy, `request.url` may contain an internal address.
   const origin = request.headers.get("origin") ?? "";
-  const page = /^https?:/.test(origin) && URL.canParse(origin) ? new URL(origin).origin + new URL(request.url).pathname : request.url;
+  const page =
+    /^https?:/.test(origin) && URL.canParse(origin)
+      ? new URL(origin).origin + new URL(request.url).pathname
+      : request.url;
   const target = new URL(location, page).href.replaceAll(";", "%3B");
-  return new Response(null, { status: 401, headers: { "x-action-redirect": `${target};replace`, "www-authenticate": "Bearer", "cache-control": "no-store" } });
+  return new Response(null, {
+    status: 401,
+    headers: { "x-action-redirect": `${target};replace`, "www-authenticate": "Bearer", "cache-control": "no-store" },
+  });
 }
 
 /** Adds the digest by which Next.js recognizes `redirect("/")`. It copies the error, which other requests may share. */
 function redirectIfUncaught(error: CurfewError): CurfewError {
-  if (!(error instanceof LoginRequired) || error instanceof StepUpRequired || isNewerLoginWarning(error)) return error;
+  if (!(error instanceof LoginRequired) || error instanceof StepUpRequired || error.isReplaced === true) return error;
   const copy = new LoginRequired(error.message, { code: error.code, status: error.status, cause: error });
   return Object.assign(copy, { digest: "NEXT_REDIRECT;replace;/;303;" });
 }
 
 /** Sets a dummy cookie, which stops nginx from caching the response. Without `route`, no other header can be set. */
 function preventRouteCaching(store: CookieStore, session: RequestSession): void {
-  if (!session.hasUser && !session.hasAnonymousCookie) return;
+  if (!session.hasUser && !session.hasBrowserId) return;
   try {
     store.set({ name: "curfew-private", value: "", maxAge: 0 });
   } catch {
@@ -210,7 +232,9 @@ function preventRouteCaching(store: CookieStore, session: RequestSession): void 
   const state = (shared[SHARED] ??= {});
   if (state.hasWarned === true) return;
   state.hasWarned = true;
-  process.emitWarning("a route handler calls `curfew()`, so a cache may serve its response to other users; wrap the handler in `route` from curfew/next, and use `protect` in a proxy");
+  process.emitWarning(
+    "a route handler calls `curfew()`, so a cache may serve its response to other users; wrap the handler in `route` from curfew/next, and use `protect` in a proxy",
+  );
 }
 
 /** Next.js sets these headers itself if no proxy has done so. */
@@ -223,6 +247,25 @@ function readForwarded(requestHeaders: Pick<Headers, "get">): Pick<WebRequest, "
 }
 
 function setNextCookie(store: CookieStore, cookie: Cookie): void {
-  const { name, value, maxAgeSeconds, endsWithBrowser = false, secure, domain, sameSite = "lax", partitioned = false } = cookie;
-  store.set({ name, value, ...(!endsWithBrowser && { maxAge: maxAgeSeconds }), secure, httpOnly: true, sameSite, partitioned, path: "/", ...(domain === null ? {} : { domain }) });
+  const {
+    name,
+    value,
+    maxAgeSeconds,
+    endsWithBrowser = false,
+    secure,
+    domain,
+    sameSite = "lax",
+    partitioned = false,
+  } = cookie;
+  store.set({
+    name,
+    value,
+    ...(!endsWithBrowser && { maxAge: maxAgeSeconds }),
+    secure,
+    httpOnly: true,
+    sameSite,
+    partitioned,
+    path: "/",
+    ...(domain === null ? {} : { domain }),
+  });
 }

@@ -36,7 +36,12 @@ export class StepUpChallenge extends StepUpRequired {
 /** @hidden Internal. Converts an error to a problem document response (RFC 9457). */
 export function problem(error: CurfewError): Answer {
   const publicError = sanitize(error);
-  const document = { title: http.STATUS_CODES[publicError.status] ?? "Error", status: publicError.status, code: publicError.code, detail: publicError.message };
+  const document = {
+    title: http.STATUS_CODES[publicError.status] ?? "Error",
+    status: publicError.status,
+    code: publicError.code,
+    detail: publicError.message,
+  };
   return {
     status: publicError.status,
     headers: { "content-type": "application/problem+json", ...errorHeaders(publicError) },
@@ -64,7 +69,11 @@ export function toUserError(error: CurfewError): CurfewError {
 /** Express responds with `error.status`, which is the node's status. This header tells the middleware to send 500 instead. */
 export const NODE_STATUS_HEADER = "curfew-node-status";
 
-const GRAPHQL_CODES: Readonly<Record<number, string>> = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 503: "SERVICE_UNAVAILABLE" };
+const GRAPHQL_CODES: Readonly<Record<number, string>> = {
+  401: "UNAUTHENTICATED",
+  403: "FORBIDDEN",
+  503: "SERVICE_UNAVAILABLE",
+};
 
 /** GraphQL servers forward an error's `extensions` property to the client. */
 export function graphqlExtensions(status: number): { code?: string } {
@@ -82,7 +91,8 @@ export function withHttpProperties(error: CurfewError): CurfewError {
     const { status, headers, body } = reportProblem(error);
     return new Response(body, { status, headers });
   };
-  const statusOverride = error.statusCode === 500 && error.status !== 500 ? { [NODE_STATUS_HEADER]: String(error.status) } : {};
+  const statusOverride =
+    error.statusCode === 500 && error.status !== 500 ? { [NODE_STATUS_HEADER]: String(error.status) } : {};
   return Object.defineProperties(error, {
     headers: { value: { ...errorHeaders(error), ...statusOverride }, writable: true, configurable: true },
     extensions: { value: graphqlExtensions(error.statusCode), writable: true, configurable: true },
@@ -101,9 +111,18 @@ export function errorHeaders(error: CurfewError): Record<string, string> {
 function sanitize(error: CurfewError): CurfewError {
   if (error.statusCode === error.status && !(error instanceof SettingsError)) return error;
   if (error instanceof Unavailable) {
-    return new Unavailable(error.message, { code: error.code, status: 503, retryAfter: error.retryAfter, cause: error });
+    return new Unavailable(error.message, {
+      code: error.code,
+      status: 503,
+      retryAfter: error.retryAfter,
+      cause: error,
+    });
   }
-  return new CurfewError("the server cannot check sessions; see its log for the cause", { code: "internal", status: 500, cause: error });
+  return new CurfewError("the server cannot check sessions; see its log for the cause", {
+    code: "internal",
+    status: 500,
+    cause: error,
+  });
 }
 
 /** Builds the `WWW-Authenticate` value (RFC 6750, and RFC 9470 for step-up). A missing credential has no error code. */
@@ -114,11 +133,15 @@ function challenge(error: CurfewError): string {
     error_description: error.code,
     ...(error instanceof StepUpChallenge ? error.parameters : {}),
   };
-  return `Bearer ${Object.entries(parameters).map(([name, value]) => `${name}="${value}"`).join(", ")}`;
+  return `Bearer ${Object.entries(parameters)
+    .map(([name, value]) => `${name}="${value}"`)
+    .join(", ")}`;
 }
 
 /** Converts a verifier error to the equivalent client error. */
 export function fromRefused(refused: Refused): CurfewError {
   const details = { code: refused.code, status: refused.status, retryAfter: refused.retryAfter, cause: refused };
-  return refused.status === 503 ? new Unavailable(refused.message, details) : new LoginRequired(refused.message, details);
+  return refused.status === 503
+    ? new Unavailable(refused.message, details)
+    : new LoginRequired(refused.message, details);
 }

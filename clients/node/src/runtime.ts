@@ -1,6 +1,7 @@
 /** Detects platforms that can't run background work between requests. */
 export function isServerless(): boolean {
-  const isWorkerd = (globalThis as { navigator?: { userAgent?: string } }).navigator?.userAgent === "Cloudflare-Workers";
+  const isWorkerd =
+    (globalThis as { navigator?: { userAgent?: string } }).navigator?.userAgent === "Cloudflare-Workers";
   return isWorkerd || isLambda();
 }
 

@@ -55,7 +55,7 @@ const ACCEPT_SECONDS_MAX = 86_400;
 /** Includes the web settings, so that one object can configure every class. */
 const SETTING_NAMES = [
   ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca", "stale", "acceptSeconds"],
-  ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths", "feed", "onOutage"],
+  ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths", "passivePaths", "feed", "onOutage"],
 ];
 const validatedSettings = new WeakSet<Settings>();
 
@@ -65,7 +65,11 @@ export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv 
   const usesRealCluster = activeFakeCluster() === null;
   // A reload must see changes to the files, but not to the settings or the environment.
   const { apiKey, ca } = settings;
-  const variables = { CURFEW_API_KEY: env.CURFEW_API_KEY, CURFEW_KEY_FILE: env.CURFEW_KEY_FILE, CURFEW_CA_FILE: env.CURFEW_CA_FILE };
+  const variables = {
+    CURFEW_API_KEY: env.CURFEW_API_KEY,
+    CURFEW_KEY_FILE: env.CURFEW_KEY_FILE,
+    CURFEW_CA_FILE: env.CURFEW_CA_FILE,
+  };
   const resolved = {
     nodes: readNodes(settings.nodes ?? normalize(env.CURFEW_URL)),
     apiKey: new Reloadable(() => (usesRealCluster ? readApiKey(apiKey, { ...env, ...variables }) : "")),
@@ -87,9 +91,17 @@ function validateTypes(settings: unknown): void {
   }
   if (validatedSettings.has(settings)) return;
   for (const [name, value] of Object.entries(settings)) {
-    const strings: unknown[] = ["nodes", "issuer"].includes(name) ? [value].flat() : ["apiKey", "audience"].includes(name) ? [value] : [];
-    if (strings.some((text) => text != null && typeof text !== "string")) throw new SettingsError(`${name} must be a string`);
-    if (!SETTING_NAMES.includes(name)) process.emitWarning(`Curfew ignores the unknown setting ${name}; the valid settings are ${SETTING_NAMES.join(", ")}`);
+    const strings: unknown[] = ["nodes", "issuer"].includes(name)
+      ? [value].flat()
+      : ["apiKey", "audience"].includes(name)
+        ? [value]
+        : [];
+    if (strings.some((text) => text != null && typeof text !== "string"))
+      throw new SettingsError(`${name} must be a string`);
+    if (!SETTING_NAMES.includes(name))
+      process.emitWarning(
+        `Curfew ignores the unknown setting ${name}; the valid settings are ${SETTING_NAMES.join(", ")}`,
+      );
   }
   validatedSettings.add(settings);
 }
@@ -105,7 +117,8 @@ function normalize(value: string | undefined): string | undefined {
 export function readIssuers(setting: Settings["issuer"]): string[] | undefined {
   const entries = typeof setting === "string" ? normalize(setting)?.split(/[\s,]+/) : setting;
   const issuers = entries?.map((entry) => normalize(entry)?.replace(/^["']|["']$/g, "") ?? "").filter(Boolean);
-  if (issuers?.length === 0) throw new SettingsError("the list of issuers is empty; specify at least one, or remove the setting");
+  if (issuers?.length === 0)
+    throw new SettingsError("the list of issuers is empty; specify at least one, or remove the setting");
   return issuers;
 }
 
@@ -113,7 +126,8 @@ function readNodes(setting: string | readonly string[] = DEFAULT_NODE): URL[] {
   const addresses = typeof setting === "string" ? (normalize(setting) ?? "").split(/[\s,]+/) : setting;
   const urls = addresses.flatMap((text) => normalize(text) ?? []).map(readNode);
   if (urls.length === 0) throw new SettingsError(`nodes is empty; specify an address, such as ${DEFAULT_NODE}`);
-  if (urls.length > NODES_MAX) throw new SettingsError(`${urls.length} nodes are too many; specify at most ${NODES_MAX}`);
+  if (urls.length > NODES_MAX)
+    throw new SettingsError(`${urls.length} nodes are too many; specify at most ${NODES_MAX}`);
   return urls;
 }
 
@@ -121,10 +135,14 @@ function readNodes(setting: string | readonly string[] = DEFAULT_NODE): URL[] {
 function readNode(text: string): URL {
   const url = URL.canParse(text) ? new URL(text) : null;
   if (url === null || (url.protocol !== "http:" && url.protocol !== "https:")) {
-    throw new SettingsError("the address of a node must begin with http:// or https://, for example http://10.0.0.1:7400");
+    throw new SettingsError(
+      "the address of a node must begin with http:// or https://, for example http://10.0.0.1:7400",
+    );
   }
   if (url.username !== "" || url.password !== "") {
-    throw new SettingsError(`the address of the node ${url.host} contains a username or password; remove it, and set the API key`);
+    throw new SettingsError(
+      `the address of the node ${url.host} contains a username or password; remove it, and set the API key`,
+    );
   }
   if (url.pathname !== "/" || url.search !== "" || url.hash !== "") {
     throw new SettingsError(`the address of the node ${url.host} has a path; write only ${url.origin}`);
@@ -169,19 +187,25 @@ function readNumber(name: string, value: number, min: number, max: number): numb
 function readAcceptSeconds({ stale, acceptSeconds }: Settings, env: NodeJS.ProcessEnv): number {
   const mode = stale ?? normalize(env.CURFEW_STALE) ?? "fail_closed";
   if (mode === "fail_closed") {
-    if (acceptSeconds === undefined && (stale !== undefined || normalize(env.CURFEW_ACCEPT_SECONDS) === undefined)) return 0;
-    throw new SettingsError('acceptSeconds (CURFEW_ACCEPT_SECONDS) has no effect unless stale (CURFEW_STALE) is "accept"');
+    if (acceptSeconds === undefined && (stale !== undefined || normalize(env.CURFEW_ACCEPT_SECONDS) === undefined))
+      return 0;
+    throw new SettingsError(
+      'acceptSeconds (CURFEW_ACCEPT_SECONDS) has no effect unless stale (CURFEW_STALE) is "accept"',
+    );
   }
   if (mode !== "accept") throw new SettingsError('stale (CURFEW_STALE) must be "fail_closed" or "accept"');
   const seconds = acceptSeconds ?? Number(normalize(env.CURFEW_ACCEPT_SECONDS));
   if (Number.isInteger(seconds) && seconds >= 1 && seconds <= ACCEPT_SECONDS_MAX) return seconds;
-  throw new SettingsError(`acceptSeconds (CURFEW_ACCEPT_SECONDS) must be a whole number from 1 to ${ACCEPT_SECONDS_MAX}`);
+  throw new SettingsError(
+    `acceptSeconds (CURFEW_ACCEPT_SECONDS) must be a whole number from 1 to ${ACCEPT_SECONDS_MAX}`,
+  );
 }
 
 function readCa(ca: string | Uint8Array | undefined, env: NodeJS.ProcessEnv): string | null {
   if (ca === undefined && normalize(env.CURFEW_CA_FILE) === undefined) return null;
   const text = ca instanceof Uint8Array || Buffer.isBuffer(ca) ? Buffer.from(ca).toString("utf8") : ca;
-  const pem = text === undefined ? readFile("CURFEW_CA_FILE", env) : typeof text === "string" ? normalize(text) : undefined;
+  const pem =
+    text === undefined ? readFile("CURFEW_CA_FILE", env) : typeof text === "string" ? normalize(text) : undefined;
   if (pem?.includes("-----BEGIN CERTIFICATE-----") === true) return pem;
   if (ca === undefined) throw new SettingsError("the file in CURFEW_CA_FILE contains no PEM certificate");
   throw new SettingsError("`ca` must be the contents of a PEM certificate, not a file path");

@@ -17,10 +17,14 @@ export type { RotatingTestLogin, TestCluster, TestLogin, TestLoginOptions } from
 export { startNode, type NodeOptions, type RunningNode } from "./testing/node.js";
 
 if (process.env.NODE_ENV === "production") {
-  throw new SettingsError("curfew/testing can log in any user, so it does not run with NODE_ENV=production; import it only in tests");
+  throw new SettingsError(
+    "curfew/testing can log in any user, so it does not run with NODE_ENV=production; import it only in tests",
+  );
 }
 if (globalState.wasRealUsed === true && globalState.standIn === undefined) {
-  throw new SettingsError('the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`');
+  throw new SettingsError(
+    'the application already uses a real cluster; import "curfew/testing" before it, or in `setupFiles`',
+  );
 }
 
 // After `jest.resetModules`, the fake is an instance of an earlier copy of the class.

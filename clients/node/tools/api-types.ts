@@ -7,7 +7,17 @@ import { writeFile } from "node:fs/promises";
 import openapiTS, { astToString, type OpenAPI3 } from "openapi-typescript";
 
 /** The schemas that the client uses directly. Referenced schemas are included automatically. */
-const ROOTS = ["StartRequest", "AuthenticateRequest", "ChangeRequest", "RefreshRequest", "RevokeRequest", "SessionAnswer", "SessionPage", "SessionsEnded", "Problem"];
+const ROOTS = [
+  "StartRequest",
+  "AuthenticateRequest",
+  "ChangeRequest",
+  "RefreshRequest",
+  "RevokeRequest",
+  "SessionAnswer",
+  "SessionPage",
+  "SessionsEnded",
+  "Problem",
+];
 
 /**
  * Fields that one release lacks and another declares as required. Only an optional `any` lets programs both omit such a
@@ -25,8 +35,13 @@ export async function apiTypes(document: OpenAPI3): Promise<string> {
     const references = JSON.stringify(allSchemas[name]).matchAll(/"#\/components\/schemas\/([^"]+)"/g);
     for (const [, reference] of references) if (reference !== undefined) included.add(reference);
   }
-  const schemas = Object.fromEntries([...included].sort().map((name) => [name, allSchemas[name] ?? { type: "object" as const }]));
-  const nodes = await openapiTS({ ...document, paths: {}, components: { schemas } }, { rootTypes: true, rootTypesNoSchemaPrefix: true });
+  const schemas = Object.fromEntries(
+    [...included].sort().map((name) => [name, allSchemas[name] ?? { type: "object" as const }]),
+  );
+  const nodes = await openapiTS(
+    { ...document, paths: {}, components: { schemas } },
+    { rootTypes: true, rootTypesNoSchemaPrefix: true },
+  );
   return HEADER + astToString(nodes).replace(LATE_FIELDS, "$1$2?: any;");
 }
 

@@ -47,7 +47,11 @@ class ScenarioRunner {
 
   constructor(scenario: Scenario, chunkSize: number) {
     const { issuer, audience, leeway_seconds } = scenario.settings;
-    const clock: Clock = { bootUs: () => this.#clock.bootUs, wallMs: () => this.#clock.wallMs, suspendedMs: () => [0, 0] };
+    const clock: Clock = {
+      bootUs: () => this.#clock.bootUs,
+      wallMs: () => this.#clock.wallMs,
+      suspendedMs: () => [0, 0],
+    };
     this.#scenario = scenario;
     this.#chunkSize = chunkSize;
     this.#core = new Core({ issuers: [issuer], audience, leewayMs: leeway_seconds * 1000 }, clock);
@@ -60,8 +64,10 @@ class ScenarioRunner {
     this.#clock.wallMs = step.wall_ms;
     const now = this.#core.clock.read();
     if (step.ask !== undefined) this.#tracker.registerNonce(step.ask);
-    else if (step.list !== undefined) this.#ignoreInvalidResponse(() => this.#tracker.handleListPage(Buffer.from(step.list ?? "")));
-    else if (step.ack !== undefined) this.#ignoreInvalidResponse(() => this.#tracker.handleAckResponse(Buffer.from(step.ack ?? "")));
+    else if (step.list !== undefined)
+      this.#ignoreInvalidResponse(() => this.#tracker.handleListPage(Buffer.from(step.list ?? "")));
+    else if (step.ack !== undefined)
+      this.#ignoreInvalidResponse(() => this.#tracker.handleAckResponse(Buffer.from(step.ack ?? "")));
     else if (step.jwks !== undefined) this.#fetchKeys(step.jwks);
     else if (step.opened !== undefined) {
       this.#tracker.reset();
@@ -109,10 +115,12 @@ class ScenarioRunner {
     }
     expect("whether to leave the stream", this.#isBroken, due.includes("reconnect"));
     expect("whether to fetch the keys", isDue.keys, due.includes("keys"));
-    if (due.includes("resync") || !before.needsList) expect("whether to fetch the list", this.#tracker.needsList, due.includes("resync"));
+    if (due.includes("resync") || !before.needsList)
+      expect("whether to fetch the list", this.#tracker.needsList, due.includes("resync"));
     const confirm = due.find((action) => action.startsWith("confirm "));
     if (confirm !== undefined) this.#confirm(Number(confirm.slice(8)));
-    else if (before.ackDue !== "now") expect("whether to acknowledge at once", this.#tracker.ackUrgency === "now", false);
+    else if (before.ackDue !== "now")
+      expect("whether to acknowledge at once", this.#tracker.ackUrgency === "now", false);
   }
 
   #confirm(index: number): void {

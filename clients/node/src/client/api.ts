@@ -41,6 +41,8 @@ export interface components {
         At: string;
         /** @description The credential to validate: either `session_token` or `session_jwt`. */
         AuthenticateRequest: {
+            /** @description Without a credential, returns this browser's anonymous session. It never finds a login. */
+            browser_id?: string | null;
             /** @description The default is `local`. */
             consistency?: components["schemas"]["Consistency"] | null;
             /**
@@ -59,7 +61,7 @@ export interface components {
             session_jwt?: string | null;
             /** @description The session token to authenticate. Send either this field or `session_jwt`. */
             session_token?: string | null;
-            /** @description If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't cause, such as those of an open stream. The session must have a user, a JWT is validated but not exchanged, and the only other option allowed is `consistency`. The default is `true`. */
+            /** @description If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't cause, such as those of an open stream. The session must have a user, a JWT is validated but not exchanged, and the only other options allowed are `consistency` and `with_data`. The default is `true`. */
             touch?: boolean | null;
             /** @description If `true` and the session has data, the response includes `data` and `data_version`. The node then checks with a quorum first, unless you specify `consistency`. */
             with_data?: boolean | null;
@@ -160,6 +162,8 @@ export interface components {
         Problem: {
             code: string;
             detail: string;
+            /** @description For a revoked or unknown credential, `true` if a recent login or a step-up replaced it. The browser may then have a newer cookie, so don't delete it or report a logout. */
+            replaced?: boolean | null;
             request_id: string;
             /** Format: uint16 */
             status: number;
@@ -179,6 +183,8 @@ export interface components {
              *     When combined with `user_id`, this must be a registered application. The user's sessions are then revoked in that application and in the applications that share its users.
              */
             application?: string | null;
+            /** @description Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`. While any member runs a release before 0.6.0, the node returns 400. */
+            browser_id?: string | null;
             /**
              * @description How far the revocation must propagate before the node responds. The default is `quorum`.
              *
@@ -358,6 +364,8 @@ export interface components {
             } | null;
             /** @description The services that the JWTs are intended for. Defaults to the cluster's audience. The sessions of a registered application always have exactly that application's audience. */
             audience?: string[] | null;
+            /** @description The browser's random ID. The login replaces the browser's other sessions in the same write, and inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`. While any member runs a release before 0.6.0, the node returns 400. */
+            browser_id?: string | null;
             /** @description Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names. */
             claims?: {
                 [key: string]: unknown;

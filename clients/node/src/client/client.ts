@@ -1,4 +1,14 @@
-import type { AuthenticateRequest, ChangeRequest, RefreshRequest, RevokeRequest, SessionAnswer, SessionPage, SessionShape, SessionsEnded, StartRequest } from "./api.js";
+import type {
+  AuthenticateRequest,
+  ChangeRequest,
+  RefreshRequest,
+  RevokeRequest,
+  SessionAnswer,
+  SessionPage,
+  SessionShape,
+  SessionsEnded,
+  StartRequest,
+} from "./api.js";
 import { FailoverTransport } from "./transport.js";
 import { checkIdToken } from "./id-token.js";
 import type { Untyped } from "./untyped.js";
@@ -67,11 +77,20 @@ export class Client {
    * The type parameter lets a fake or subclass implement only the overloads without rotation. TypeScript infers a fake's
    * parameter types only if every overload declares it with the same constraint. */
   /** Creates a session from a request of type `any`. Its `rotation` field determines which of the two tokens is present. */
-  async start<Result extends RotatingSession>(request: StartRequest & { user_id: string } & Untyped, options?: WriteOptions): Promise<StartedSession & Result>;
+  async start<Result extends RotatingSession>(
+    request: StartRequest & { user_id: string } & Untyped,
+    options?: WriteOptions,
+  ): Promise<StartedSession & Result>;
   /** Creates a session with refresh token rotation. The response contains `refresh_token` instead of `session_token`. */
-  async start<Result extends RotatingSession>(request: StartRequest & { user_id: string; rotation: true }, options?: WriteOptions): Promise<Result>;
+  async start<Result extends RotatingSession>(
+    request: StartRequest & { user_id: string; rotation: true },
+    options?: WriteOptions,
+  ): Promise<Result>;
   /** Creates a session. Store its `session_token` in the user's cookie, because only this response contains it. */
-  async start<_Result extends RotatingSession>(request: StartRequest & { user_id: string }, options?: WriteOptions): Promise<StartedSession>;
+  async start<_Result extends RotatingSession>(
+    request: StartRequest & { user_id: string },
+    options?: WriteOptions,
+  ): Promise<StartedSession>;
   /** Without `user_id`, creates an anonymous session. */
   async start<_Result extends RotatingSession>(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
   /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
@@ -106,10 +125,17 @@ export class Client {
     yield* this.#list(userId, { status: options.status ?? "active" }, options);
   }
 
-  async *#list(userId: string, parameters: Record<string, string>, options?: CallOptions): AsyncGenerator<SessionShape, void, undefined> {
+  async *#list(
+    userId: string,
+    parameters: Record<string, string>,
+    options?: CallOptions,
+  ): AsyncGenerator<SessionShape, void, undefined> {
     const query = new URLSearchParams({ ...parameters, limit: "1000" });
     for (;;) {
-      const page: SessionPage = await this.#read(`/v1/users/${encodePathSegment(userId)}/sessions?${query.toString()}`, options);
+      const page: SessionPage = await this.#read(
+        `/v1/users/${encodePathSegment(userId)}/sessions?${query.toString()}`,
+        options,
+      );
       yield* page.sessions;
       if (page.next_cursor === null) return;
       query.set("cursor", page.next_cursor);
@@ -121,36 +147,40 @@ export class Client {
    * With `apply: "now"`, verifiers reject JWTs issued before the change, and the next `authenticate` returns a new one.
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
-    return this.#write("PATCH", `/v1/sessions/${encodePathSegment(sessionId)}`, request, options, request.confirm === "everywhere");
+    return this.#write(
+      "PATCH",
+      `/v1/sessions/${encodePathSegment(sessionId)}`,
+      request,
+      options,
+      request.confirm === "everywhere",
+    );
   }
 
   /**
    * Merges claims into all of a user's active sessions with `apply: "now"`, and returns how many it changed. It is safe
    * to repeat after a failure. A login that completes during the call may keep the old claims.
    */
-  async changeClaims(userId: string, claims: Record<string, unknown>, { signal, timeoutMs }: CallOptions = {}): Promise<number> {
+  async changeClaims(
+    userId: string,
+    claims: Record<string, unknown>,
+    { signal, timeoutMs }: CallOptions = {},
+  ): Promise<number> {
     let changed = 0;
-    for await (const { session_id } of this.#list(userId, { status: "active", consistency: "strict" }, { signal, timeoutMs })) {
+    for await (const { session_id } of this.#list(
+      userId,
+      { status: "active", consistency: "strict" },
+      { signal, timeoutMs },
+    )) {
       try {
         await this.change(session_id, { claims, apply: "now" }, { signal, timeoutMs });
         changed++;
       } catch (error) {
         // The session has just ended, or it belongs to another application that has the same users.
-        if (!(error instanceof RequestRefused && ["session_ended", "session_not_found"].includes(error.code))) throw error;
+        if (!(error instanceof RequestRefused && ["session_ended", "session_not_found"].includes(error.code)))
+          throw error;
       }
     }
     return changed;
-  }
-
-  /** @internal Lists a user's active and ended sessions, including those that another process has just created. */
-  listLatest(userId: string): AsyncGenerator<SessionShape, void, undefined> {
-    return this.#list(userId, { status: "all", consistency: "strict" });
-  }
-
-  /** @internal Replaces a session's data if it is still at this version. `null` means that it has no data. */
-  async putData(sessionId: string, body: object, version: number | null): Promise<void> {
-    const preconditions = version === null ? { "if-none-match": "*" } : { "if-match": `"${version}"` };
-    await this.#transport.call({ method: "PUT", path: `/v1/sessions/${encodePathSegment(sessionId)}/data`, body, preconditions, isWrite: true });
   }
 
   /**
@@ -175,7 +205,13 @@ export class Client {
     return (await this.#transport.call({ method: "GET", path, isWrite: false, ...options })) as Answer;
   }
 
-  async #write<Answer>(method: string, path: string, body: object, options?: WriteOptions, mayWait = false): Promise<Answer> {
+  async #write<Answer>(
+    method: string,
+    path: string,
+    body: object,
+    options?: WriteOptions,
+    mayWait = false,
+  ): Promise<Answer> {
     return (await this.#transport.call({ method, path, body, isWrite: true, mayWait, ...options })) as Answer;
   }
 }

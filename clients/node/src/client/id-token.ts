@@ -5,7 +5,9 @@
 export function checkIdToken(name: string, value: unknown): void {
   if (value === undefined || (typeof value === "string" && value !== "")) return;
   const kind = value === "" ? "empty" : value === null ? "null" : `of type ${typeof value}`;
-  throw new TypeError(`${name} is ${kind}; pass the ID token as the string that the identity provider sent, or omit it`);
+  throw new TypeError(
+    `${name} is ${kind}; pass the ID token as the string that the identity provider sent, or omit it`,
+  );
 }
 
 /** Converts the `idToken` login option to its HTTP API field. Nodes from earlier releases reject this field. */

@@ -1,6 +1,14 @@
 /** Converts a node's response to a result or an error. */
 import type { HttpResponse } from "../http/http.js";
-import { ApiKeyRefused, LoginRequired, RequestRefused, StepUpRequired, Unavailable, type CurfewError, type ErrorDetails } from "../errors.js";
+import {
+  ApiKeyRefused,
+  LoginRequired,
+  RequestRefused,
+  StepUpRequired,
+  Unavailable,
+  type CurfewError,
+  type ErrorDetails,
+} from "../errors.js";
 
 /** Statuses that are worth retrying, on another node or later. */
 const RETRYABLE_STATUSES = [408, 502, 503, 504];
@@ -16,10 +24,22 @@ export function parseResponse({ status, headers, body }: HttpResponse): { readon
   if (status >= 200 && status < 300 && value !== undefined) return { value };
   const problem = (typeof value === "object" ? value : null) as Record<string, unknown> | null;
   const code = typeof problem?.code === "string" ? problem.code : "unexpected_response";
-  const message = typeof problem?.detail === "string" ? problem.detail : `a node returned status ${status} with a body that is not a Curfew response`;
+  const message =
+    typeof problem?.detail === "string"
+      ? problem.detail
+      : `a node returned status ${status} with a body that is not a Curfew response`;
   const requestId = headers["x-request-id"];
-  const details = { code, status, requestId: typeof requestId === "string" ? requestId : null, retryAfter: parseSeconds(headers["retry-after"]) };
-  return { error: toError(message, details), isRetryable: RETRYABLE_STATUSES.includes(status) || code === "position_ahead" };
+  const details = {
+    code,
+    status,
+    requestId: typeof requestId === "string" ? requestId : null,
+    retryAfter: parseSeconds(headers["retry-after"]),
+  };
+  const isReplaced = typeof problem?.replaced === "boolean" ? problem.replaced : null;
+  return {
+    error: toError(message, { ...details, isReplaced }),
+    isRetryable: RETRYABLE_STATUSES.includes(status) || code === "position_ahead",
+  };
 }
 
 function toError(message: string, details: ErrorDetails): CurfewError {

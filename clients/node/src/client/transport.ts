@@ -20,7 +20,6 @@ export interface Call {
   /** The path with its query string. */
   readonly path: string;
   readonly body?: object | undefined;
-  readonly preconditions?: Readonly<Record<string, string>>;
   /** The credential to send instead of the API key. */
   readonly bearer?: string | undefined;
   /** A write is retried with the same `Idempotency-Key`, so it is applied only once. */
@@ -67,7 +66,12 @@ export class FailoverTransport {
       for (const [index, node] of nodes.entries()) {
         const remainingMs = deadline - performance.now();
         if (remainingMs <= 0) break;
-        const result = await this.#attempt(node, call, request, attemptTimeoutMs(remainingMs, nodes.length - index, call));
+        const result = await this.#attempt(
+          node,
+          call,
+          request,
+          attemptTimeoutMs(remainingMs, nodes.length - index, call),
+        );
         if (typeof result === "string") {
           firstReason ??= result;
           // The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
@@ -86,16 +90,29 @@ export class FailoverTransport {
   }
 
   /** Returns the response, or a string that explains why there was none. */
-  async #attempt(node: URL, call: Call, request: { headers: Record<string, string>; body: string | undefined }, timeoutMs: number): Promise<{ readonly value: unknown } | Failure | string> {
+  async #attempt(
+    node: URL,
+    call: Call,
+    request: { headers: Record<string, string>; body: string | undefined },
+    timeoutMs: number,
+  ): Promise<{ readonly value: unknown } | Failure | string> {
     const { method, path, signal } = call;
     const { position } = this.#nodes;
     const apiKey = this.#settings.apiKey.value;
-    const headers = { ...request.headers, authorization: `Bearer ${call.bearer ?? apiKey}`, ...(!call.isWrite && position !== null && { "curfew-position": position }) };
+    const headers = {
+      ...request.headers,
+      authorization: `Bearer ${call.bearer ?? apiKey}`,
+      ...(!call.isWrite && position !== null && { "curfew-position": position }),
+    };
     try {
-      const response = await this.#http.send({ node, path, method, headers, body: request.body, timeoutMs, signal }, RESPONSE_MAX_BYTES);
+      const response = await this.#http.send(
+        { node, path, method, headers, body: request.body, timeoutMs, signal },
+        RESPONSE_MAX_BYTES,
+      );
       const result = parseResponse(response);
       const isKeyRejected = call.bearer === undefined && "error" in result && result.error instanceof ApiKeyRefused;
-      if (isKeyRejected && this.#settings.apiKey.reload(apiKey)) return await this.#attempt(node, call, request, timeoutMs);
+      if (isKeyRejected && this.#settings.apiKey.reload(apiKey))
+        return await this.#attempt(node, call, request, timeoutMs);
       if ("error" in result && result.error.code === "position_ahead") this.#nodes.clearPosition();
       else if ("error" in result && result.isRetryable) this.#nodes.recordFailure(node);
       else this.#nodes.recordSuccess(node, response.headers["curfew-position"]?.toString() ?? null);
@@ -107,12 +124,11 @@ export class FailoverTransport {
     }
   }
 
-  #headers({ bearer, body, isWrite, idempotencyKey, preconditions }: Call): Record<string, string> {
+  #headers({ bearer, body, isWrite, idempotencyKey }: Call): Record<string, string> {
     if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer)) {
       throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
     }
     return {
-      ...preconditions,
       accept: "application/json",
       ...(body === undefined ? {} : { "content-type": "application/json" }),
       ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),
@@ -122,12 +138,16 @@ export class FailoverTransport {
 
 /** Reserves time for the remaining nodes, in case this one hangs. */
 function attemptTimeoutMs(remainingMs: number, nodesLeft: number, { mayWait }: Call): number {
-  return mayWait === true ? remainingMs / Math.min(nodesLeft, 2) : Math.min(remainingMs / Math.min(nodesLeft, MAX_TIMEOUT_SHARES), ATTEMPT_TIMEOUT_MS);
+  return mayWait === true
+    ? remainingMs / Math.min(nodesLeft, 2)
+    : Math.min(remainingMs / Math.min(nodesLeft, MAX_TIMEOUT_SHARES), ATTEMPT_TIMEOUT_MS);
 }
 
 /** Returns the backoff delay. If every node sent `Retry-After`, the smallest value is a lower bound. */
 function retryDelayMs(errors: readonly CurfewError[], round: number): number {
-  const retryAftersMs = errors.map(({ code, retryAfter }) => (code === NO_RESPONSE_CODE ? 0 : (retryAfter ?? 0) * 1000));
+  const retryAftersMs = errors.map(({ code, retryAfter }) =>
+    code === NO_RESPONSE_CODE ? 0 : (retryAfter ?? 0) * 1000,
+  );
   const delayMs = Math.min(BACKOFF_MS.min * 2 ** round, BACKOFF_MS.max) * (0.5 + Math.random() / 2);
   return retryAftersMs.length === 0 ? delayMs : Math.max(Math.min(...retryAftersMs), delayMs);
 }

@@ -26,14 +26,19 @@ interface JsonResponse {
 }
 
 /** Returns `null` unless the node responds with JSON in time. */
-export function sendBlocking({ node, path, method, headers, body, timeoutMs }: HttpRequest, ca: string | null): JsonResponse | null {
+export function sendBlocking(
+  { node, path, method, headers, body, timeoutMs }: HttpRequest,
+  ca: string | null,
+): JsonResponse | null {
   const { MessageChannel, receiveMessageOnPort, Worker } = loadWorkerThreads();
   const { port1, port2 } = new MessageChannel();
   const done = new Int32Array(new SharedArrayBuffer(4));
   const options = { method, headers, agent: false, ...(node.protocol === "https:" && { ca: trustedCertificates(ca) }) };
   const workerData = { url: node.origin + path, options, body, timeoutMs, port: port2, done };
   const worker = new Worker(WORKER_SOURCE, { eval: true, execArgv: [], env: {}, workerData, transferList: [port2] });
-  worker.on("error", (error: Error) => { process.emitWarning(error); });
+  worker.on("error", (error: Error) => {
+    process.emitWarning(error);
+  });
   Atomics.wait(done, 0, 0, WORKER_START_TIMEOUT_MS + timeoutMs);
   const response = receiveMessageOnPort(port1)?.message as JsonResponse | null | undefined;
   void worker.terminate();

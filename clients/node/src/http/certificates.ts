@@ -2,7 +2,12 @@ import type { SecureContext } from "node:tls";
 import { readFileSync, tls } from "../builtins.js";
 
 /** CA bundle locations used by Linux distributions and OpenSSL. */
-const SYSTEM_CA_FILES = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
+const SYSTEM_CA_FILES = [
+  "/etc/ssl/certs/ca-certificates.crt",
+  "/etc/pki/tls/certs/ca-bundle.crt",
+  "/etc/ssl/ca-bundle.pem",
+  "/etc/ssl/cert.pem",
+];
 
 /** Available since Node.js 22.15. */
 type GetCertificates = (type: "default" | "system") => readonly string[];

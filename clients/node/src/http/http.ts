@@ -39,10 +39,15 @@ export class HttpClient {
   readonly #isBackground: boolean;
 
   /** With `isBackground`, open connections don't keep the process alive. */
-  constructor(settings: { nodes: readonly URL[]; ca: Reloadable<string | null> }, { isBackground }: { isBackground: boolean }) {
+  constructor(
+    settings: { nodes: readonly URL[]; ca: Reloadable<string | null> },
+    { isBackground }: { isBackground: boolean },
+  ) {
     const needsTls = settings.nodes.some((node) => node.protocol === "https:");
     this.#http = new http.Agent({ keepAlive: true });
-    this.#https = needsTls ? new https.Agent({ keepAlive: true, secureContext: secureContext(settings.ca.value) }) : null;
+    this.#https = needsTls
+      ? new https.Agent({ keepAlive: true, secureContext: secureContext(settings.ca.value) })
+      : null;
     this.#ca = settings.ca;
     this.#trustedCa = settings.ca.value;
     this.#isBackground = isBackground;
@@ -94,7 +99,8 @@ export class HttpClient {
       outgoing.once("response", resolve);
       outgoing.on("error", (error: NodeJS.ErrnoException) => {
         // Retry if the node closed a keep-alive connection just as it was reused.
-        const isStaleConnection = outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
+        const isStaleConnection =
+          outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
         const hasNewCa = CERTIFICATE_ERROR.test(error.code ?? "") && this.#ca.reload(ca);
         if (isStaleConnection || hasNewCa) resolve(this.#sendRequest(request, signal));
         else reject(error);
@@ -139,7 +145,9 @@ function createDeadline({ timeoutMs, signal }: HttpRequest): Deadline {
     mapError: (error) => {
       if (signal?.aborted === true) return signal.reason as unknown;
       if (error instanceof NodeError) return error;
-      return new NodeError(controller.signal.aborted ? `no response within ${Math.ceil(timeoutMs)} ms` : describeError(error));
+      return new NodeError(
+        controller.signal.aborted ? `no response within ${Math.ceil(timeoutMs)} ms` : describeError(error),
+      );
     },
   };
 }

@@ -9,7 +9,8 @@ export function findBinary(option: string | undefined): string {
   const configured = option ?? (process.env.CURFEW_BIN === "" ? undefined : process.env.CURFEW_BIN);
   const found = configured === undefined ? (fromPackage() ?? which("curfew")) : which(configured);
   if (found !== undefined) return found;
-  if (configured !== undefined) throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} is not an executable: ${configured}`);
+  if (configured !== undefined)
+    throw new SettingsError(`${option === undefined ? "CURFEW_BIN" : "`program`"} is not an executable: ${configured}`);
   throw new SettingsError(
     `the curfew binary is missing. Run \`npm install --save-dev ./${PLATFORM_PACKAGE}-*.tgz\` with the package from a release ` +
       "(see Curfew's docs/run/install.md), or set CURFEW_BIN to the path of the binary",
@@ -30,7 +31,9 @@ function fromPackage(): string | undefined {
 }
 
 function which(name: string): string | undefined {
-  const directories = name.includes("/") ? ["."] : (process.env.PATH ?? "").split(path.delimiter).filter((directory) => directory !== "");
+  const directories = name.includes("/")
+    ? ["."]
+    : (process.env.PATH ?? "").split(path.delimiter).filter((directory) => directory !== "");
   return directories.map((directory) => path.resolve(directory, name)).find(isExecutable);
 }
 

@@ -49,15 +49,33 @@ export class TestCluster {
   /** Starts a session from options of type `any`. Their `rotation` field determines which credentials are present. */
   login<Result extends RotatingTestLogin>(userId: string, options: TestLoginOptions & Untyped): TestLogin & Result;
   /** Starts a session with refresh token rotation. */
-  login<Result extends RotatingTestLogin>(userId: string, options: TestLoginOptions & { rotation: "cookie" | "body" }): Result;
+  login<Result extends RotatingTestLogin>(
+    userId: string,
+    options: TestLoginOptions & { rotation: "cookie" | "body" },
+  ): Result;
   /** Starts a session, as if the user had logged in with another browser. */
   login<_Result extends RotatingTestLogin>(userId: string, options?: TestLoginOptions): TestLogin;
   /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
-  login(userId: string, { factors = [], idToken, remember, rotation, ...fields }: Omit<LoginOptions, "actor"> = {}): TestLogin | RotatingTestLogin {
-    if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
+  login(
+    userId: string,
+    { factors = [], idToken, remember, rotation, ...fields }: Omit<LoginOptions, "actor"> = {},
+  ): TestLogin | RotatingTestLogin {
+    if (typeof userId !== "string" || userId === "")
+      throw new TypeError("login: the user ID must be a non-empty string");
     const verified = factors.map((factor) => (typeof factor === "string" ? { method: factor } : factor));
-    const attributes = { ...fields.attributes, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
-    const record = this.#store.start({ ...fields, attributes, ...(rotation && { rotation: true }), ...idTokenField(idToken), user_id: userId, factors: verified });
+    const attributes = {
+      ...fields.attributes,
+      ...lifetimeAttributes(remember),
+      ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }),
+    };
+    const record = this.#store.start({
+      ...fields,
+      attributes,
+      ...(rotation && { rotation: true }),
+      ...idTokenField(idToken),
+      user_id: userId,
+      factors: verified,
+    });
     const login = { userId, sessionId: record.session.session_id, jwt: this.#feed.sign(record) };
     if (record.rotation !== null) {
       const refreshToken = record.rotation.firstToken;
@@ -74,7 +92,10 @@ export class TestCluster {
   }
 
   /** Changes one session or all of a user's sessions, as with `apply: "now"`. */
-  change(selector: Selector, changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> }): void {
+  change(
+    selector: Selector,
+    changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> },
+  ): void {
     const sessions = this.#activeSessions(selector);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
     for (const record of sessions) this.#store.change(record, { ...changes, apply: "now" });
@@ -118,6 +139,10 @@ export class TestCluster {
   }
 
   #activeSessions(selector: Selector): ReturnType<Store["active"]> {
-    return this.#store.active().filter(({ session }) => (typeof selector === "string" ? session.user_id === selector : session.session_id === selector.sessionId));
+    return this.#store
+      .active()
+      .filter(({ session }) =>
+        typeof selector === "string" ? session.user_id === selector : session.session_id === selector.sessionId,
+      );
   }
 }

@@ -11,13 +11,21 @@ const JWT_TTL_SECONDS = 300;
 
 /** Matches a real cluster's default policy. */
 const ASSURANCE_LEVELS = {
-  aal3: [["hwk", "pin"], ["hwk", "user"], ["pwd", "hwk"]],
+  aal3: [
+    ["hwk", "pin"],
+    ["hwk", "user"],
+    ["pwd", "hwk"],
+  ],
   aal2: [["mfa"], ["pwd", "otp"], ["pwd", "sms"], ["pwd", "swk"], ["swk", "pin"], ["swk", "user"]],
 };
 
 export class Feed {
   readonly #keyPair = generateKeyPairSync("ed25519");
-  readonly #keys = parseJwks(Buffer.from(JSON.stringify({ keys: [{ ...this.#keyPair.publicKey.export({ format: "jwk" }), kid: KID, alg: "EdDSA" }] })));
+  readonly #keys = parseJwks(
+    Buffer.from(
+      JSON.stringify({ keys: [{ ...this.#keyPair.publicKey.export({ format: "jwk" }), kid: KID, alg: "EdDSA" }] }),
+    ),
+  );
   readonly #verifiers = new Set<VerifierHandle>();
   #revocations: Revocation[] = [];
   #isAvailable = true;
@@ -63,16 +71,25 @@ export class Feed {
     const times = session.factors.length > 0 ? session.factors.map(({ at }) => at) : [session.started_at];
     const claims = {
       ...session.claims,
-      ...{ iss: this.#issuer, sub: session.user_id, aud: session.audience.length === 1 ? session.audience[0] : session.audience },
+      ...{
+        iss: this.#issuer,
+        sub: session.user_id,
+        aud: session.audience.length === 1 ? session.audience[0] : session.audience,
+      },
       ...{ sid: session.session_id, client_id: KID, jti: randomUUID(), rev, iat },
       exp: Math.min(iat + JWT_TTL_SECONDS, Math.ceil(Date.parse(session.expires_at) / 1000)),
       auth_time: Math.floor(Math.max(...times.map((at) => Date.parse(at))) / 1000),
-      acr: Object.entries(ASSURANCE_LEVELS).find(([, lists]) => lists.some((list) => list.every((method) => amr.includes(method))))?.[0] ?? "aal1",
+      acr:
+        Object.entries(ASSURANCE_LEVELS).find(([, lists]) =>
+          lists.some((list) => list.every((method) => amr.includes(method))),
+        )?.[0] ?? "aal1",
       ...(amr.length > 0 ? { amr } : {}),
       ...(changeIndex > 0 ? { curfew_change: changeIndex } : {}),
       ...(session.actor ? { act: { sub: session.actor.user_id } } : {}),
     };
-    const signingInput = [{ alg: "EdDSA", typ: "at+jwt", kid: KID }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
+    const signingInput = [{ alg: "EdDSA", typ: "at+jwt", kid: KID }, claims]
+      .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+      .join(".");
     return `${signingInput}.${this.#signature(signingInput)}`;
   }
 

@@ -61,7 +61,10 @@ export class RunningNode {
   readonly #binary: string;
   readonly #environment: NodeJS.ProcessEnv;
   readonly #directory = fs.mkdtempSync(path.join(tmpdir(), "curfew-node-"));
-  readonly #watchdog = spawn("/bin/sh", ["-c", WATCHDOG, this.#directory], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
+  readonly #watchdog = spawn("/bin/sh", ["-c", WATCHDOG, this.#directory], {
+    detached: true,
+    stdio: ["pipe", "ignore", "ignore"],
+  });
   #process: ChildProcess | null = null;
   #isStopped = false;
 
@@ -135,7 +138,10 @@ export class RunningNode {
 
   #spawn(): ChildProcess {
     const log = fs.openSync(path.join(this.#directory, "log"), "w");
-    const child = spawn(this.#binary, ["serve", "--data-dir", path.join(this.#directory, "data")], { env: this.#environment, stdio: ["ignore", log, log] });
+    const child = spawn(this.#binary, ["serve", "--data-dir", path.join(this.#directory, "data")], {
+      env: this.#environment,
+      stdio: ["ignore", log, log],
+    });
     fs.closeSync(log);
     child.on("error", (error) => {
       fs.appendFileSync(path.join(this.#directory, "log"), error.message);
@@ -161,7 +167,9 @@ export class RunningNode {
   }
 
   #startupError(reason: string): Error {
-    const log = this.#isStopped ? "" : fs.readFileSync(path.join(this.#directory, "log"), "utf8").slice(-LOG_TAIL_LENGTH);
+    const log = this.#isStopped
+      ? ""
+      : fs.readFileSync(path.join(this.#directory, "log"), "utf8").slice(-LOG_TAIL_LENGTH);
     return new Error(`the node ${this.#binary} ${reason}. Its log:\n${log}`);
   }
 }
@@ -182,10 +190,19 @@ export async function startNodes(count: number, options: NodeOptions = {}): Prom
   }
 }
 
-async function nodesOnFreePorts(count: number, binary: string, { redis = false, settings }: NodeOptions): Promise<RunningNode[]> {
+async function nodesOnFreePorts(
+  count: number,
+  binary: string,
+  { redis = false, settings }: NodeOptions,
+): Promise<RunningNode[]> {
   const ports = await freePorts(5 * count);
   const nextAddress = (): string => `127.0.0.1:${ports.pop() ?? 0}`;
-  const members = Array.from({ length: count }, () => ({ api: nextAddress(), admin: nextAddress(), peer: nextAddress(), ...(redis ? { redis: nextAddress(), sentinel: nextAddress() } : {}) }));
+  const members = Array.from({ length: count }, () => ({
+    api: nextAddress(),
+    admin: nextAddress(),
+    peer: nextAddress(),
+    ...(redis ? { redis: nextAddress(), sentinel: nextAddress() } : {}),
+  }));
   const shared = {
     ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("CURFEW_"))),
     CURFEW_ROOT_KEY: `cfk_${randomBytes(24).toString("hex")}`,
@@ -195,15 +212,25 @@ async function nodesOnFreePorts(count: number, binary: string, { redis = false, 
     ...settings,
   };
   return members.map((addresses, index) => {
-    const listeners = Object.entries(addresses).map(([name, address]) => [`CURFEW__${name.toUpperCase()}__LISTEN`, address] as const);
-    return new RunningNode(binary, addresses, { ...shared, ...Object.fromEntries(listeners), CURFEW__NODE__ID: String(index + 1) });
+    const listeners = Object.entries(addresses).map(
+      ([name, address]) => [`CURFEW__${name.toUpperCase()}__LISTEN`, address] as const,
+    );
+    return new RunningNode(binary, addresses, {
+      ...shared,
+      ...Object.fromEntries(listeners),
+      CURFEW__NODE__ID: String(index + 1),
+    });
   });
 }
 
 /** @internal Returns ports that are currently unused. */
 export async function freePorts(count: number): Promise<number[]> {
   const servers = Array.from({ length: count }, () => createServer());
-  await Promise.all(servers.map((server) => new Promise<void>((resolve, reject) => server.on("error", reject).listen(0, "127.0.0.1", resolve))));
+  await Promise.all(
+    servers.map(
+      (server) => new Promise<void>((resolve, reject) => server.on("error", reject).listen(0, "127.0.0.1", resolve)),
+    ),
+  );
   const ports = servers.map((server) => (server.address() as AddressInfo).port);
   await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
   return ports;

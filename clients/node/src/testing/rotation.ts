@@ -38,5 +38,10 @@ export class Rotation {
 
 function decode(token: string): { secret: Buffer; parent: Buffer; nonce: Buffer; issuedAtMs: number } {
   const bytes = Buffer.from(token.slice("cft_".length), "base64url");
-  return { secret: bytes.subarray(0, 32), parent: bytes.subarray(32, 48), nonce: bytes.subarray(48, 64), issuedAtMs: Number(bytes.readBigUInt64BE(64)) };
+  return {
+    secret: bytes.subarray(0, 32),
+    parent: bytes.subarray(32, 48),
+    nonce: bytes.subarray(48, 64),
+    issuedAtMs: Number(bytes.readBigUInt64BE(64)),
+  };
 }

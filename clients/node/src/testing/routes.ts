@@ -5,21 +5,31 @@ import type { HttpResponse } from "../http/http.js";
 import type { FakeRequest } from "../fake-cluster-hook.js";
 import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
+import { changeKeys } from "./data.js";
 import type { Feed } from "./feed.js";
 import { checkFields, unsupportedError, apiError, type Store, type SessionRecord } from "./store.js";
 
 export function respond(store: Store, feed: Feed, call: FakeRequest): HttpResponse {
-  const json = (status: number, body: object | null): HttpResponse => ({ status, headers: status === 503 ? { "retry-after": "1" } : {}, body: Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body)) });
+  const json = (status: number, body: object | null): HttpResponse => ({
+    status,
+    headers: status === 503 ? { "retry-after": "1" } : {},
+    body: Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body)),
+  });
   if (!feed.isAvailable) return json(503, { code: "no_answer", detail: "the test has made the cluster unavailable" });
   try {
     return json(200, route(store, feed, call));
   } catch (error) {
-    if (error instanceof CurfewError) return json(error.status, { code: error.code, detail: error.message });
+    if (error instanceof CurfewError)
+      return json(error.status, { code: error.code, detail: error.message, replaced: error.isReplaced ?? undefined });
     throw error;
   }
 }
 
-function route(store: Store, feed: Feed, { method, path: target, body: text, bearer, idempotencyKey, preconditions = {} }: FakeRequest): object | null {
+function route(
+  store: Store,
+  feed: Feed,
+  { method, path: target, body: text, bearer, idempotencyKey }: FakeRequest,
+): object | null {
   const [path = "", query] = target.split("?");
   const body = JSON.parse(text ?? "{}") as object;
   const [, id = ""] = /^\/v1\/(?:sessions\/(?=ses_)|users\/)([^/]+)/.exec(path) ?? [];
@@ -39,6 +49,9 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
     }
     case "POST /v1/sessions/authenticate":
       return authenticate(store, feed, body);
+    case "POST /v1/sessions/data":
+      changeKeys(store, body);
+      return null;
     case "POST /v1/sessions/revoke":
       return revoke(store, body);
     case "POST /v1/sessions/explain": {
@@ -55,17 +68,21 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
     }
     case "GET /v1/sessions/{id}/data": {
       const { session, data } = requireFound(store.find({ session_id: id }));
-      if (session.status !== "active" || data === null) throw apiError(404, "data_not_found", "the session has no data");
+      if (session.status !== "active" || data === null)
+        throw apiError(404, "data_not_found", "the session has no data");
       return data.bytes;
     }
     case "PUT /v1/sessions/{id}/data":
-      store.putData(requireUpdatable(store, id), Buffer.from(text ?? ""), preconditions);
+      store.putData(requireUpdatable(store, id), Buffer.from(text ?? ""));
       return null;
     case "DELETE /v1/sessions/{id}":
       return revoke(store, { session_id: id });
     case "GET /v1/users/{id}/sessions": {
       const all = new URLSearchParams(query).get("status") === "all" ? store.all() : store.active();
-      return { sessions: all.map(({ session }) => session).filter(({ user_id }) => user_id === decodeURIComponent(id)), next_cursor: null };
+      return {
+        sessions: all.map(({ session }) => session).filter(({ user_id }) => user_id === decodeURIComponent(id)),
+        next_cursor: null,
+      };
     }
     case "GET /v1/devices": {
       const [current, all] = devicesOf(store, bearer);
@@ -73,7 +90,8 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
     }
     case "POST /v1/devices/end": {
       const [current, all] = devicesOf(store, bearer);
-      const isSelected = (record: SessionRecord): boolean => ("session_id" in body ? record.session.session_id === body.session_id : record !== current);
+      const isSelected = (record: SessionRecord): boolean =>
+        "session_id" in body ? record.session.session_id === body.session_id : record !== current;
       return revokeAll(store, all.filter(isSelected), "ended by the user");
     }
     default:
@@ -82,25 +100,46 @@ function route(store: Store, feed: Feed, { method, path: target, body: text, bea
 }
 
 function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): object {
-  checkFields(request, ["session_token", "session_jwt", "consistency", "required_acr", "max_factor_age_seconds", "extend_seconds", "touch", "with_data"]);
-  const record = store.require(request);
+  checkFields(request, [
+    "session_token",
+    "session_jwt",
+    "consistency",
+    "required_acr",
+    "max_factor_age_seconds",
+    "extend_seconds",
+    "touch",
+    "with_data",
+    "browser_id",
+  ]);
+  const isForBrowser = request.session_token == null && request.session_jwt == null && request.browser_id != null;
+  const record = store.require(
+    isForBrowser ? { session_token: store.browsers.anonymous(request.browser_id)?.token ?? "" } : request,
+  );
   const unchanged = record.rotation && echoJwt(record, request.session_jwt ?? "");
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };
   if (record.session.user_id !== null) checkStepUp(readJwt(feed.sign(record)).claims, stepUp, Date.now);
   if (request.extend_seconds != null) {
     const nowMs = Date.now();
     const expiresAtMs = Math.max(Date.parse(record.session.expires_at), nowMs + request.extend_seconds * 1000);
-    Object.assign(record.session, { last_seen_at: new Date(nowMs).toISOString(), expires_at: new Date(expiresAtMs).toISOString() });
+    Object.assign(record.session, {
+      last_seen_at: new Date(nowMs).toISOString(),
+      expires_at: new Date(expiresAtMs).toISOString(),
+    });
   }
   const data = request.with_data === true ? record.data : null;
-  return { ...(unchanged ?? withJwt(feed, record)), ...(data && { data: data.bytes.toString("base64"), data_version: data.version }) };
+  return {
+    ...(unchanged ?? withJwt(feed, record)),
+    ...(data && { data: data.bytes.toString("base64"), data_version: data.version }),
+  };
 }
 
 /** A rotating session's JWT is validated but never renewed. */
 function echoJwt({ session, changeIndex }: SessionRecord, jwt: string): object {
   const { claims, expiresAt } = readJwt(jwt);
-  if (expiresAt.getTime() <= Date.now()) throw apiError(401, "jwt_too_old_to_refresh", "the JWT has expired; use the refresh token");
-  if ((claims.curfew_change ?? 0) < changeIndex) throw apiError(401, "session_changed", "the session has changed; use the refresh token");
+  if (expiresAt.getTime() <= Date.now())
+    throw apiError(401, "jwt_too_old_to_refresh", "the JWT has expired; use the refresh token");
+  if ((claims.curfew_change ?? 0) < changeIndex)
+    throw apiError(401, "session_changed", "the session has changed; use the refresh token");
   return { session, session_jwt: jwt, jwt_expires_at: expiresAt.toISOString() };
 }
 
@@ -109,11 +148,24 @@ function tokenOf({ token, rotation }: SessionRecord): object {
 }
 
 function revoke(store: Store, request: RevokeRequest): object {
-  checkFields(request, ["session_id", "session_token", "session_jwt", "user_id", "except_session_id", "reason", "confirm", ...(request.session_token == null ? [] : ["dry_run"])]);
+  checkFields(request, [
+    "session_id",
+    "session_token",
+    "session_jwt",
+    "user_id",
+    "except_session_id",
+    "reason",
+    "confirm",
+    "browser_id",
+    ...(request.session_token == null ? [] : ["dry_run"]),
+  ]);
   const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
   const isSelected = (record: SessionRecord): boolean =>
-    request.user_id == null ? record === target : record.session.user_id === request.user_id && record.session.session_id !== request.except_session_id;
-  const selected = store.active().filter(isSelected);
+    request.user_id == null
+      ? record === target
+      : record.session.user_id === request.user_id && record.session.session_id !== request.except_session_id;
+  const presented = store.active().filter(isSelected);
+  const selected = request.browser_id == null ? presented : store.browsers.logOut(request.browser_id, presented[0]);
   if (request.dry_run === true) return { ...revokeAll(store, [], null), revoked: selected.length, dry_run: true };
   return revokeAll(store, selected, request.reason ?? null);
 }
@@ -135,8 +187,20 @@ function devicesOf(store: Store, token = ""): [own: SessionRecord, all: SessionR
   return [current, store.active().filter(({ session }) => session.user_id === current.session.user_id)];
 }
 
-function toDevice({ session: { session_id, started_at, last_seen_at, attributes, actor } }: SessionRecord, current: boolean): object {
-  return { session_id, current, device: null, place: attributes.place ?? null, ip_address: attributes.ip_address ?? null, started_at, last_seen_at, actor };
+function toDevice(
+  { session: { session_id, started_at, last_seen_at, attributes, actor } }: SessionRecord,
+  current: boolean,
+): object {
+  return {
+    session_id,
+    current,
+    device: null,
+    place: attributes.place ?? null,
+    ip_address: attributes.ip_address ?? null,
+    started_at,
+    last_seen_at,
+    actor,
+  };
 }
 
 function requireUpdatable(store: Store, session_id: string): SessionRecord {

@@ -1,10 +1,18 @@
 /** The fake cluster's sessions. */
 import { randomBytes } from "node:crypto";
-import type { ActorRequest, ChangeRequest, FactorRequest, FactorShape, SessionShape, StartRequest } from "../client/api.js";
+import type {
+  ActorRequest,
+  ChangeRequest,
+  FactorRequest,
+  FactorShape,
+  SessionShape,
+  StartRequest,
+} from "../client/api.js";
 import { RequestRefused } from "../errors.js";
 import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
+import { Browsers } from "./browsers.js";
 import type { Feed } from "./feed.js";
 import { Rotation } from "./rotation.js";
 
@@ -14,8 +22,29 @@ const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
 const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
-const RESERVED_CLAIMS = "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(" ");
-const START_FIELDS = ["user_id", "claims", "attributes", "factors", "audience", "ttl_seconds", "idle_timeout_seconds", "actor", "replaces_token", "inherit_data", "id_token", "rotation", "data", "visitor_token", "session_token", "sessions_per_user_max"];
+const RESERVED_CLAIMS =
+  "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(
+    " ",
+  );
+const START_FIELDS = [
+  "user_id",
+  "claims",
+  "attributes",
+  "factors",
+  "audience",
+  "ttl_seconds",
+  "idle_timeout_seconds",
+  "actor",
+  "replaces_token",
+  "inherit_data",
+  "id_token",
+  "rotation",
+  "data",
+  "visitor_token",
+  "session_token",
+  "sessions_per_user_max",
+  "browser_id",
+];
 
 type JsonObject = Record<string, unknown>;
 
@@ -26,6 +55,7 @@ export interface SessionRecord {
   rotation: Rotation | null;
   /** Credentials that a step-up has replaced. They can only revoke the session. */
   readonly replaced: Pick<SessionRecord, "token" | "rotation">[];
+  readonly browserId: string | undefined;
   /** The log index at which the session started. */
   readonly rev: number;
   /** The log index of the last change that was applied immediately. */
@@ -36,6 +66,7 @@ export interface SessionRecord {
 export class Store {
   readonly #feed: Feed;
   readonly #sessions = new Map<string, SessionRecord>();
+  readonly browsers = new Browsers(() => this.active());
   /** The bodies of successful logins, by idempotency key. */
   readonly loginBodies = new Map<string, string | undefined>();
   /** The simulated log index. */
@@ -49,7 +80,8 @@ export class Store {
   all(): SessionRecord[] {
     const all = [...this.#sessions.values()];
     for (const { session } of all) {
-      if (session.status === "active" && Date.parse(session.expires_at) <= Date.now()) Object.assign(session, { status: "expired", ended_at: session.expires_at });
+      if (session.status === "active" && Date.parse(session.expires_at) <= Date.now())
+        Object.assign(session, { status: "expired", ended_at: session.expires_at });
     }
     return all;
   }
@@ -59,17 +91,24 @@ export class Store {
   }
 
   find({ session_id, session_token, session_jwt }: Omit<ActorRequest, "reason">): SessionRecord | undefined {
-    const id = session_id ?? (session_jwt != null && this.#feed.hasSigned(session_jwt) ? peekClaims(session_jwt)?.sid : null);
-    return this.all().find(({ session, token, rotation }) => session.session_id === id || token === session_token || rotation?.owns(session_token));
+    const id =
+      session_id ?? (session_jwt != null && this.#feed.hasSigned(session_jwt) ? peekClaims(session_jwt)?.sid : null);
+    return this.all().find(
+      ({ session, token, rotation }) =>
+        session.session_id === id || token === session_token || rotation?.owns(session_token),
+    );
   }
 
   findByReplacedToken(presented: unknown): SessionRecord | undefined {
-    return this.all().find(({ replaced }) => replaced.some(({ token, rotation }) => token === presented || rotation?.owns(presented)));
+    return this.all().find(({ replaced }) =>
+      replaced.some(({ token, rotation }) => token === presented || rotation?.owns(presented)),
+    );
   }
 
   /** Returns the credential's active session, or throws the error that a node would return. */
   require(credential: Omit<ActorRequest, "reason">): SessionRecord {
-    if (isRefreshToken(credential.session_token)) throw apiError(401, "token_invalid", "a refresh token is not a session token");
+    if (isRefreshToken(credential.session_token))
+      throw apiError(401, "token_invalid", "a refresh token is not a session token");
     return this.#requireActive(credential);
   }
 
@@ -85,28 +124,53 @@ export class Store {
 
   #requireActive(credential: Omit<ActorRequest, "reason">): SessionRecord {
     const record = this.find(credential);
-    if (record === undefined) throw apiError(401, credential.session_jwt == null ? "session_not_found" : "token_invalid", "no session has this credential");
-    if (record.session.status !== "active") throw apiError(401, `session_${record.session.status}`, `the session is ${record.session.status}`);
+    if (record === undefined && credential.session_jwt != null)
+      throw apiError(401, "token_invalid", "no session has this credential");
+    if (record === undefined)
+      throw apiError(
+        401,
+        "session_not_found",
+        "no session has this credential",
+        this.findByReplacedToken(credential.session_token)?.session.status === "active",
+      );
+    const { status, revoked } = record.session;
+    if (status !== "active")
+      throw apiError(
+        401,
+        `session_${status}`,
+        `the session is ${status}`,
+        revoked && revoked.reason === NEW_LOGIN_REASON,
+      );
     return record;
   }
 
   start(request: StartRequest & { replaces_token?: string | null }): SessionRecord {
     checkFields(request, START_FIELDS);
-    if (request.id_token != null && request.user_id == null) throw apiError(400, "invalid_field", "id_token is for a login; send it with user_id");
-    if (request.rotation && (request.user_id == null || request.actor)) throw apiError(400, "invalid_field", "rotation requires user_id and excludes actor");
-    if (this.#sessions.size >= SESSIONS_MAX) throw unsupportedError(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
+    if (request.id_token != null && request.user_id == null)
+      throw apiError(400, "invalid_field", "id_token is for a login; send it with user_id");
+    if (request.rotation && (request.user_id == null || request.actor))
+      throw apiError(400, "invalid_field", "rotation requires user_id and excludes actor");
+    if (this.#sessions.size >= SESSIONS_MAX)
+      throw unsupportedError(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
     const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
-    if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS) throw apiError(400, "invalid_field", "ttl_seconds is out of range");
-    if (request.visitor_token != null && (request.user_id == null || (request.replaces_token != null && !request.inherit_data))) {
+    if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS)
+      throw apiError(400, "invalid_field", "ttl_seconds is out of range");
+    if (
+      request.visitor_token != null &&
+      (request.user_id == null ||
+        (request.replaces_token != null && !request.inherit_data && request.browser_id == null))
+    ) {
       throw apiError(400, "invalid_field", "visitor_token requires user_id, and inherit_data with replaces_token");
     }
-    if (request.inherit_data && request.replaces_token == null) throw apiError(400, "invalid_field", "inherit_data requires replaces_token");
+    if (request.inherit_data && request.replaces_token == null)
+      throw apiError(400, "invalid_field", "inherit_data requires replaces_token");
     const limit = request.sessions_per_user_max;
     if (limit != null && (!Number.isInteger(limit) || limit < 1 || request.user_id == null || request.actor)) {
       throw apiError(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor");
     }
     const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
-    if (bytes !== null && bytes.length > DATA_MAX_BYTES) throw apiError(400, "invalid_field", "data exceeds session_data_max_bytes");
+    if (bytes !== null && bytes.length > DATA_MAX_BYTES)
+      throw apiError(400, "invalid_field", "data exceeds session_data_max_bytes");
     const lifetimeMs = (request.user_id == null ? Math.min(ttlSeconds, ANONYMOUS_TTL_SECONDS) : ttlSeconds) * 1000;
     const staff = request.actor ? this.require(request.actor).session : null;
     const now = new Date().toISOString();
@@ -114,33 +178,65 @@ export class Store {
       session_id: `ses_${randomBytes(16).toString("base64url")}`,
       user_id: request.user_id ?? null,
       status: "active",
-      ...{ started_at: now, last_seen_at: now, expires_at: new Date(Date.parse(now) + lifetimeMs).toISOString(), idle_expires_at: null },
+      ...{
+        started_at: now,
+        last_seen_at: now,
+        expires_at: new Date(Date.parse(now) + lifetimeMs).toISOString(),
+        idle_expires_at: null,
+      },
       attributes: mergePatch({}, request.attributes),
       claims: mergePatch({}, checkClaims(request.claims)),
       factors: (request.factors ?? []).map(toFactor),
       audience: request.audience ?? this.#feed.audience,
       version: 1,
       rotation: request.rotation === true,
-      ...(staff ? { actor: { user_id: staff.user_id ?? "", session_id: staff.session_id, reason: request.actor?.reason ?? "" } } : {}),
+      ...(staff
+        ? { actor: { user_id: staff.user_id ?? "", session_id: staff.session_id, reason: request.actor?.reason ?? "" } }
+        : {}),
     };
     if (request.session_token != null) {
       if (request.user_id != null) throw unsupportedError("custom session_token for a login");
       const holder = this.find({ session_token: request.session_token });
-      if (holder?.session.status === "active") throw apiError(409, "session_token_taken", "an active session has this token");
+      if (holder?.session.status === "active")
+        throw apiError(409, "session_token_taken", "an active session has this token");
       if (holder !== undefined) holder.token = newToken();
     }
     const replaced = request.replaces_token == null ? undefined : this.find({ session_token: request.replaces_token });
-    const mayInherit = replaced?.session.status === "active" && replaced.session.user_id === session.user_id && replaced.session.actor == null;
-    const previous = mayInherit ? { data: replaced.data } : undefined;
-    if (replaced !== undefined) this.revoke(replaced, NEW_LOGIN_REASON);
-    const anonymous = this.active().find((other) => other.token === request.visitor_token && other.session.user_id === null);
-    if (anonymous !== undefined) this.#sessions.delete(anonymous.session.session_id);
-    const supplied = bytes === null ? anonymous : { data: { bytes, version: 1 } };
-    const data = (request.inherit_data ? (anonymous ?? previous ?? supplied) : supplied)?.data ?? null;
-    const record = { session, data, token: request.session_token ?? newToken(), rotation: session.rotation ? new Rotation(now) : null, replaced: [], rev: ++this.index, changeIndex: 0 };
+    const presented = replaced?.session.status === "active" ? replaced : undefined;
+    const anonymous = this.active().find(
+      (other) => other.token === request.visitor_token && other.session.user_id === null,
+    );
+    const browser = this.browsers.enter(request.browser_id, session, presented !== undefined);
+    const inherited = (source: SessionRecord | undefined): SessionRecord | undefined =>
+      source?.session.actor == null && [null, session.user_id].includes(source?.session.user_id ?? null)
+        ? source
+        : undefined;
+    const supplied = bytes === null ? undefined : { data: { bytes, version: 1 } };
+    const withoutBrowser = request.inherit_data
+      ? (anonymous ?? inherited(presented) ?? supplied)
+      : (supplied ?? anonymous);
+    const data =
+      (request.browser_id == null ? withoutBrowser : (supplied ?? inherited(presented ?? anonymous ?? browser.source)))
+        ?.data ?? null;
+    for (const other of [replaced ?? [], anonymous ?? [], browser.replaced].flat()) {
+      if (other.session.user_id === null && other !== replaced) this.#sessions.delete(other.session.session_id);
+      else this.revoke(other, NEW_LOGIN_REASON);
+    }
+    const record = {
+      session,
+      data,
+      browserId: request.browser_id ?? undefined,
+      token: request.session_token ?? newToken(),
+      rotation: session.rotation ? new Rotation(now) : null,
+      replaced: [],
+      rev: ++this.index,
+      changeIndex: 0,
+    };
     this.#sessions.set(session.session_id, record);
     if (limit != null) {
-      const logins = this.active().filter((other) => other.session.user_id === session.user_id && other.session.actor == null);
+      const logins = this.active().filter(
+        (other) => other.session.user_id === session.user_id && other.session.actor == null,
+      );
       for (const oldest of logins.slice(0, -limit)) this.revoke(oldest, "session limit");
     }
     return record;
@@ -160,34 +256,42 @@ export class Store {
     }
     if (request.apply !== "now") return;
     record.changeIndex = ++this.index;
-    this.#feed.publish({ scope: "change", sessionId: session.session_id, index: record.changeIndex, retentionMs: REVOCATION_RETENTION_MS });
+    this.#feed.publish({
+      scope: "change",
+      sessionId: session.session_id,
+      index: record.changeIndex,
+      retentionMs: REVOCATION_RETENTION_MS,
+    });
   }
 
-  putData(record: SessionRecord, bytes: Buffer, preconditions: Readonly<Record<string, string>>): void {
+  putData(record: SessionRecord, bytes: Buffer): void {
     if (bytes.length > DATA_MAX_BYTES) throw apiError(413, "body_too_large", "the body exceeds session_data_max_bytes");
-    const version = record.data?.version ?? 0;
-    const expected = "if-none-match" in preconditions ? '"0"' : preconditions["if-match"];
-    if (expected !== undefined && expected !== `"${version}"`) throw apiError(412, "version_mismatch", "the data has changed");
-    record.data = { bytes, version: version + 1 };
+    record.data = { bytes, version: (record.data?.version ?? 0) + 1 };
   }
 
   revoke({ session }: SessionRecord, reason: string | null): void {
     if (session.status !== "active") return;
     const at = new Date().toISOString();
-    Object.assign(session, { status: "revoked", ended_at: at, revoked: { at, by: "stand-in", index: ++this.index, reason } });
+    Object.assign(session, {
+      status: "revoked",
+      ended_at: at,
+      revoked: { at, by: "stand-in", index: ++this.index, reason },
+    });
     this.#feed.publish({ scope: "session", sessionId: session.session_id, retentionMs: REVOCATION_RETENTION_MS });
-    for (const other of this.active()) if (other.session.actor?.session_id === session.session_id) this.revoke(other, reason);
+    for (const other of this.active())
+      if (other.session.actor?.session_id === session.session_id) this.revoke(other, reason);
   }
 
   clear(): void {
     this.#sessions.clear();
     this.loginBodies.clear();
+    this.browsers.clear();
     this.#feed.publish({ scope: "all", revBelow: ++this.index, retentionMs: REVOCATION_RETENTION_MS });
   }
 }
 
-export function apiError(status: number, code: string, detail: string): RequestRefused {
-  return new RequestRefused(detail, { code, status });
+export function apiError(status: number, code: string, detail: string, isReplaced?: boolean | null): RequestRefused {
+  return new RequestRefused(detail, { code, status, isReplaced });
 }
 
 export function unsupportedError(feature: string): RequestRefused {
@@ -197,18 +301,25 @@ export function unsupportedError(feature: string): RequestRefused {
 /** If the fake ignored a field, a test could pass here but fail against a real node. */
 export function checkFields(request: object, known: readonly string[]): void {
   const unknown = Object.entries(request).find(([name, value]) => value != null && !known.includes(name));
-  if (unknown !== undefined) throw unsupportedError(`field ${unknown[0]} in this request; it supports ${known.join(", ")}`);
+  if (unknown !== undefined)
+    throw unsupportedError(`field ${unknown[0]} in this request; it supports ${known.join(", ")}`);
 }
 
 function checkClaims(claims: JsonObject | null | undefined): JsonObject | null | undefined {
   const reserved = RESERVED_CLAIMS.find((name) => name in (claims ?? {}));
-  if (reserved !== undefined) throw apiError(400, "invalid_field", `claims: the name ${reserved} is reserved in JWTs; \`acr\` comes from the factors`);
+  if (reserved !== undefined)
+    throw apiError(
+      400,
+      "invalid_field",
+      `claims: the name ${reserved} is reserved in JWTs; \`acr\` comes from the factors`,
+    );
   return claims;
 }
 
 /** Applies a JSON Merge Patch (RFC 7396). */
 function mergePatch(target: JsonObject, patch: JsonObject | null | undefined): JsonObject {
-  const isObject = (value: unknown): value is JsonObject => typeof value === "object" && value !== null && !Array.isArray(value);
+  const isObject = (value: unknown): value is JsonObject =>
+    typeof value === "object" && value !== null && !Array.isArray(value);
   const merged = new Map(Object.entries(target));
   for (const [name, value] of Object.entries(patch ?? {})) {
     const previous = merged.get(name);

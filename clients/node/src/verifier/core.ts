@@ -82,7 +82,8 @@ export class Core {
   /** Returns the session of a JWT, or throws {@link Refused}. */
   verify(jwt: string): VerifiedSession {
     const now = this.clock.read();
-    if (!isLeaseValid(this.#lease, now) && !this.#acceptsWhileStale(now)) throw this.#staleError("the verifier may have missed revocations", now);
+    if (!isLeaseValid(this.#lease, now) && !this.#acceptsWhileStale(now))
+      throw this.#staleError("the verifier may have missed revocations", now);
     if (this.#issuers.length === 0) throw this.#staleError("no node has reported the issuer yet", now);
     try {
       const cached = this.#cache.get(jwt);
@@ -106,7 +107,10 @@ export class Core {
       if (this.revocations.isWithdrawn(parsed.kid)) throw new InvalidJwt("its key was withdrawn");
       const key = this.#keys.get(parsed.kid);
       if (key !== undefined) checkSignature(parsed, key);
-      const issuers = this.#issuers.length > 0 ? this.#issuers : [String(parseStrictObject(parsed.payload, CLAIMS_DEPTH_MAX)?.fields.iss)];
+      const issuers =
+        this.#issuers.length > 0
+          ? this.#issuers
+          : [String(parseStrictObject(parsed.payload, CLAIMS_DEPTH_MAX)?.fields.iss)];
       const claims = readClaims(parsed.payload, issuers, this.#options.audience);
       // Skip the `iat` check: cluster time may be unknown, and a slow wall clock would make a new JWT appear future-dated.
       if (this.hasExpired({ claims })) throw new Refused("token_expired", "the JWT has expired");
@@ -128,14 +132,19 @@ export class Core {
     const { acceptSeconds = 0 } = this.#options;
     if (this.#lease === null || acceptSeconds === 0) return false;
     const { bootUs, wallMs } = this.#leaseAcquiredAt;
-    const staleUs = this.#lease.jumps === now.jumps ? now.bootUs - this.#lease.untilUs : Math.max(now.bootUs - bootUs, (now.wallMs - wallMs) * 1000);
+    const staleUs =
+      this.#lease.jumps === now.jumps
+        ? now.bootUs - this.#lease.untilUs
+        : Math.max(now.bootUs - bootUs, (now.wallMs - wallMs) * 1000);
     return staleUs < acceptSeconds * 1_000_000;
   }
 
   /** Whether the cached JWT's signing key and issuer are still trusted. */
   #isCurrent(cached: CachedJwt): boolean {
     const isWithdrawn = cached.checkedVersion !== this.revocations.version && this.revocations.isWithdrawn(cached.kid);
-    return !isWithdrawn && this.#keys.get(cached.kid) === cached.key && this.#issuers.includes(cached.session.claims.iss);
+    return (
+      !isWithdrawn && this.#keys.get(cached.kid) === cached.key && this.#issuers.includes(cached.session.claims.iss)
+    );
   }
 
   #verifyUncached(jwt: string, now: ClockReading): CachedJwt {
@@ -143,7 +152,8 @@ export class Core {
     if (this.revocations.isWithdrawn(parsed.kid)) throw new InvalidJwt("its key was withdrawn");
     const key = this.#keys.get(parsed.kid);
     if (key === undefined) {
-      if (this.keyFetch.onUnknownKey(now.bootUs)) throw this.#staleError("the verifier is fetching the cluster's keys", now);
+      if (this.keyFetch.onUnknownKey(now.bootUs))
+        throw this.#staleError("the verifier is fetching the cluster's keys", now);
       throw new InvalidJwt("no node knows its key");
     }
     checkSignature(parsed, key);

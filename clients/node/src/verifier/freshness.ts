@@ -80,12 +80,19 @@ export class Anchors {
     const nodeAsOfMs = heartbeat.t_ms - heartbeat.staleness_ms;
     if (!heartbeat.fresh || nodeAsOfMs < 0) return null;
     // Ignore anchors newer than the heartbeat, because the node's machine may have been paused in between.
-    const usable = this.#anchors.filter((anchor) => anchor.boot === heartbeat.boot && anchor.t_ms <= heartbeat.t_ms && isAnchorValid(anchor, now));
+    const usable = this.#anchors.filter(
+      (anchor) => anchor.boot === heartbeat.boot && anchor.t_ms <= heartbeat.t_ms && isAnchorValid(anchor, now),
+    );
     const best = Math.max(...usable.map((anchor) => toLocalTimeUs(anchor, nodeAsOfMs)));
     if (best < 0) return null;
     const startUs = Math.min(now.bootUs, best);
     const durationUs = heartbeat.max_staleness_ms * 1000;
-    return { asOfUs: startUs, untilUs: startUs + durationUs - maxDrift(durationUs), jumps: now.jumps, maxStalenessMs: heartbeat.max_staleness_ms };
+    return {
+      asOfUs: startUs,
+      untilUs: startUs + durationUs - maxDrift(durationUs),
+      jumps: now.jumps,
+      maxStalenessMs: heartbeat.max_staleness_ms,
+    };
   }
 }
 

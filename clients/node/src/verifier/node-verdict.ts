@@ -3,7 +3,10 @@ import { Refused } from "../errors.js";
 import { type Claims, parseJwt } from "./tokens/jwt.js";
 
 /** Throws unless a node's response confirms the JWT with these claims. Nodes also exchange outdated JWTs, so those are rejected here. */
-export function checkNodeVerdict({ sid, sub, curfew_change = 0 }: Claims, { session, session_jwt }: AuthenticatedSession): void {
+export function checkNodeVerdict(
+  { sid, sub, curfew_change = 0 }: Claims,
+  { session, session_jwt }: AuthenticatedSession,
+): void {
   if (session.status !== "active" || session.session_id !== sid || session.user_id !== sub) {
     throw new Refused("token_invalid", "the node returned a different session for the JWT");
   }

@@ -60,7 +60,14 @@ export class RevocationStore {
 
   /** The number of entries. Revocations for the same session, user, application, or key share one entry. */
   get size(): number {
-    return this.#sessions.size + this.#changes.size + this.#users.size + this.#applications.size + this.#all.size + this.#kids.size;
+    return (
+      this.#sessions.size +
+      this.#changes.size +
+      this.#users.size +
+      this.#applications.size +
+      this.#all.size +
+      this.#kids.size
+    );
   }
 
   /** Returns `false` if the store is full. */
@@ -77,14 +84,20 @@ export class RevocationStore {
       }
       case "user": {
         const { revBelow, except } = revocation;
-        return this.#put(this.#users, revocation.userId, { untilUs, ...mergeCutoffs(this.#users.get(revocation.userId), revBelow, except) });
+        return this.#put(this.#users, revocation.userId, {
+          untilUs,
+          ...mergeCutoffs(this.#users.get(revocation.userId), revBelow, except),
+        });
       }
       case "application": {
         const below = Math.max(revocation.revBelow, this.#applications.get(revocation.application)?.below ?? 0);
         return this.#put(this.#applications, revocation.application, { untilUs, below });
       }
       case "all":
-        return this.#put(this.#all, "all", { untilUs, below: Math.max(revocation.revBelow, this.#all.get("all")?.below ?? 0) });
+        return this.#put(this.#all, "all", {
+          untilUs,
+          below: Math.max(revocation.revBelow, this.#all.get("all")?.below ?? 0),
+        });
       case "key":
         return this.#put(this.#kids, revocation.kid, { untilUs });
     }
@@ -107,7 +120,12 @@ export class RevocationStore {
     if (this.#sessions.has(claims.sid) || claims.rev < (this.#all.get("all")?.below ?? 0)) return "session_revoked";
     if (claims.rev < (this.#applications.get(claims.client_id)?.below ?? 0)) return "session_revoked";
     const cutoff = this.#users.get(claims.sub);
-    if (cutoff !== undefined && claims.rev < cutoff.revBelow && (claims.sid !== cutoff.except || claims.rev < cutoff.floor)) return "session_revoked";
+    if (
+      cutoff !== undefined &&
+      claims.rev < cutoff.revBelow &&
+      (claims.sid !== cutoff.except || claims.rev < cutoff.floor)
+    )
+      return "session_revoked";
     const change = this.#changes.get(claims.sid);
     return change !== undefined && (claims.curfew_change ?? 0) < change.below ? "session_changed" : null;
   }
@@ -138,7 +156,8 @@ export class RevocationStore {
   }
 
   clear(): void {
-    for (const entries of [this.#sessions, this.#changes, this.#users, this.#applications, this.#all, this.#kids]) entries.clear();
+    for (const entries of [this.#sessions, this.#changes, this.#users, this.#applications, this.#all, this.#kids])
+      entries.clear();
     this.version++;
   }
 }
@@ -149,6 +168,15 @@ export class RevocationStore {
  */
 function mergeCutoffs(existing: Cutoff | undefined, revBelow: number, except: string | null): Omit<Cutoff, "untilUs"> {
   if (existing === undefined) return { revBelow, except, floor: 0 };
-  if (revBelow > existing.revBelow) return { revBelow, except, floor: except !== null && except === existing.except ? existing.floor : existing.revBelow };
-  return { revBelow: existing.revBelow, except: existing.except, floor: except !== null && except === existing.except ? existing.floor : Math.max(existing.floor, revBelow) };
+  if (revBelow > existing.revBelow)
+    return {
+      revBelow,
+      except,
+      floor: except !== null && except === existing.except ? existing.floor : existing.revBelow,
+    };
+  return {
+    revBelow: existing.revBelow,
+    except: existing.except,
+    floor: except !== null && except === existing.except ? existing.floor : Math.max(existing.floor, revBelow),
+  };
 }

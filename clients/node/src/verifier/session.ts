@@ -16,7 +16,12 @@ const KID = Symbol("kid");
 
 export function verifiedSession(claims: Claims, kid: string): VerifiedSession {
   Object.defineProperty(claims, KID, { value: kid });
-  return Object.freeze({ userId: claims.sub, sessionId: claims.sid, claims: deepFreeze(claims), expiresAt: new Date(claims.exp * 1000) });
+  return Object.freeze({
+    userId: claims.sub,
+    sessionId: claims.sid,
+    claims: deepFreeze(claims),
+    expiresAt: new Date(claims.exp * 1000),
+  });
 }
 
 /** Returns the signing key's ID, or `undefined` if the claims didn't come from a verifier. */

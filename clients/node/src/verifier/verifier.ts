@@ -66,7 +66,10 @@ export class Verifier {
     this.hasFeed = feed === true || (feed === "deferred" && fakeCluster !== null);
     this.mayAcceptWhileStale = acceptSeconds > 0 || feed === "deferred";
     this.#timeoutMs = timeoutMs;
-    this.#core = new Core({ issuers, audience, leewayMs: leewaySeconds * 1000, acceptSeconds }, fakeCluster?.clock ?? new SystemClock());
+    this.#core = new Core(
+      { issuers, audience, leewayMs: leewaySeconds * 1000, acceptSeconds },
+      fakeCluster?.clock ?? new SystemClock(),
+    );
     this.#watches = new Watches(this.#core);
     this.#client = new FeedClient(resolved, signal);
     const tracker = new Tracker(this.#core, this.#watches);
@@ -84,8 +87,19 @@ export class Verifier {
         onChange();
       },
     };
-    this.#follower = new Follower({ core: this.#core, tracker, client: this.#client, onRead: onChange }, nodes, events, signal);
-    this.#keyRefresher = new KeyRefresher(this.#core, this.#client, () => this.#follower.nodes.all, issuers.length === 0, onChange);
+    this.#follower = new Follower(
+      { core: this.#core, tracker, client: this.#client, onRead: onChange },
+      nodes,
+      events,
+      signal,
+    );
+    this.#keyRefresher = new KeyRefresher(
+      this.#core,
+      this.#client,
+      () => this.#follower.nodes.all,
+      issuers.length === 0,
+      onChange,
+    );
     if (fakeCluster !== null) {
       fakeCluster.addVerifier({ core: this.#core, watches: this.#watches, issuers, audience, onChange }, signal);
       return;
@@ -115,7 +129,11 @@ export class Verifier {
   }
 
   get status(): VerifierStatus {
-    return { fresh: this.#core.isReady, node: this.#follower.currentNode?.origin ?? null, problem: this.#lastError?.message ?? null };
+    return {
+      fresh: this.#core.isReady,
+      node: this.#follower.currentNode?.origin ?? null,
+      problem: this.#lastError?.message ?? null,
+    };
   }
 
   /**
@@ -145,7 +163,12 @@ export class Verifier {
 
   /** Returns the JWT's session, or throws `Refused`. It never waits, except while the middleware's feed starts on AWS Lambda. */
   verify(jwt: string): VerifiedSession {
-    if (!this.hasFeed) throw new Refused("verifier_stale", "verifying a JWT in memory requires the revocation feed; set `feed: true`", 1);
+    if (!this.hasFeed)
+      throw new Refused(
+        "verifier_stale",
+        "verifying a JWT in memory requires the revocation feed; set `feed: true`",
+        1,
+      );
     try {
       const checked = this.#checkDuringStartup?.(jwt);
       // If no node could decide, don't block again, because that would also keep the feed from starting.
@@ -180,14 +203,16 @@ export class Verifier {
   }
 
   #onChange(): void {
-    if (this.#checkDuringStartup !== null && (this.#core.isReady || this.#closing.signal.aborted)) this.#checkDuringStartup = null;
+    if (this.#checkDuringStartup !== null && (this.#core.isReady || this.#closing.signal.aborted))
+      this.#checkDuringStartup = null;
     this.#keyRefresher.wake();
     for (const checkReady of this.#readyWaiters) checkReady();
   }
 
   /** Without this warning, an application that never calls `ready` wouldn't see the error. */
   #warnIfApiKeyRejected(): void {
-    if (this.#hasWarned || !(this.#lastError instanceof ApiKeyRejected) || !this.#follower.nodes.isApiKeyRejected) return;
+    if (this.#hasWarned || !(this.#lastError instanceof ApiKeyRejected) || !this.#follower.nodes.isApiKeyRejected)
+      return;
     this.#hasWarned = true;
     process.emitWarning(this.#notReadyError(0));
   }
@@ -198,8 +223,15 @@ export class Verifier {
       const [code, status] = problem.status === 403 ? ["insufficient_scope", 403] : ["api_key_invalid", 401];
       return new ApiKeyRefused(`the nodes rejected the API key: ${problem.message}`, { code, status, cause: problem });
     }
-    const reason = this.#closing.signal.aborted ? "the verifier is closed" : `the verifier is not fresh after ${afterMs} ms`;
+    const reason = this.#closing.signal.aborted
+      ? "the verifier is closed"
+      : `the verifier is not fresh after ${afterMs} ms`;
     const detail = problem === null ? "" : `; the last node failed because ${problem.message}`;
-    return new Unavailable(reason + detail, { code: "verifier_stale", status: 503, retryAfter: 1, cause: problem ?? undefined });
+    return new Unavailable(reason + detail, {
+      code: "verifier_stale",
+      status: 503,
+      retryAfter: 1,
+      cause: problem ?? undefined,
+    });
   }
 }

@@ -55,7 +55,8 @@ export class Watches implements FeedListener {
   onRevocations(revocations: readonly Revocation[]): void {
     for (const revocation of revocations) {
       const code = revocation.scope === "key" ? "token_invalid" : "session_revoked";
-      for (const watch of this.#candidates(revocation)) if (appliesTo(revocation, watch.session)) this.#end(watch, code);
+      for (const watch of this.#candidates(revocation))
+        if (appliesTo(revocation, watch.session)) this.#end(watch, code);
     }
   }
 

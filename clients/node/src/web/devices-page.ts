@@ -17,9 +17,14 @@ export interface DevicesOptions {
  * Serves the page where users list and log out their devices, as HTML or, if `Accept` requests it, as JSON. A `POST`
  * with `?end=<session id>` logs out one device, and `?end=others` logs out all except the current one.
  */
-export async function devicesPage(session: RequestSession, request: IncomingMessage | Request, options: DevicesOptions = {}): Promise<Answer> {
+export async function devicesPage(
+  session: RequestSession,
+  request: IncomingMessage | Request,
+  options: DevicesOptions = {},
+): Promise<Answer> {
   const wantsJson = !/text\/html|^\*|^$/.test(headerOf(request, "accept"));
-  if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson) return redirectToLogin(session, options.loginPage);
+  if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson)
+    return redirectToLogin(session, options.loginPage);
   session.require();
   if (request.method === "POST") {
     const target = new URL(request.url ?? "", "http://localhost").searchParams.get("end") ?? "";
@@ -28,7 +33,9 @@ export async function devicesPage(session: RequestSession, request: IncomingMess
     if (!wantsJson) return redirect(session.userId === null ? (options.loginPage ?? "/") : "?");
   }
   const devices = session.userId === null ? [] : await session.devices();
-  return wantsJson ? okResponse("application/json", JSON.stringify({ devices })) : okResponse("text/html; charset=utf-8", renderPage(devices));
+  return wantsJson
+    ? okResponse("application/json", JSON.stringify({ devices }))
+    : okResponse("text/html; charset=utf-8", renderPage(devices));
 }
 
 function badRequest(): CurfewError {
@@ -42,7 +49,11 @@ function headerOf(request: IncomingMessage | Request, name: string): string {
 }
 
 function okResponse(type: string, body: string): Answer {
-  return { status: 200, headers: { "content-type": type, "cache-control": "no-store", "content-security-policy": CONTENT_SECURITY_POLICY }, body };
+  return {
+    status: 200,
+    headers: { "content-type": type, "cache-control": "no-store", "content-security-policy": CONTENT_SECURITY_POLICY },
+    body,
+  };
 }
 
 const STYLE = `
@@ -95,7 +106,9 @@ function renderForm(target: string, text: string, attributes = ""): string {
 
 /** Uses UTC, because the browser's time zone is unavailable without JavaScript. */
 function renderTime(timestamp: string): string {
-  const text = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short", timeZone: "UTC" }).format(new Date(timestamp));
+  const text = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short", timeZone: "UTC" }).format(
+    new Date(timestamp),
+  );
   return `<time datetime="${escapeHtml(timestamp)}">${text} UTC</time>`;
 }
 

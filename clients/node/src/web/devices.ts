@@ -29,12 +29,25 @@ export function deviceAttributes(request: WebRequest): Record<string, string> {
 
 /** Lists the devices of the user who has this session token, starting with the current device. */
 export async function listDevices(client: Client, token: string): Promise<Device[]> {
-  const { devices } = await client.request<{ devices: Device[] }>({ method: "GET", path: "/v1/devices", bearer: token });
+  const { devices } = await client.request<{ devices: Device[] }>({
+    method: "GET",
+    path: "/v1/devices",
+    bearer: token,
+  });
   return devices.sort((a, b) => Number(b.current) - Number(a.current));
 }
 
 /** Returns the number of revoked sessions. */
-export async function revokeDevices(client: Client, token: string, selector: { session_id: string } | { others: true }): Promise<number> {
-  const response = await client.request<{ revoked: number }>({ method: "POST", path: "/v1/devices/end", bearer: token, body: selector });
+export async function revokeDevices(
+  client: Client,
+  token: string,
+  selector: { session_id: string } | { others: true },
+): Promise<number> {
+  const response = await client.request<{ revoked: number }>({
+    method: "POST",
+    path: "/v1/devices/end",
+    bearer: token,
+    body: selector,
+  });
   return response.revoked;
 }

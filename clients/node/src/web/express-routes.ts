@@ -40,7 +40,9 @@ export function assertGuardsReachable(app: ExpressApp): void {
 }
 
 function checkRouter(layers: readonly Layer[]): void {
-  const globalLayers = layers.filter(({ handle, slash, regexp }) => guards.has(handle) || (slash ?? regexp?.fast_slash));
+  const globalLayers = layers.filter(
+    ({ handle, slash, regexp }) => guards.has(handle) || (slash ?? regexp?.fast_slash),
+  );
   checkOrder(globalLayers, "the handler of `use`");
   for (const { handle, route } of layers) {
     if (route === undefined) checkRouter(handle.stack ?? []);
@@ -49,11 +51,14 @@ function checkRouter(layers: readonly Layer[]): void {
 }
 
 function checkOrder(layers: readonly Layer[], location: string): void {
-  if (layers.some(isUnreachableGuard)) throw new SettingsError(`requireLogin does not guard ${location}; put it before the handler`);
+  if (layers.some(isUnreachableGuard))
+    throw new SettingsError(`requireLogin does not guard ${location}; put it before the handler`);
 }
 
 function isUnreachableGuard(layer: Layer, index: number, layers: readonly Layer[]): boolean {
   const endsRequest = ({ method, handle }: Layer): boolean =>
-    (method === undefined || method === layer.method) && [1, 2].includes(handle.length) && !MAY_CALL_NEXT.test(handle.toString());
+    (method === undefined || method === layer.method) &&
+    [1, 2].includes(handle.length) &&
+    !MAY_CALL_NEXT.test(handle.toString());
   return guards.has(layer.handle) && layers.slice(0, index).some(endsRequest);
 }

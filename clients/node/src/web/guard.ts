@@ -4,7 +4,6 @@ import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
 
 const LOGIN_PAGE_DELAY_SECONDS = 10;
-const ACTIVE_SESSION_MESSAGE = "This request failed, and you are not logged out. Your session is active, but its cookie was replaced. Try again, or log in again to end that session.";
 
 /** Guard options shared by all frameworks. */
 export interface GuardOptions extends StepUp {
@@ -13,7 +12,7 @@ export interface GuardOptions extends StepUp {
 }
 
 /** Returns a rejection response, or `null` if the request is allowed. */
-export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | Promise<Answer> | null;
+export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | null;
 
 /** Throws `SettingsError` if an option is unknown or invalid. */
 export function makeGuard(options: GuardOptions): Guard {
@@ -23,8 +22,15 @@ export function makeGuard(options: GuardOptions): Guard {
     throw new SettingsError("loginPage must be a path, such as /login");
   }
   return (session, accept) => {
-    if (session == null) throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
-    if (session.userId === null && !session.isUnavailable && loginPage !== undefined && accept?.includes("text/html") === true) return redirectToLogin(session, loginPage);
+    if (session == null)
+      throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
+    if (
+      session.userId === null &&
+      !session.isUnavailable &&
+      loginPage !== undefined &&
+      accept?.includes("text/html") === true
+    )
+      return redirectToLogin(session, loginPage);
     try {
       session.require(stepUp);
       return null;
@@ -39,7 +45,9 @@ export function makeGuard(options: GuardOptions): Guard {
 export function preventUseAsNestGuard(guard: object): void {
   Object.assign(guard, {
     canActivate: (): never => {
-      throw new SettingsError("this function is not a Nest guard; pass `requireLogin()` from curfew/nest, with its parentheses");
+      throw new SettingsError(
+        "this function is not a Nest guard; pass `requireLogin()` from curfew/nest, with its parentheses",
+      );
     },
   });
 }
@@ -49,28 +57,17 @@ export function preventUseAsNestGuard(guard: object): void {
  * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up
  * or a new login.
  */
-export function redirectToLogin(session: RequestSession, loginPage: string): Answer | Promise<Answer> {
-  if (session.newerLoginWarning !== undefined) return activeSessionWarning(loginPage, session.newerLoginWarning);
-  if (!session.hasUnknownToken) return redirect(loginPage);
-  return session.hasReplacedCookie().then(
-    (isReplaced) => (isReplaced ? activeSessionWarning(loginPage) : redirect(loginPage)),
-    (error: unknown) => {
-      if (error instanceof CurfewError) return reportProblem(error);
-      throw error;
-    },
-  );
-}
-
-/** Shows a 401 error before the browser goes to the login page. */
-export function delayedRedirect(loginPage: string, message: string): Answer {
-  const response = reportProblem(new LoginRequired(message, { code: "session_not_found", status: 401 }));
-  return { ...response, headers: { ...response.headers, refresh: `${LOGIN_PAGE_DELAY_SECONDS}; url=${loginPage}` } };
+export function redirectToLogin(session: RequestSession, loginPage: string): Answer {
+  if (session.activeLoginWarning !== undefined) return warnBeforeRedirect(loginPage, session.activeLoginWarning);
+  session.ensureBrowserId();
+  return redirect(loginPage);
 }
 
 /** The Next.js router passes the message to an action's caller only with this exact content type. */
-export function activeSessionWarning(loginPage: string, message = ACTIVE_SESSION_MESSAGE): Answer {
-  const { status, headers } = delayedRedirect(loginPage, message);
-  return { status, headers: { ...headers, "content-type": "text/plain" }, body: message };
+export function warnBeforeRedirect(loginPage: string, message: string): Answer {
+  const { status, headers } = reportProblem(new LoginRequired(message, { code: "session_not_found", status: 401 }));
+  const refresh = `${LOGIN_PAGE_DELAY_SECONDS}; url=${loginPage}`;
+  return { status, headers: { ...headers, refresh, "content-type": "text/plain" }, body: message };
 }
 
 export function redirect(location: string): Answer {

@@ -71,6 +71,10 @@ export function isHandshake({ header }: WebRequest): boolean {
   return header("upgrade")?.toLowerCase() === "websocket";
 }
 
+export function isThirdPartyScript({ header }: WebRequest): boolean {
+  return header("sec-fetch-site") === "cross-site" && header("sec-fetch-mode") === "cors";
+}
+
 /** Returns an empty string if the URL is invalid. */
 export function hostnameOf(url: string): string {
   return URL.canParse(url) ? new URL(url).hostname : "";

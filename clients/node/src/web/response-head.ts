@@ -7,9 +7,22 @@ import { type Cookie, serializeCookie } from "./cookies/cookies.js";
 export const GRACE_PERIOD_MS = 1000;
 
 /** These override `Cache-Control` in CDNs and nginx. */
-const CDN_CACHE_HEADERS = ["cdn-cache-control", "cloudflare-cdn-cache-control", "vercel-cdn-cache-control", "surrogate-control", "x-accel-expires"];
+const CDN_CACHE_HEADERS = [
+  "cdn-cache-control",
+  "cloudflare-cdn-cache-control",
+  "vercel-cdn-cache-control",
+  "surrogate-control",
+  "x-accel-expires",
+];
 /** Headers to remove when a problem document replaces the body. */
-export const BODY_HEADERS = ["content-length", "content-encoding", "content-disposition", "content-range", "etag", "last-modified"];
+export const BODY_HEADERS = [
+  "content-length",
+  "content-encoding",
+  "content-disposition",
+  "content-range",
+  "etag",
+  "last-modified",
+];
 
 /** The status and headers that the application set. */
 export interface Head {
@@ -36,19 +49,28 @@ interface SessionUsage {
   readonly error: CurfewError | null;
 }
 
-export function headChanges({ status, header }: Head, { cookies, hasCredential, wasRead, hadUser, error }: SessionUsage): HeadChanges {
+export function headChanges(
+  { status, header }: Head,
+  { cookies, hasCredential, wasRead, hadUser, error }: SessionUsage,
+): HeadChanges {
   const headers: Record<string, string | null> = {};
   const cacheControl = header("cache-control");
   if (wasRead) headers.vary = varyOnCredentials(header("vary"));
-  if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? "")) headers["cache-control"] = asPrivate(cacheControl);
+  if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
+    headers["cache-control"] = asPrivate(cacheControl);
   if (error !== null && (status === 500 || status === error.status)) {
-    for (const [name, value] of Object.entries(errorHeaders(error))) if (name === "cache-control" || header(name) === null) headers[name] = value;
+    for (const [name, value] of Object.entries(errorHeaders(error)))
+      if (name === "cache-control" || header(name) === null) headers[name] = value;
   }
   if (hasCredential) {
     headers["cache-control"] = "no-store";
     for (const name of CDN_CACHE_HEADERS) headers[name] = null;
   }
-  return { error: status === 500 && error?.status !== 500 ? error : null, headers, cookies: cookies.map(serializeCookie) };
+  return {
+    error: status === 500 && error?.status !== 500 ? error : null,
+    headers,
+    cookies: cookies.map(serializeCookie),
+  };
 }
 
 /** Whether a response is meant for shared caches. If the handler read the session, this requires `public` or `s-maxage`. */
@@ -63,16 +85,23 @@ export function isEventStream(contentType: string | null): boolean {
 
 /** Overrides `public`, because Express and Fastify set it on every static file by default. */
 function asPrivate(cacheControl: string | null): string {
-  return ["private", ...splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive))].join(", ");
+  return ["private", ...splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive))].join(
+    ", ",
+  );
 }
 
 function splitList(header: string | null): string[] {
-  return (header ?? "").split(",").map((item) => item.trim()).filter(Boolean);
+  return (header ?? "")
+    .split(",")
+    .map((item) => item.trim())
+    .filter(Boolean);
 }
 
 function varyOnCredentials(vary: string | null): string {
   const names = splitList(vary);
   if (names.includes("*")) return "*";
-  const missing = ["Cookie", "Authorization"].filter((required) => !names.some((name) => name.toLowerCase() === required.toLowerCase()));
+  const missing = ["Cookie", "Authorization"].filter(
+    (required) => !names.some((name) => name.toLowerCase() === required.toLowerCase()),
+  );
   return [...names, ...missing].join(", ");
 }

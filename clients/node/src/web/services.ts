@@ -2,7 +2,6 @@ import type { Client } from "../client/client.js";
 import type { Verifier } from "../verifier/verifier.js";
 import type { SessionChecker } from "./identity/checker.js";
 import type { CrossSitePolicy } from "./cookies/cross-site.js";
-import type { DataCookie } from "./cookies/data-cookie.js";
 import type { SessionCookie } from "./cookies/session-cookie.js";
 
 /** Dependencies shared by all requests. */
@@ -12,11 +11,10 @@ export interface Services {
   readonly checker: SessionChecker;
   readonly cookie: SessionCookie;
   readonly refreshCookie: SessionCookie;
-  readonly anonymousCookie: SessionCookie;
-  readonly logoutCookie: SessionCookie;
-  readonly loginTimeCookie: SessionCookie;
-  readonly dataCookie: DataCookie;
+  readonly browserCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
+  /** Whether requests to this path don't count as activity. */
+  readonly isPassive: (path: string | undefined) => boolean;
   /** Sets the audience of new sessions if the application uses a custom one. */
   readonly loginDefaults: { readonly audience?: string[] };
 }

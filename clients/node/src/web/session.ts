@@ -1,6 +1,7 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
+import type { StartedSession } from "../client/client.js";
 import { idTokenField } from "../client/id-token.js";
-import { CurfewError, LoginRequired, Refused, Unavailable } from "../errors.js";
+import { CurfewError, hasCode, LoginRequired, Refused, Unavailable } from "../errors.js";
 import type { Claims } from "../index.js";
 import { CrossSiteRequest, toUserError, fromRefused } from "../problem.js";
 import { checkOptions } from "./arguments.js";
@@ -9,26 +10,36 @@ import { lifetimeAttributes } from "./cookies/cookie-expiry.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
-import { markOf, startWithData } from "./data/repeated-login.js";
-import { USER_CHANGE_ATTRIBUTE } from "./data/merge.js";
+import { newBrowserId } from "./cookies/browser-cookie.js";
+import { encodeEntries } from "./data/entries.js";
 import { SessionData } from "./data/session-data.js";
 import { DataStore } from "./data/store.js";
 import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
-import { fromRefreshToken, ignoreMissingScope, includesReplacedCookie, possiblyMarked, revokeDuplicates, revokeRefreshCookies, revokeRejected, revokeRetired, revokePresented, replaceSession } from "./revocation.js";
+import {
+  fromToken,
+  ignoreMissingScope,
+  refreshTokensOfOthers,
+  revokeRejected,
+  revokePresented,
+  replaceSession,
+} from "./revocation.js";
 import type { Identity, PresentedCredential } from "./identity/identify.js";
 import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
-import { isNewerLoginWarning } from "./identity/newer-login.js";
+import { activeLoginWarning, isUnknownToken } from "./identity/replaced-cookie.js";
 import { NEW_LOGIN_REASON, STEP_UP_MESSAGE } from "./identity/rejection-cache.js";
-import type { WebRequest } from "./request.js";
+import { isThirdPartyScript, type WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
 import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
 import { SessionWatch } from "./identity/watch.js";
 
 /** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
-export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "factors" | "replaces_token" | "inherit_data" | "id_token" | "rotation"> {
+export interface LoginOptions extends Omit<
+  StartRequest,
+  "user_id" | "actor" | "factors" | "replaces_token" | "browser_id" | "inherit_data" | "id_token" | "rotation"
+> {
   /**
    * Enables refresh token rotation. Return `jwt` to the client. With `cookie`, the refresh token is stored in an
    * `HttpOnly` cookie. With `body`, you must also return `refreshToken`.
@@ -54,7 +65,9 @@ export interface LoginOptions extends Omit<StartRequest, "user_id" | "actor" | "
 interface LoginArgument<Rotation> extends Omit<LoginOptions, "rotation"> {
   /** See {@link LoginOptions.rotation}. */
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Only `any` keeps this type assignable to `LoginOptions`.
-  rotation?: LoginOptions["rotation"] | (Rotation & ([Rotation, null] extends [StartRequest["rotation"], Rotation] ? any : never));
+  rotation?:
+    | LoginOptions["rotation"]
+    | (Rotation & ([Rotation, null] extends [StartRequest["rotation"], Rotation] ? any : never));
 }
 
 /** Changes to a session, as merge patches (RFC 7396): nested objects are merged, and only `null` removes a field. */
@@ -93,7 +106,12 @@ export class RequestSession {
   #adaptError: ((error: CurfewError) => CurfewError) | null = null;
 
   /** Obtain instances from `Sessions` instead of calling this constructor. */
-  constructor(services: Services, request: WebRequest, cookies: CookieState, { login, rejection, presented }: Identity) {
+  constructor(
+    services: Services,
+    request: WebRequest,
+    cookies: CookieState,
+    { login, rejection, presented }: Identity,
+  ) {
     this.#services = services;
     this.#request = request;
     this.#cookies = cookies;
@@ -158,18 +176,23 @@ export class RequestSession {
 
   /** The values stored with the session, such as a cart. They carry over at login and are deleted at logout. */
   get data(): SessionData {
-    return new SessionData((action) =>
-      this.#withErrorHandling(() => {
-        if (this.#readLogin() === null) {
-          this.#requireCheckedCredentials();
-          // A client with an outdated JWT must refresh it instead of writing to an anonymous session.
-          if (this.#rejection !== null && this.#presented.some(({ isCookie }) => !isCookie)) throw this.#rejection;
-          this.#hadUser ||= this.hasAnonymousCookie;
-        }
-        if (this.#isLongLived) this.#dataStore.clearCache();
-        return action(this.#dataStore);
-      }),
-    );
+    return new SessionData((action) => this.withStore(action));
+  }
+
+  /** @internal Unlike the default, `isQuiet` doesn't mark the response as session-dependent. */
+  withStore<Result>(action: (store: DataStore) => Promise<Result>, isQuiet = false): Promise<Result> {
+    return this.#withErrorHandling(() => {
+      if (!isQuiet) this.markAsRead();
+      if (this.#login === null) {
+        this.#requireCheckedCredentials();
+        // A client with an outdated JWT must refresh it instead of writing to an anonymous session.
+        if (this.#rejection !== null && this.#presented.some(({ isCookie }) => !isCookie)) throw this.#rejection;
+      }
+      const isPassive = this.#services.isPassive(this.#request.path);
+      this.#store ??= new DataStore(this.#services, this.#cookies, isPassive, () => this.#login?.credential ?? null);
+      if (this.#isLongLived) this.#store.clearCache();
+      return action(this.#store);
+    });
   }
 
   /** Throws unless a user is logged in and the login is as strong and as recent as `stepUp` requires. */
@@ -192,36 +215,58 @@ export class RequestSession {
   login<Rotation>(userId: string, options?: LoginArgument<Rotation>): Promise<void>;
   login(userId: string, options: LoginOptions = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
-      const { checker, client, crossSite, loginDefaults } = this.#services;
-      if (typeof userId !== "string" || userId === "") throw new TypeError("login: the user ID must be a non-empty string");
+      const { checker, crossSite, loginDefaults } = this.#services;
+      if (typeof userId !== "string" || userId === "")
+        throw new TypeError("login: the user ID must be a non-empty string");
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.assertWritable();
       this.#requireCheckedCredentials();
       const { actor, factors = [], idToken, remember, rotation, ...fields } = options;
-      if (![undefined, "cookie", "body"].includes(rotation)) throw new TypeError('login: rotation must be "cookie" or "body"');
-      const { refresh } = this.#cookies;
-      const userChange = this.#isOtherUser(userId) && this.#cookies.logout.isTracked && { [USER_CHANGE_ATTRIBUTE]: true };
-      const attributes = { ...deviceAttributes(this.#request), ...fields.attributes, ...userChange, ...lifetimeAttributes(remember), ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }) };
-      const previous = [...this.#presented, ...refresh.revocable.map(fromRefreshToken)];
-      const marked = actor === undefined ? possiblyMarked(this.#services, previous).filter(({ state }) => state !== "rejected") : [];
-      const keepsData = actor === undefined && fields.data == null && fields.visitor_token == null && !this.#isOtherUser(userId);
-      await this.#dataStore.announceLogin();
-      const replaced = previous.filter(({ state }) => state !== "rejected");
-      const hasOnlyJwt = this.#login !== null && replaced.every(({ credential }) => credential.kind === "jwt");
-      const carried = keepsData ? await (hasOnlyJwt ? this.#dataStore.sealAndCarryOver() : this.#dataStore.carryOver(replaced.length > 0)) : null;
-      const request = { ...loginDefaults, ...fields, ...carried?.fields, ...idTokenField(idToken), ...(rotation && { rotation: true }), user_id: userId, attributes, factors: factors.map(toFactor) };
-      const { ageMs } = this.#cookies;
+      if (![undefined, "cookie", "body"].includes(rotation))
+        throw new TypeError('login: rotation must be "cookie" or "body"');
+      const { browser, legacy, refresh, retired } = this.#cookies;
+      const attributes = {
+        ...deviceAttributes(this.#request),
+        ...fields.attributes,
+        ...lifetimeAttributes(remember),
+        ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }),
+      };
+      const previous = [...this.#presented, ...refresh.revocable.map(fromToken)];
+      await this.#store?.settled;
+      const carried =
+        actor === undefined && fields.data == null && fields.visitor_token == null
+          ? await this.#dataToCarry(userId, previous)
+          : {};
+      const request = {
+        ...loginDefaults,
+        ...fields,
+        ...carried,
+        ...idTokenField(idToken),
+        ...(rotation && { rotation: true }),
+        user_id: userId,
+        attributes,
+        factors: factors.map(toFactor),
+      };
+      // A partitioned refresh cookie applies to one site, but the browser ID applies to all of them.
+      const hasBrowser = rotation === undefined || (rotation === "cookie" && !isThirdPartyScript(this.#request));
+      const browserId = hasBrowser && browser.isExpected ? browser.ensure() : undefined;
       const started = await this.#withoutWatch(() =>
         actor === undefined
-          ? startWithData(client, request, carried?.source, (body, key) => replaceSession(this.#services, previous, body, key))
-          : client.start({ ...request, actor: { session_token: this.#requireToken(), reason: actor.reason } }),
+          ? replaceSession(this.#services, previous, request, browserId)
+          : this.#impersonate(request, actor.reason, browserId),
       );
       if (fields.audience == null) checker.checkAudience(started.session.audience);
-      if (this.hasUnknownToken) await revokeRejected(this.#services, previous.filter(({ isCookie }) => isCookie), NEW_LOGIN_REASON).catch(ignoreMissingScope);
-      await revokeRetired(this.#services, this.#cookies.retired, NEW_LOGIN_REASON);
-      if (actor === undefined && this.#isOtherUser(userId)) await this.#dataStore.displaced.revoke(this.#login, NEW_LOGIN_REASON);
-      await this.#dataStore.endAnonymousSession(NEW_LOGIN_REASON, request.inherit_data ? null : request.visitor_token);
+      if (this.#rejection !== null && isUnknownToken(this.#rejection) && !this.hasUser) {
+        await revokeRejected(
+          this.#services,
+          previous.filter(({ isCookie }) => isCookie),
+          NEW_LOGIN_REASON,
+        ).catch(ignoreMissingScope);
+      }
+      await revokePresented(this.#services, retired.map(fromToken), NEW_LOGIN_REASON);
+      if (hasBrowser) legacy.clear();
+      if (hasBrowser && remember === false) browser.endWithBrowser();
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
         this.#cookies.remove();
@@ -230,12 +275,16 @@ export class RequestSession {
         this.#setRotatingLogin(readJwt(started.session_jwt));
       } else {
         this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started));
-        this.#presented = [{ credential: { kind: "token", value: started.session_token }, isCookie: true, state: "active", sessionId: this.sessionId }];
+        this.#presented = [
+          {
+            credential: { kind: "token", value: started.session_token },
+            isCookie: true,
+            state: "active",
+            sessionId: this.sessionId,
+          },
+        ];
         this.#setCookie(started.session_token, started.session);
       }
-      if (rotation !== "body") this.#cookies.logout.recordLogin(started.session, ageMs);
-      if (started.refresh_token == null) this.#dataStore.displaced.recordNewToken(started.session_token, started.session, (request.data ?? request.visitor_token) != null);
-      await revokeDuplicates(this.#services, marked, NEW_LOGIN_REASON, markOf(started.session));
     });
   }
 
@@ -263,7 +312,8 @@ export class RequestSession {
   logout(options: { refreshToken?: string | null | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(() => {
       checkOptions("logout", options, ["refreshToken"]);
-      if (options.refreshToken != null) this.#presented = [...this.#presented, fromRefreshToken(readRefreshToken(options.refreshToken))];
+      if (options.refreshToken != null)
+        this.#presented = [...this.#presented, fromToken(readRefreshToken(options.refreshToken))];
       return this.#logOut(null);
     });
   }
@@ -272,12 +322,14 @@ export class RequestSession {
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
       checkOptions("logoutEverywhere", options, ["keepThis"]);
-      const { credential, session: { userId: user_id, sessionId } } = this.#requireLogin();
+      const {
+        credential,
+        session: { userId: user_id, sessionId },
+      } = this.#requireLogin();
       this.#rejectImpersonation();
       await this.#services.checker.confirm(credential);
       const reason = "logout everywhere";
       if (!options.keepThis) return this.#logOut({ user_id, reason });
-      await this.#dataStore.recoverDisplaced(user_id);
       await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
     });
   }
@@ -290,7 +342,7 @@ export class RequestSession {
       const token = this.#requireToken();
       this.#cookies.assertWritable();
       const extended = await client.authenticate({ session_token: token, extend_seconds: seconds });
-      if (this.#isInCookie(extended.session.session_id)) this.#resendCookie(token, extended.session);
+      if (this.#isInCookie(extended.session.session_id)) this.#setCookie(token, extended.session);
       this.#setLogin(token, checker.cacheJwt(token, extended));
     });
   }
@@ -319,9 +371,7 @@ export class RequestSession {
     return this.#withErrorHandling(async () => {
       checkOptions("endDevice", which, ["session_id", "others"]);
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
-      const token = this.#requireUserToken();
-      await this.#dataStore.recoverDisplaced(this.#requireLogin().session.userId);
-      await revokeDevices(this.#services.client, token, which);
+      await revokeDevices(this.#services.client, this.#requireUserToken(), which);
     });
   }
 
@@ -330,14 +380,14 @@ export class RequestSession {
     const isShared = isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead);
     if (this.#wasRead && !isShared && this.#login !== null) {
       const token = this.#login.credential.value;
-      this.#cookies.extend(token, this.#login.session.sessionId, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
+      this.#cookies.extend(token, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
     }
     return this.#cookies.finalize(isShared);
   }
 
-  /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. */
+  /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. Some gateways keep only the last one. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [this.cookieAtBegin(cacheControl), ...this.#cookies.dataChanges, ...this.#cookies.refresh.changes.values(), ...this.#cookies.logout.changes].filter((cookie) => cookie !== null);
+    return [...this.#cookies.otherChanges, this.cookieAtBegin(cacheControl)].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
@@ -345,20 +395,40 @@ export class RequestSession {
     const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
     // The framework may have copied a cookie from another response.
     const setCookie = head.header("set-cookie");
-    const isCopied = setCookie !== null && [this.#services.cookie, this.#services.refreshCookie, this.#services.anonymousCookie, this.#services.logoutCookie, this.#services.dataCookie].some((cookie) => cookie.isSetBy(setCookie));
+    const isCopied =
+      setCookie !== null &&
+      [this.#services.cookie, this.#services.refreshCookie, this.#services.browserCookie].some((cookie) =>
+        cookie.isSetBy(setCookie),
+      );
     const hasCredential = cookies.length > 0 || isCopied || this.#hasIssuedTokens;
-    return headChanges(head, { cookies, hasCredential, wasRead: this.#wasRead, hadUser: this.#hadUser, error: this.#error });
+    return headChanges(head, {
+      cookies,
+      hasCredential,
+      wasRead: this.#wasRead,
+      hadUser: this.#hadUser,
+      error: this.#error,
+    });
   }
 
-  /** @internal Marks the response as session-dependent after a nested request, such as SvelteKit's `event.fetch`. */
-  noteInnerSession(): void {
-    this.#wasRead = true;
-    this.#hadUser ||= this.hasAnonymousCookie;
+  /** @internal Marks the response as dependent on the session and its data. */
+  markAsRead(): void {
+    this.#readLogin();
+    this.#hadUser ||= this.hasBrowserId;
   }
 
   /** @internal Whether the request may have session data even without a user. */
-  get hasAnonymousCookie(): boolean {
-    return this.#cookies.anonymous.token !== undefined;
+  get hasBrowserId(): boolean {
+    return this.#cookies.browser.id !== undefined;
+  }
+
+  /** @internal Gives the browser an ID if it has none and the response can still set cookies. */
+  ensureBrowserId(): string | undefined {
+    return this.#cookies.isWritable ? this.#cookies.browser.ensure() : this.#cookies.browser.id;
+  }
+
+  /** @internal Unlike `userId`, this doesn't mark the response as session-dependent. */
+  get currentLogin(): ActiveSession | null {
+    return this.#login?.session ?? null;
   }
 
   /** @internal Unlike `userId`, this doesn't mark the response as session-dependent. */
@@ -368,24 +438,18 @@ export class RequestSession {
 
   /** @internal Whether this state-changing request has no user, but has a rejected cookie. Forged requests don't count. */
   get mayBeRejectedLogout(): boolean {
-    if (this.hasUser || ["GET", "HEAD", "OPTIONS"].includes(this.#request.method) || this.#services.crossSite.isForged(this.#request)) return false;
+    if (
+      this.hasUser ||
+      ["GET", "HEAD", "OPTIONS"].includes(this.#request.method) ||
+      this.#services.crossSite.isForged(this.#request)
+    )
+      return false;
     return this.#presented.some(({ isCookie, state }) => isCookie && state === "rejected");
   }
 
-  /** @internal Nodes report a token that a step-up has replaced as unknown, like that of a deleted session. */
-  get hasUnknownToken(): boolean {
-    return !this.hasUser && (this.#rejection?.code === "session_not_found" || this.#rejection?.message === STEP_UP_MESSAGE);
-  }
-
-  /** @internal Whether the cookie was rejected although the browser may still be logged in. */
-  async hasReplacedCookie(): Promise<boolean> {
-    if (this.newerLoginWarning !== undefined) return true;
-    return this.hasUnknownToken && includesReplacedCookie(this.#services, this.#presented);
-  }
-
-  /** @internal The message for a state-changing request that may have overlapped a new login. */
-  get newerLoginWarning(): string | undefined {
-    return !this.hasUser && this.#rejection !== null && isNewerLoginWarning(this.#rejection) ? this.#rejection.message : undefined;
+  /** @internal The message for a rejected cookie whose browser is still logged in. */
+  get activeLoginWarning(): string | undefined {
+    return this.hasUser || this.#rejection === null ? undefined : activeLoginWarning(this.#rejection);
   }
 
   /** @internal Unlike `logout`, this changes no cookie, because the browser may have logged in again. */
@@ -401,7 +465,14 @@ export class RequestSession {
     this.#isLongLived = true;
     const { ended } = this;
     if (ended.aborted) onEnd(ended.reason);
-    else ended.addEventListener("abort", () => { onEnd(ended.reason); }, { once: true });
+    else
+      ended.addEventListener(
+        "abort",
+        () => {
+          onEnd(ended.reason);
+        },
+        { once: true },
+      );
   }
 
   /**
@@ -451,12 +522,10 @@ export class RequestSession {
       if (token !== previousToken) {
         if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced", STEP_UP_MESSAGE);
         // The old token is now invalid, so set the cookie before the reload, which can fail.
-        if (this.#isInCookie(session.sessionId)) {
-          this.#resendCookie(token, changed.session);
-          const { displaced } = this.#dataStore;
-          displaced.recordNewToken(token, changed.session, previousToken !== null && displaced.hasCookie(session.userId, previousToken));
-        }
-        this.#presented = this.#presented.map((entry) => (entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry));
+        if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
+        this.#presented = this.#presented.map((entry) =>
+          entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry,
+        );
         // With only a JWT, it wasn't known until now that the session has a token to replace.
         if (previousToken === null) await this.#services.client.change(session.sessionId, { apply: "now" });
       }
@@ -466,15 +535,15 @@ export class RequestSession {
 
   /** Never deletes a rejected cookie, because the browser may have received a newer one in the meantime. */
   async #refreshFromCookie(): Promise<void> {
-    let rejection = new LoginRequired("the request has no refresh token; log in first", { code: "token_missing", status: 401 });
+    let rejection = new LoginRequired("the request has no refresh token; log in first", {
+      code: "token_missing",
+      status: 401,
+    });
     for (const { name, token } of this.#cookies.refresh.found) {
       try {
         const { active, session, successor } = await this.#services.checker.refresh(token);
-        await this.#cookies.logout.rejectLateLogin(token, active.sessionId);
-        if (successor !== null) {
-          this.#cookies.refresh.replace(name, successor, session);
-          this.#cookies.logout.recordResend(session.session_id, session);
-        }
+        await this.#cookies.legacy.rejectLateLogin(token, active.sessionId);
+        if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
         this.#setRotatingLogin(active);
         return;
       } catch (error) {
@@ -489,7 +558,6 @@ export class RequestSession {
   async #finishStepUp(token: string, session: SessionShape): Promise<void> {
     this.#hasIssuedTokens = true;
     this.#cookies.refresh.deliver(token, session);
-    if (this.refreshToken === null) this.#cookies.logout.recordResend(session.session_id, session);
     try {
       const { active, successor } = await this.#services.checker.refresh(token);
       if (successor !== null) this.#cookies.refresh.deliver(successor, session);
@@ -502,17 +570,47 @@ export class RequestSession {
   #setRotatingLogin(session: ActiveSession): void {
     this.#cookies.warnIfLate();
     this.#hasIssuedTokens = true;
-    this.#presented = [...this.#presented, { credential: { kind: "jwt", value: session.jwt }, isCookie: false, state: "active", sessionId: session.sessionId }];
+    this.#presented = [
+      ...this.#presented,
+      {
+        credential: { kind: "jwt", value: session.jwt },
+        isCookie: false,
+        state: "active",
+        sessionId: session.sessionId,
+      },
+    ];
     this.#setLogin(null, session);
   }
 
-  get #dataStore(): DataStore {
-    return (this.#store ??= new DataStore(this.#services, this.#request, this.#cookies, this.#rejection, () => this.#login?.credential ?? null));
+  /** Returns the login fields for data that a node can't find by a token or by the browser ID. */
+  async #dataToCarry(userId: string, previous: readonly PresentedCredential[]): Promise<StartRequest> {
+    const { browser, legacy } = this.#cookies;
+    if (this.#login === null)
+      return browser.isUsable && legacy.anonymousToken !== undefined ? { visitor_token: legacy.anonymousToken } : {};
+    const hasToken = previous.some(({ credential, state }) => credential.kind === "token" && state !== "rejected");
+    if (hasToken || this.#login.session.userId !== userId || this.actor !== null) return {};
+    const entries = await this.withStore((store) => store.read()).catch((error: unknown) => {
+      // A login requires neither a valid earlier session nor readable data.
+      if (error instanceof Unavailable) throw error;
+      return new Map<string, string>();
+    });
+    return entries.size === 0 ? {} : { data: encodeEntries(entries) };
   }
 
-  /** Whether someone else is logged in, including a staff member who is impersonating this user. */
-  #isOtherUser(userId: string): boolean {
-    return this.#login !== null && (this.#login.session.userId !== userId || this.#login.session.claims.act !== undefined);
+  async #impersonate(
+    fields: StartRequest & { user_id: string },
+    reason: string,
+    browserId: string | undefined,
+  ): Promise<StartedSession> {
+    const { client } = this.#services;
+    const request = { ...fields, actor: { session_token: this.#requireToken(), reason } };
+    return client
+      .start({ ...request, ...(browserId !== undefined && { browser_id: browserId }) })
+      .catch((error: unknown) => {
+        // Nodes before 0.6.0 don't know browser IDs.
+        if (hasCode(error, "unknown_field")) return client.start(request);
+        throw error;
+      });
   }
 
   #isInCookie(sessionId: string): boolean {
@@ -524,13 +622,11 @@ export class RequestSession {
     this.#cookies.set(token, session);
   }
 
-  #resendCookie(token: string, session: SessionShape): void {
-    this.#setCookie(token, session);
-    this.#cookies.logout.recordResend(session.session_id, session);
-  }
-
   #setLogin(token: string | null, session: ActiveSession): void {
-    this.#login = { credential: token === null ? { kind: "jwt", value: session.jwt } : { kind: "token", value: token }, session };
+    this.#login = {
+      credential: token === null ? { kind: "jwt", value: session.jwt } : { kind: "token", value: token },
+      session,
+    };
     if (this.#inFlight !== null) this.#inFlight.login = this.#login;
     this.#hadUser = true;
     if (this.#ended?.signal.aborted === true) this.#ended = null;
@@ -542,32 +638,41 @@ export class RequestSession {
     this.#cookies.assertWritable();
     this.#requireCheckedCredentials();
     const { crossSite } = this.#services;
-    const { found, retired, refresh } = this.#cookies;
-    const hasCookie = found.length + retired.length + refresh.revocable.length > 0 || this.hasAnonymousCookie;
-    if (hasCookie && (crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request))) throw new CrossSiteRequest();
-    const marked = revocation === null ? possiblyMarked(this.#services, [...this.#presented, ...refresh.revocable.map(fromRefreshToken)]) : [];
-    const kept = await this.#withoutWatch(async () => {
+    const { browser, found, legacy, retired, refresh } = this.#cookies;
+    const anonymous = legacy.anonymousToken === undefined ? [] : [legacy.anonymousToken];
+    const hasToken = found.length + retired.length + refresh.revocable.length + anonymous.length > 0;
+    const isCrossSite = crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request) || !browser.isUsable;
+    // Nothing but a bearer credential makes a request from another site legitimate.
+    if (isCrossSite && (hasToken || (browser.wasSent && this.#presented.length === 0))) throw new CrossSiteRequest();
+    const jwt = this.#presented.find(({ credential }) => credential.kind === "jwt");
+    const kept = await refreshTokensOfOthers(this.#services, jwt?.credential.value, refresh.revocable);
+    // A client that sends only a bearer credential orders its logins itself.
+    const isForBrowser = !isCrossSite && kept.length === 0 && (hasToken || this.#presented.length === 0);
+    // Even with an unused ID, a node finds the browser's other sessions through the presented one.
+    const browserId = isForBrowser ? (browser.id ?? (hasToken ? newBrowserId() : undefined)) : undefined;
+    await this.#store?.settled;
+    await this.#withoutWatch(async () => {
+      const tokens = [...refresh.revocable.filter((token) => !kept.includes(token)), ...retired, ...anonymous];
       if (revocation !== null) await this.#services.client.revoke(revocation);
-      await this.#dataStore.displaced.revoke(this.#login, "logout");
-      await revokePresented(this.#services, this.#presented, "logout");
-      await revokeRetired(this.#services, retired, "logout");
+      await revokePresented(this.#services, [...this.#presented, ...tokens.map(fromToken)], "logout", browserId);
       await revokeRejected(this.#services, this.#presented);
-      await this.#dataStore.endAnonymousSession("logout");
-      const tokens = await revokeRefreshCookies(this.#services, this.#presented, this.#rejection, refresh.revocable);
-      await revokeDuplicates(this.#services, marked, "logout");
-      return tokens;
+      // The logout now depends on the JWT alone, and an invalid one has revoked nothing.
+      const rejection = kept.length > 0 && jwt?.state === "rejected" ? this.#rejection : null;
+      if (rejection !== null && !hasCode(rejection, "session_revoked", "session_expired")) throw rejection;
     });
-    // A client that sends its own credential orders its logins itself, and may keep another user's refresh cookie.
-    const usesCookies = this.#presented.length === 0 || (found.length > 0 && kept.length === 0);
     this.#login = null;
     if (this.#inFlight !== null) this.#inFlight.login = null;
     this.#rejection = null;
     this.#presented = [];
     this.#wasRead = true;
-    this.#cookies.remove();
+    if (isForBrowser) {
+      legacy.clear();
+      browser.replace();
+    }
     refresh.clear(kept);
-    if (usesCookies) await this.#cookies.logout.record((found[0] ?? refresh.found[0])?.token);
-    if (this.#isLongLived) this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
+    this.#cookies.remove();
+    if (this.#isLongLived)
+      this.#ended?.abort(new LoginRequired("the user has logged out", { code: "session_revoked", status: 401 }));
   }
 
   /** Runs an action that revokes the current session without aborting the response to this request. */
@@ -596,16 +701,22 @@ export class RequestSession {
 
   #readLogin(): Login | null {
     this.#wasRead = true;
-    if (this.#isLongLived && this.#login !== null && this.#renewed?.credential === this.#login.credential) this.#login = this.#renewed;
+    if (this.#isLongLived && this.#login !== null && this.#renewed?.credential === this.#login.credential)
+      this.#login = this.#renewed;
     return this.#login;
   }
 
   #requireLogin(): Login {
     const login = this.#readLogin();
     if (this.#isLongLived) this.#ended?.signal.throwIfAborted();
-    if (login === null) throw this.#rejection ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
-    const code = this.#isLongLived && this.#watch === null ? this.#services.verifier.core.revocations.revocationReason(login.session.claims) : null;
-    if (code !== null) throw new LoginRequired("the session has ended or changed; connect again", { code, status: 401 });
+    if (login === null)
+      throw this.#rejection ?? new LoginRequired("log in first", { code: "token_missing", status: 401 });
+    const code =
+      this.#isLongLived && this.#watch === null
+        ? this.#services.verifier.core.revocations.revocationReason(login.session.claims)
+        : null;
+    if (code !== null)
+      throw new LoginRequired("the session has ended or changed; connect again", { code, status: 401 });
     return login;
   }
 
@@ -617,7 +728,10 @@ export class RequestSession {
   #requireToken(): string {
     this.#requireLogin();
     if (this.sessionToken !== null) return this.sessionToken;
-    throw new LoginRequired("this needs the session token; the request has only a JWT", { code: "token_missing", status: 401 });
+    throw new LoginRequired("this needs the session token; the request has only a JWT", {
+      code: "token_missing",
+      status: 401,
+    });
   }
 
   #requireUserToken(): string {
@@ -628,7 +742,10 @@ export class RequestSession {
   /** An impersonation must not affect the user's other sessions. */
   #rejectImpersonation(): void {
     if (this.actor === null) return;
-    throw new CurfewError("this is an impersonation session; only the user may list and log out devices", { code: "insufficient_scope", status: 403 });
+    throw new CurfewError("this is an impersonation session; only the user may list and log out devices", {
+      code: "insufficient_scope",
+      status: 403,
+    });
   }
 
   async #withErrorHandling<Result>(action: () => Promise<Result>): Promise<Result> {

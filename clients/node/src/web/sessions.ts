@@ -11,7 +11,7 @@ import { Verifier } from "../verifier/verifier.js";
 import { SessionChecker } from "./identity/checker.js";
 import { CookieState, type WebResponse } from "./cookies/cookie-state.js";
 import { CrossSitePolicy, type CrossSiteSettings } from "./cookies/cross-site.js";
-import { DataCookie } from "./cookies/data-cookie.js";
+import { matchPassivePaths } from "./passive-paths.js";
 import { warnAboutRuntime } from "./truncation-warning.js";
 import { handleFetch } from "./handlers/handle-fetch.js";
 import { handleNode } from "./handlers/handle-node.js";
@@ -37,6 +37,8 @@ export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings
    * only guards and session methods fail with 503. Default: `reject`, which returns 503 on every route.
    */
   onOutage?: "reject" | "continue" | undefined;
+  /** Paths whose requests don't reset the idle timeout, such as `/notifications`. A final `*` matches any suffix. */
+  passivePaths?: readonly string[] | undefined;
 }
 
 /**
@@ -54,21 +56,30 @@ export class Sessions {
     const { audience } = resolved;
     const { feed = !isServerless(), onOutage = "reject" } = settings;
     if (typeof feed !== "boolean") throw new SettingsError("feed must be true or false");
-    if (!feed && resolved.acceptSeconds > 0) throw new SettingsError('stale: "accept" requires the revocation feed, which is off; remove the setting');
+    if (!feed && resolved.acceptSeconds > 0)
+      throw new SettingsError('stale: "accept" requires the revocation feed, which is off; remove the setting');
     if (!["reject", "continue"].includes(onOutage)) throw new SettingsError('onOutage must be "reject" or "continue"');
     this.#continuesOnOutage = onOutage === "continue";
     const crossSite = new CrossSitePolicy(settings);
     const cookie = new SessionCookie(settings, crossSite);
     const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
-    const anonymousCookie = new SessionCookie(settings, crossSite, "anonymous");
-    const logoutCookie = new SessionCookie(settings, crossSite, "logout");
-    const loginTimeCookie = new SessionCookie(settings, crossSite, "loginTime");
-    const dataCookie = new DataCookie(new SessionCookie(settings, crossSite, "data"), resolved.apiKey.value);
+    const browserCookie = new SessionCookie(settings, crossSite, "browser");
+    const isPassive = matchPassivePaths(settings.passivePaths);
     const client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
     this.client = client;
-    this.#services = { client, verifier, checker, cookie, refreshCookie, anonymousCookie, logoutCookie, loginTimeCookie, dataCookie, crossSite, loginDefaults: audience === "curfew" ? {} : { audience: [audience] } };
+    this.#services = {
+      client,
+      verifier,
+      checker,
+      cookie,
+      refreshCookie,
+      browserCookie,
+      crossSite,
+      isPassive,
+      loginDefaults: audience === "curfew" ? {} : { audience: [audience] },
+    };
     activeFakeCluster()?.addCookieName(cookie.name);
     warnAboutRuntime();
   }
@@ -85,14 +96,19 @@ export class Sessions {
    *
    * @hidden Internal. Use `handle`, `fetch`, or `upgrade`.
    */
-  async open(request: IncomingMessage | Request, forwarded?: Forwarded, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
+  async open(
+    request: IncomingMessage | Request,
+    forwarded?: Forwarded,
+    response: WebResponse = UNSENT_RESPONSE,
+  ): Promise<RequestSession> {
     const webRequest = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
     return this.openFacts(webRequest, response);
   }
 
   /** @hidden Internal. Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
-    currentFetchSession.getStore()?.noteInnerSession();
+    // This may be a nested request, such as SvelteKit's `event.fetch`.
+    currentFetchSession.getStore()?.markAsRead();
     const cookies = new CookieState(this.#services, request, response);
     try {
       return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
@@ -119,7 +135,11 @@ export class Sessions {
   }
 
   /** Like `handle`, but for frameworks and functions that take a `Request` and return a `Response`. */
-  fetch(request: Request, handler: (session: RequestSession) => Response | Promise<Response>, forwarded?: Forwarded): Promise<Response> {
+  fetch(
+    request: Request,
+    handler: (session: RequestSession) => Response | Promise<Response>,
+    forwarded?: Forwarded,
+  ): Promise<Response> {
     return handleFetch(this, request, (session) => currentFetchSession.run(session, handler, session), forwarded);
   }
 

@@ -13,16 +13,26 @@ export interface StepUp {
 /** Rejects unknown options, because a typo would silently disable a requirement. */
 export function readStepUp(options: unknown, extraOptions: readonly string[] = []): StepUp {
   // Jest's sandbox has a different `Object.prototype`, so a direct comparison would fail.
-  const isPlain = typeof options === "object" && options !== null && Object.getPrototypeOf(Object.getPrototypeOf(options) ?? Object.prototype) === null;
-  if (!isPlain) throw new SettingsError('call a guard with no argument or with its options, as in `requireLogin({ acr: "aal2" })`');
+  const isPlain =
+    typeof options === "object" &&
+    options !== null &&
+    Object.getPrototypeOf(Object.getPrototypeOf(options) ?? Object.prototype) === null;
+  if (!isPlain)
+    throw new SettingsError('call a guard with no argument or with its options, as in `requireLogin({ acr: "aal2" })`');
   const names = ["acr", "maxAgeSeconds", ...extraOptions];
   const unknown = Object.keys(options).find((name) => !names.includes(name));
   if (unknown !== undefined) {
-    throw new SettingsError(`a guard has no option ${unknown}; it takes ${names.join(", ")}. For a role, compare the claims yourself`);
+    throw new SettingsError(
+      `a guard has no option ${unknown}; it takes ${names.join(", ")}. For a role, compare the claims yourself`,
+    );
   }
   const { acr, maxAgeSeconds } = options as Record<string, unknown>;
-  if (acr !== undefined && acr !== "aal1" && acr !== "aal2" && acr !== "aal3") throw new SettingsError('acr must be "aal1", "aal2" or "aal3"');
-  if (maxAgeSeconds !== undefined && !(typeof maxAgeSeconds === "number" && Number.isFinite(maxAgeSeconds) && maxAgeSeconds >= 0)) {
+  if (acr !== undefined && acr !== "aal1" && acr !== "aal2" && acr !== "aal3")
+    throw new SettingsError('acr must be "aal1", "aal2" or "aal3"');
+  if (
+    maxAgeSeconds !== undefined &&
+    !(typeof maxAgeSeconds === "number" && Number.isFinite(maxAgeSeconds) && maxAgeSeconds >= 0)
+  ) {
     throw new SettingsError("maxAgeSeconds must be a non-negative number");
   }
   return { acr, maxAgeSeconds };

@@ -1,4 +1,14 @@
-const SESSION_PROPERTIES = ["userId", "sessionId", "claims", "jwt", "sessionToken", "refreshToken", "actor", "ended", "data"];
+const SESSION_PROPERTIES = [
+  "userId",
+  "sessionId",
+  "claims",
+  "jwt",
+  "sessionToken",
+  "refreshToken",
+  "actor",
+  "ended",
+  "data",
+];
 
 /** Turns a missing `await` into an error. Otherwise `userId` would be `undefined`, which passes a `!== null` check. */
 export function mustBeAwaited<Result>(call: string, promise: Promise<Result>): Promise<Result> {

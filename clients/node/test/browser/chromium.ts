@@ -25,13 +25,18 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
   let site: TestServer;
 
   before(async () => {
-    const executablePath = process.env.PATH?.split(delimiter).map((folder) => join(folder, "chromium")).find(existsSync);
+    const executablePath = process.env.PATH?.split(delimiter)
+      .map((folder) => join(folder, "chromium"))
+      .find(existsSync);
     assert.ok(executablePath, "chromium is not on PATH; install it");
     cluster = await Cluster.start();
     cleanups.push(() => cluster.stop());
     example = await startExample("build/browser-example", cluster);
     cleanups.push(example.stop);
-    browser = await chromium.launch({ executablePath, args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"] });
+    browser = await chromium.launch({
+      executablePath,
+      args: ["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"],
+    });
     cleanups.push(() => browser.close());
   });
   after(async () => {
@@ -68,21 +73,27 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
 
   /** Simulates 10 minutes passing: the JWT needs a refresh, and that refresh rotates the token. */
   async function advanceTenMinutes(context = profile): Promise<void> {
-    await context.addCookies((await context.cookies()).map((cookie) => ({ ...cookie, value: backdated(cookie.value) })));
+    await context.addCookies(
+      (await context.cookies()).map((cookie) => ({ ...cookie, value: backdated(cookie.value) })),
+    );
     for (const tab of context.pages()) await tab.evaluate("skewMs += 600_000");
   }
 
-  const hello = (tab: Page): Promise<number> => tab.evaluate('session.fetch("/api/hello").then((response) => response.status)');
+  const hello = (tab: Page): Promise<number> =>
+    tab.evaluate('session.fetch("/api/hello").then((response) => response.status)');
   const logouts = (tab: Page): Promise<string> => tab.evaluate("logouts.join()");
-  const claims = async (tab: Page): Promise<Record<string, unknown>> => readJwt(await tab.evaluate("session.jwt()")).claims;
-  const lockWaiters = (tab: Page): Promise<number> => tab.evaluate("navigator.locks.query().then(({ pending }) => pending.length)");
+  const claims = async (tab: Page): Promise<Record<string, unknown>> =>
+    readJwt(await tab.evaluate("session.jwt()")).claims;
+  const lockWaiters = (tab: Page): Promise<number> =>
+    tab.evaluate("navigator.locks.query().then(({ pending }) => pending.length)");
   const token = async (): Promise<string | undefined> => (await profile.cookies())[0]?.value;
 
   test("the example works as the manual describes", async () => {
     profile.setDefaultTimeout(120_000);
     const first = await profile.newPage();
     const second = await profile.newPage();
-    const expectText = (text: string): Promise<unknown> => Promise.all([first, second].map((tab) => tab.getByText(text).waitFor()));
+    const expectText = (text: string): Promise<unknown> =>
+      Promise.all([first, second].map((tab) => tab.getByText(text).waitFor()));
     for (const tab of [first, second]) await tab.goto(site.url);
     await expectText("Not logged in");
     await first.click("#login");
@@ -150,7 +161,9 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     // Playwright keeps pages visible, and Chromium freezes only hidden ones. The debugger also stops all of a page's tasks.
     const devtools = await profile.newCDPSession(frozen);
     await devtools.send("Debugger.enable");
-    await new Promise((resolve) => void devtools.once("Debugger.paused", resolve).send("Runtime.evaluate", { expression: "debugger" }));
+    await new Promise(
+      (resolve) => void devtools.once("Debugger.paused", resolve).send("Runtime.evaluate", { expression: "debugger" }),
+    );
     release();
     assert.equal(await hello(other), 200);
     await other.evaluate('session.logout("/auth/logout")');
@@ -172,14 +185,22 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
 
   test("a cross-site session survives while third-party cookies are blocked", async () => {
     const sessions = new Sessions({ ...cluster.settings, secure: true, feed: false, trustedOrigins: [site.url] });
-    const backend = await listen((request, response) => void sessions.handle(request, response, async (session) => {
-      const route = request.method === "POST" ? request.url : null;
-      if (route === "/login") await session.login("ada", { rotation: "cookie" });
-      if (route === REFRESH) await session.refresh();
-      if (route === "/logout") await session.logout();
-      const headers = { "access-control-allow-headers": "authorization", "set-cookie": "control=1; Secure; SameSite=None" };
-      response.writeHead(200, { ...sessions.corsHeaders(site.url), ...headers }).end(JSON.stringify({ jwt: session.jwt }));
-    }));
+    const backend = await listen(
+      (request, response) =>
+        void sessions.handle(request, response, async (session) => {
+          const route = request.method === "POST" ? request.url : null;
+          if (route === "/login") await session.login("ada", { rotation: "cookie" });
+          if (route === REFRESH) await session.refresh();
+          if (route === "/logout") await session.logout();
+          const headers = {
+            "access-control-allow-headers": "authorization",
+            "set-cookie": "control=1; Secure; SameSite=None",
+          };
+          response
+            .writeHead(200, { ...sessions.corsHeaders(site.url), ...headers })
+            .end(JSON.stringify({ jwt: session.jwt }));
+        }),
+    );
     cleanups.push(backend.close);
     const api = backend.url.replace("127.0.0.1", "localhost");
     const tab = await openTab(profile, [], api + REFRESH);
@@ -188,7 +209,10 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     await devtools.send("Network.setCookieControls", { enableThirdPartyCookieRestriction: true });
     await tab.evaluate(`session.login("${api}/login")`);
     for (let round = 0; round < 3; round++) {
-      assert.deepEqual((await profile.cookies()).map(({ name }) => name), ["__Host-session-partitioned-refresh"]);
+      assert.deepEqual(
+        (await profile.cookies()).map(({ name }) => name),
+        ["__Host-session-partitioned-refresh"],
+      );
       await advanceTenMinutes();
       assert.equal((await claims(tab)).sub, "ada");
     }
@@ -208,7 +232,8 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     }
     await advanceTenMinutes();
     assert.equal(await hello(owner), 401);
-    for (const tab of [owner, idle]) await waitUntil("the tab reports the reuse", async () => (await logouts(tab)) === "refresh_token_reused");
+    for (const tab of [owner, idle])
+      await waitUntil("the tab reports the reuse", async () => (await logouts(tab)) === "refresh_token_reused");
     await waitUntil("the thief's JWT is rejected", async () => (await hello(attacker)) === 401);
     assert.equal(await logouts(attacker), "session_revoked");
   });
@@ -229,7 +254,11 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
       assert.equal(await tab.evaluate(ORDER), 401);
       assert.deepEqual(network.bodies("/order"), Array<string>(total).fill("one book"));
     }
-    await cluster.client.change(String((await claims(tab)).sid), { claims: { role: "admin" }, apply: "now", confirm: "everywhere" });
+    await cluster.client.change(String((await claims(tab)).sid), {
+      claims: { role: "admin" },
+      apply: "now",
+      confirm: "everywhere",
+    });
     assert.deepEqual([await hello(tab), (await claims(tab)).role, await logouts(tab)], [200, "admin", ""]);
   });
 
@@ -242,12 +271,16 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
 
   test("only listed origins receive the JWT, even after a redirect", async () => {
     const cors = { "access-control-allow-origin": "*", "access-control-allow-headers": "authorization" };
-    const other = await listen((request, response) => response.writeHead(200, cors).end(request.headers.authorization ?? "none"));
+    const other = await listen((request, response) =>
+      response.writeHead(200, cors).end(request.headers.authorization ?? "none"),
+    );
     cleanups.push(other.close);
-    const received = (tab: Page, url: string): Promise<string> => tab.evaluate(`session.fetch("${url}").then((response) => response.text())`);
+    const received = (tab: Page, url: string): Promise<string> =>
+      tab.evaluate(`session.fetch("${url}").then((response) => response.text())`);
     const tab = await login(await openTab());
     network.inject("/redirect", respond(307, { location: other.url }));
-    for (const url of [other.url, other.url.replace("http:", ""), "/redirect"]) assert.equal(await received(tab, url), "none");
+    for (const url of [other.url, other.url.replace("http:", ""), "/redirect"])
+      assert.equal(await received(tab, url), "none");
     assert.match(await received(await openTab(profile, [other.url]), other.url), /^Bearer eyJ/);
   });
 
@@ -263,14 +296,20 @@ describe("curfew/browser", { timeout: 900_000 }, () => {
     await waitUntil("the step-up waits for the lock", async () => (await lockWaiters(first)) === 1);
     release();
     assert.equal(await stepUp, 200);
-    for (const tab of [first, second]) await waitUntil("the JWT includes the factor", async () => (await claims(tab)).acr === "aal2");
+    for (const tab of [first, second])
+      await waitUntil("the JWT includes the factor", async () => (await claims(tab)).acr === "aal2");
   });
 
   test("aborting one request doesn't cancel the shared refresh", async () => {
     const tab = await login(await openTab());
     await advanceTenMinutes();
     const held = network.hold(REFRESH);
-    assert.equal(await tab.evaluate('session.fetch("/api/hello", { signal: AbortSignal.timeout(1) }).catch((error) => error.name)'), "TimeoutError");
+    assert.equal(
+      await tab.evaluate(
+        'session.fetch("/api/hello", { signal: AbortSignal.timeout(1) }).catch((error) => error.name)',
+      ),
+      "TimeoutError",
+    );
     (await held)();
     assert.deepEqual([await hello(tab), network.bodies(REFRESH).length], [200, 1]);
   });

@@ -9,7 +9,9 @@ const LIFETIME_SECONDS = 300;
 
 function installBrowserGlobals(): void {
   let queue = Promise.resolve<unknown>(null);
-  const locks = { request: (_name: string, _options: object, action: () => unknown) => (queue = queue.then(action, action)) };
+  const locks = {
+    request: (_name: string, _options: object, action: () => unknown) => (queue = queue.then(action, action)),
+  };
   const channels: BroadcastChannel[] = [];
   class BroadcastChannel {
     onmessage?: (event: object) => void;
@@ -45,7 +47,10 @@ class Backend {
       return this.cookie === null ? new Response(null, { status: 401 }) : Response.json({ jwt });
     }
     const payload = headers.get("authorization")?.split(".")[1];
-    const { sub, exp } = payload === undefined ? ANONYMOUS : (JSON.parse(Buffer.from(payload, "base64url").toString()) as typeof ANONYMOUS);
+    const { sub, exp } =
+      payload === undefined
+        ? ANONYMOUS
+        : (JSON.parse(Buffer.from(payload, "base64url").toString()) as typeof ANONYMOUS);
     this.received.push(`${route} ${sub}`);
     return new Response(null, { status: route === "logout" || exp > this.now ? 200 : 401 });
   }

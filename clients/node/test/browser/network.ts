@@ -5,7 +5,8 @@ import { text } from "node:stream/consumers";
 export type Fault = (response: ServerResponse, deliver: () => void) => void;
 
 /** Causes a network error with an invalid response. If the connection just closed, Chromium might resend the request itself. */
-export const drop: Fault = (response) => response.socket?.end("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n");
+export const drop: Fault = (response) =>
+  response.socket?.end("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n");
 
 export function respond(status: number, headers: Record<string, string> = {}): Fault {
   return (response) => response.writeHead(status, headers).end();
@@ -29,7 +30,9 @@ export class Network {
   /** Holds the next response for a path, and resolves to a function that releases it. */
   hold(path: string): Promise<() => void> {
     return new Promise((resolve) => {
-      this.inject(path, (_, deliver) => { resolve(deliver); });
+      this.inject(path, (_, deliver) => {
+        resolve(deliver);
+      });
     });
   }
 

@@ -24,6 +24,16 @@ test("the accept mode ends with its period or the JWT, even if the machine was s
 
 test("invalid or ineffective outage settings are rejected", () => {
   const periods = [undefined, 0, 1.5, 86_401].map((acceptSeconds) => ({ stale: "accept", acceptSeconds }));
-  const invalid: object[] = [...periods, { stale: "open" }, { acceptSeconds: 60 }, { stale: "accept", acceptSeconds: 60, feed: false }, { feed: "no" }, { onOutage: true }];
-  for (const settings of invalid) assert.throws(() => new Sessions({ nodes: "http://127.0.0.1:0", apiKey: "cfk_1", ...settings }), { name: "SettingsError" });
+  const invalid: object[] = [
+    ...periods,
+    { stale: "open" },
+    { acceptSeconds: 60 },
+    { stale: "accept", acceptSeconds: 60, feed: false },
+    { feed: "no" },
+    { onOutage: true },
+  ];
+  for (const settings of invalid)
+    assert.throws(() => new Sessions({ nodes: "http://127.0.0.1:0", apiKey: "cfk_1", ...settings }), {
+      name: "SettingsError",
+    });
 });

@@ -1,7 +1,15 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, suite, test } from "node:test";
-import { ApiKeyRefused, Client, LoginRequired, RequestRefused, StepUpRequired, Unavailable, type SessionAnswer } from "../../src/index.js";
+import {
+  ApiKeyRefused,
+  Client,
+  LoginRequired,
+  RequestRefused,
+  StepUpRequired,
+  Unavailable,
+  type SessionAnswer,
+} from "../../src/index.js";
 import { apiDocument, apiTypes } from "../../tools/api-types.js";
 import { Cluster, missingBinary } from "../support/cluster.js";
 import { FakeNode, send } from "../support/fake-node.js";
@@ -26,12 +34,18 @@ suite("client with a single node", { skip: missingBinary }, () => {
   test("starts, authenticates, changes, and revokes a session", async () => {
     const { session, session_token } = await client.start({ user_id: "ada", claims: { role: "reader" } });
     assert.equal((await client.authenticate({ session_token })).session.user_id, "ada");
-    const changed = await client.change(session.session_id, { claims: { role: "admin" }, add_factor: { method: "otp" } });
+    const changed = await client.change(session.session_id, {
+      claims: { role: "admin" },
+      add_factor: { method: "otp" },
+    });
     assert.notEqual(changed.session_token, session_token);
     assert.deepEqual((await client.get(session.session_id)).session.claims, { role: "admin" });
     assert.equal((await client.revoke({ session_id: session.session_id, reason: "logout" })).revoked, 1);
     assert.equal((await client.get(session.session_id)).session.status, "revoked");
-    await assert.rejects(client.authenticate({ session_token: changed.session_token ?? "" }), (error) => error instanceof LoginRequired && error.requestId !== null);
+    await assert.rejects(
+      client.authenticate({ session_token: changed.session_token ?? "" }),
+      (error) => error instanceof LoginRequired && error.requestId !== null,
+    );
   });
 
   test("lists sessions for user IDs with special characters", async () => {
@@ -56,13 +70,20 @@ suite("client with a single node", { skip: missingBinary }, () => {
     await assert.rejects(client.request({ method: "GET", path: "/v1/devices", bearer: "two\nlines" }), LoginRequired);
     await assert.rejects(client.get("ses_unknown"), RequestRefused);
     const unauthorized = new Client({ ...cluster.settings, apiKey: "cfk_unknown" });
-    await assert.rejects(unauthorized.start({ user_id: "ada" }), (error) => error instanceof ApiKeyRefused && error.code === "api_key_invalid");
+    await assert.rejects(
+      unauthorized.start({ user_id: "ada" }),
+      (error) => error instanceof ApiKeyRefused && error.code === "api_key_invalid",
+    );
     unauthorized.close();
   });
 
   test("the generated types match the node's OpenAPI document", async () => {
     const current = await apiTypes(await apiDocument(cluster.settings.nodes[0] ?? ""));
-    assert.equal(readFileSync("src/client/api.ts", "utf8"), current, "run `npm run types -- URL`, with the URL of a node");
+    assert.equal(
+      readFileSync("src/client/api.ts", "utf8"),
+      current,
+      "run `npm run types -- URL`, with the URL of a node",
+    );
   });
 });
 
@@ -111,13 +132,22 @@ test("a call respects its timeout and reports the retry delay", async () => {
     send(response, 503, PROBLEM, { "retry-after": "7" });
   });
   const client = new Client({ nodes: [busy.url], apiKey, timeoutMs: 5_000 });
-  await assert.rejects(client.revoke({ user_id: "ada" }), (error) => error instanceof Unavailable && error.code === "no_leader" && error.retryAfter === 7);
+  await assert.rejects(
+    client.revoke({ user_id: "ada" }),
+    (error) => error instanceof Unavailable && error.code === "no_leader" && error.retryAfter === 7,
+  );
   await using silent = await FakeNode.start(() => undefined);
   const shortTimeoutClient = new Client({ nodes: [silent.url], apiKey, timeoutMs: 300 });
   const startMs = performance.now();
-  await assert.rejects(shortTimeoutClient.revoke({ user_id: "ada" }), (error) => error instanceof Unavailable && error.code === "no_answer");
+  await assert.rejects(
+    shortTimeoutClient.revoke({ user_id: "ada" }),
+    (error) => error instanceof Unavailable && error.code === "no_answer",
+  );
   assert.ok(performance.now() - startMs < 1_500);
-  await assert.rejects(shortTimeoutClient.revoke({ user_id: "ada" }, { signal: AbortSignal.timeout(20), timeoutMs: 60_000 }), { name: "TimeoutError" });
+  await assert.rejects(
+    shortTimeoutClient.revoke({ user_id: "ada" }, { signal: AbortSignal.timeout(20), timeoutMs: 60_000 }),
+    { name: "TimeoutError" },
+  );
   client.close();
   shortTimeoutClient.close();
 });
@@ -128,7 +158,10 @@ test("a final timeout does not hide the first error", async () => {
     if (attempts++ === 0) response.destroy();
   });
   const client = new Client({ nodes: [node.url], apiKey, timeoutMs: 3_000 });
-  await assert.rejects(client.revoke({ user_id: "ada" }), /no response within \d+ ms; on the first attempt: it closed the connection/);
+  await assert.rejects(
+    client.revoke({ user_id: "ada" }),
+    /no response within \d+ ms; on the first attempt: it closed the connection/,
+  );
   client.close();
 });
 
@@ -150,8 +183,10 @@ test("redirects are not followed, and errors contain no credentials", async () =
 
 test("a read after a write sends its position", async () => {
   await using node = await FakeNode.start((request, response) => {
-    const position = request.method === "PATCH" ? { "curfew-position": "7f3ac210.10" } : { "curfew-position": "7f3ac210.9" };
-    if (request.headers["curfew-position"] === "7f3ac210.10" && node.received.length > 3) send(response, 400, { code: "position_ahead" });
+    const position =
+      request.method === "PATCH" ? { "curfew-position": "7f3ac210.10" } : { "curfew-position": "7f3ac210.9" };
+    if (request.headers["curfew-position"] === "7f3ac210.10" && node.received.length > 3)
+      send(response, 400, { code: "position_ahead" });
     else send(response, 200, { session: {} }, position);
   });
   const client = new Client({ nodes: node.url, apiKey });

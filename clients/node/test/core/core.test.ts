@@ -8,7 +8,9 @@ const ADA = sessionId("a");
 
 test("a change event with an invalid session ID is rejected", () => {
   const verifier = new TestVerifier();
-  assert.throws(() => { verifier.revoke({ scope: "change", session_id: "ada", user_id: "ada" }); }, /session_id/);
+  assert.throws(() => {
+    verifier.revoke({ scope: "change", session_id: "ada", user_id: "ada" });
+  }, /session_id/);
 });
 
 test("every revocation scope except change ends a matching watch", async () => {
@@ -42,7 +44,10 @@ test("every revocation scope except change ends a matching watch", async () => {
 test("an issuer mismatch reports the expected issuer", () => {
   const verifier = new TestVerifier();
   const foreign = verifier.sign(ADA, { iss: "https://other.example" });
-  assert.throws(() => verifier.core.verify(foreign), { code: "token_invalid", message: /its issuer is not https:\/\/id\.example\.com$/ });
+  assert.throws(() => verifier.core.verify(foreign), {
+    code: "token_invalid",
+    message: /its issuer is not https:\/\/id\.example\.com$/,
+  });
 });
 
 test("cached claims are deeply frozen", () => {
@@ -57,7 +62,9 @@ test("a full revocation store evicts only expired entries", () => {
   const clocks = { bootUs: () => clock.bootUs, wallMs: () => clock.bootUs / 1000, suspendedMs: () => [0, 0] as const };
   const core = new Core({ issuers: [""], audience: "", leewayMs: 5_000 }, clocks, new RevocationStore(2));
   const add = (letters: string): boolean => {
-    const revocations = letters.split(" ").map((letter) => ({ scope: "session", sessionId: sessionId(letter), retentionMs: 1_000 }) as const);
+    const revocations = letters
+      .split(" ")
+      .map((letter) => ({ scope: "session", sessionId: sessionId(letter), retentionMs: 1_000 }) as const);
     return core.addRevocations(revocations, core.clock.read());
   };
   assert.deepEqual([add("a b"), add("a"), add("c"), core.revocations.size], [true, true, false, 2]);

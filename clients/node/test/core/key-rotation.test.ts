@@ -16,7 +16,10 @@ test("a client and a verifier reread a rejected key's file", { skip: missingBina
   await using cluster = await Cluster.start();
   const folder = mkdtempSync(join(tmpdir(), "curfew-key-"));
   const file = join(folder, "api.key");
-  const issued = (await cluster.admin("POST", "/admin/v1/api-keys", { name: "shop", scopes: ["sessions:write", "revocations:read"] })) as IssuedKey;
+  const issued = (await cluster.admin("POST", "/admin/v1/api-keys", {
+    name: "shop",
+    scopes: ["sessions:write", "revocations:read"],
+  })) as IssuedKey;
   const rotated = (await cluster.admin("POST", `/admin/v1/api-keys/${issued.api_key.id}/rotate`, {})) as IssuedKey;
   writeFileSync(file, issued.key);
   Object.assign(process.env, { CURFEW_API_KEY: "", CURFEW_KEY_FILE: file });
@@ -34,7 +37,9 @@ test("a client and a verifier reread a rejected key's file", { skip: missingBina
   assert.equal(warnings.filter((warning) => warning.includes("cannot reload")).length, 1);
 
   const verifier = new Verifier({ nodes: cluster.urls });
-  t.after(() => { verifier.close(); });
+  t.after(() => {
+    verifier.close();
+  });
   writeFileSync(file, `${rotated.key}\r\n`);
   await verifier.ready();
   assert.equal(verifier.verify((await client.start({ user_id: "ada" })).session_jwt).userId, "ada");

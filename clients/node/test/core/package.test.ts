@@ -24,17 +24,29 @@ function read(path: string): unknown {
   return JSON.parse(readFileSync(path, "utf8"));
 }
 
-test("the root package.json matches this package's manifest", { skip: existsSync(ROOT) ? false : "the package is not in its repository" }, () => {
-  const root = read(ROOT) as Manifest;
-  const manifest = read("package.json") as Manifest;
-  assert.deepEqual([root.name, root.version, root.license], [manifest.name, manifest.version, manifest.license]);
-  for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, manifest.devDependencies[name], name);
-  for (const [path, target] of Object.entries(manifest.exports)) {
-    if (typeof target === "string") continue;
-    assert.equal(JSON.stringify(root.exports[path]).replaceAll("./clients/node/", "./"), JSON.stringify(target), path);
-  }
-  assert.equal(JSON.stringify(root.typesVersions).replaceAll("./clients/node/", "./"), JSON.stringify(manifest.typesVersions));
-});
+test(
+  "the root package.json matches this package's manifest",
+  { skip: existsSync(ROOT) ? false : "the package is not in its repository" },
+  () => {
+    const root = read(ROOT) as Manifest;
+    const manifest = read("package.json") as Manifest;
+    assert.deepEqual([root.name, root.version, root.license], [manifest.name, manifest.version, manifest.license]);
+    for (const [name, version] of Object.entries(root.devDependencies))
+      assert.equal(version, manifest.devDependencies[name], name);
+    for (const [path, target] of Object.entries(manifest.exports)) {
+      if (typeof target === "string") continue;
+      assert.equal(
+        JSON.stringify(root.exports[path]).replaceAll("./clients/node/", "./"),
+        JSON.stringify(target),
+        path,
+      );
+    }
+    assert.equal(
+      JSON.stringify(root.typesVersions).replaceAll("./clients/node/", "./"),
+      JSON.stringify(manifest.typesVersions),
+    );
+  },
+);
 
 test("the packed package works in another project", async () => {
   const folder = await mkdtemp(join(tmpdir(), "curfew-package-"));
@@ -44,9 +56,17 @@ test("the packed package works in another project", async () => {
     await cp(".", source, { recursive: true, filter: (path) => !/^(?:node_modules|build)$/.test(path) });
     await writeFile(join(source, "package.json"), JSON.stringify({ ...(read("package.json") as object), scripts: {} }));
     const { stdout } = await run("npm", ["pack", "--json", "--pack-destination", folder], { cwd: source });
-    const [packed] = JSON.parse(stdout.slice(stdout.indexOf("[\n"))) as { filename: string; files: { path: string }[] }[];
+    const [packed] = JSON.parse(stdout.slice(stdout.indexOf("[\n"))) as {
+      filename: string;
+      files: { path: string }[];
+    }[];
     assert.ok(packed);
-    assert.deepEqual(packed.files.map(({ path }) => path).filter((path) => !/^(dist\/|README\.md$|LICENSE$|package\.json$)/.test(path)), []);
+    assert.deepEqual(
+      packed.files
+        .map(({ path }) => path)
+        .filter((path) => !/^(dist\/|README\.md$|LICENSE$|package\.json$)/.test(path)),
+      [],
+    );
     await writeFile(join(folder, "package.json"), '{"type":"module"}');
     await run("npm", ["install", "--offline", "--no-audit", "--legacy-peer-deps", packed.filename], { cwd: folder });
     const program = `
@@ -65,8 +85,15 @@ test("the packed package works in another project", async () => {
     // The script exits on its own, because a verifier does not keep its process alive.
     const result = await run(process.execPath, ["program.js"], { cwd: folder, timeout: 20_000 });
     assert.equal(result.stdout, "4\n");
-    const bundled = 'import { Sessions } from "curfew/web"; new Sessions({ apiKey: "cfk_1", nodes: "https://127.0.0.1:1" }).close();';
-    await build({ stdin: { contents: bundled, resolveDir: folder }, bundle: true, platform: "node", format: "esm", outfile: join(folder, "bundle.js") });
+    const bundled =
+      'import { Sessions } from "curfew/web"; new Sessions({ apiKey: "cfk_1", nodes: "https://127.0.0.1:1" }).close();';
+    await build({
+      stdin: { contents: bundled, resolveDir: folder },
+      bundle: true,
+      platform: "node",
+      format: "esm",
+      outfile: join(folder, "bundle.js"),
+    });
     await run(process.execPath, ["bundle.js"], { cwd: folder });
   } finally {
     await rm(folder, { recursive: true });

@@ -42,14 +42,19 @@ test("a real node replaces the fake cluster and cleans up when stopped", { skip:
   redis.destroy();
   const { REDIS_SENTINELS = "", REDIS_SENTINEL_NAME = "" } = node.environment;
   const sentinel = connect(Number(REDIS_SENTINELS.split(":")[1]), "127.0.0.1");
-  sentinel.write(`*3\r\n$8\r\nSENTINEL\r\n$23\r\nget-master-addr-by-name\r\n$${REDIS_SENTINEL_NAME.length}\r\n${REDIS_SENTINEL_NAME}\r\n`);
+  sentinel.write(
+    `*3\r\n$8\r\nSENTINEL\r\n$23\r\nget-master-addr-by-name\r\n$${REDIS_SENTINEL_NAME.length}\r\n${REDIS_SENTINEL_NAME}\r\n`,
+  );
   assert.ok(String((await once(sentinel, "data"))[0]).endsWith(`\r\n${port}\r\n`));
   sentinel.destroy();
   client.close();
   await node.stop();
   assert.ok(await isCleanedUp(node.url));
   await new Client().start({ user_id: "later" });
-  assert.deepEqual(cluster.sessions().map((session) => session.user_id), ["earlier", "later"]);
+  assert.deepEqual(
+    cluster.sessions().map((session) => session.user_id),
+    ["earlier", "later"],
+  );
 });
 
 test("a node's environment overrides every variable of a real cluster", { skip: missingBinary }, async (t) => {
@@ -72,9 +77,13 @@ test("a node's environment overrides every variable of a real cluster", { skip: 
 
 for (const scenario of ["is killed", "forgets to stop it"]) {
   test(`a node exits if its parent process ${scenario}`, { skip: missingBinary }, async () => {
-    const code = "require(process.argv[1]).startNode().then((node) => { console.log(node.url); process.stdin.resume(); })";
+    const code =
+      "require(process.argv[1]).startNode().then((node) => { console.log(node.url); process.stdin.resume(); })";
     const env = { ...process.env, CURFEW_BIN: binary };
-    const child = spawn(process.execPath, ["-e", code, require.resolve("../../src/testing.js")], { env, stdio: ["pipe", "pipe", "inherit"] });
+    const child = spawn(process.execPath, ["-e", code, require.resolve("../../src/testing.js")], {
+      env,
+      stdio: ["pipe", "pipe", "inherit"],
+    });
     const url = String((await once(child.stdout, "data"))[0]).trim();
     assert.ok((await fetch(`${url}/readyz`)).ok);
     if (scenario === "is killed") child.kill("SIGKILL");
@@ -85,7 +94,8 @@ for (const scenario of ["is killed", "forgets to stop it"]) {
 
 test("the binary is located in the documented order", async () => {
   const fakeBinary = (path: string, output: string): string => write(path, `#!/bin/sh\necho ${output}\nexit 7\n`);
-  const assertRuns = (name: string, options = {}): Promise<void> => assert.rejects(startNode(options), new RegExp(`exited with status 7. Its log:\n${name}`));
+  const assertRuns = (name: string, options = {}): Promise<void> =>
+    assert.rejects(startNode(options), new RegExp(`exited with status 7. Its log:\n${name}`));
   const path = process.env.PATH ?? "";
   process.chdir(folder);
   delete process.env.CURFEW_BIN;
@@ -94,7 +104,10 @@ test("the binary is located in the documented order", async () => {
   process.env.PATH = `${dirname(fakeBinary("bin/curfew", "path"))}:${path}`;
   await assertRuns("path");
   for (const name of ["curfew-server", `curfew-server-${process.platform}-${process.arch}`]) {
-    write(`${name}/node_modules/${name}/index.js`, `exports.findProgram = () => ${JSON.stringify(fakeBinary(`${name}/curfew`, name))};`);
+    write(
+      `${name}/node_modules/${name}/index.js`,
+      `exports.findProgram = () => ${JSON.stringify(fakeBinary(`${name}/curfew`, name))};`,
+    );
     process.chdir(join(folder, name));
     await assertRuns(name);
   }

@@ -13,16 +13,39 @@ type StoreReport = NonNullable<SessionsEnded["stored_sessions"]>[number];
 // Written before rotation existed.
 
 const session: Session = {
-  attributes: {}, audience: [], claims: {}, expires_at: "", factors: [], idle_expires_at: null, last_seen_at: "",
-  session_id: "", started_at: "", status: "active", user_id: "ada", version: 1,
+  attributes: {},
+  audience: [],
+  claims: {},
+  expires_at: "",
+  factors: [],
+  idle_expires_at: null,
+  last_seen_at: "",
+  session_id: "",
+  started_at: "",
+  status: "active",
+  user_id: "ada",
+  version: 1,
 };
 const report: StoreReport = {
-  application: "shop", cut: 0, databases: [], plain_values: 0, reading_again: false, returned: 0, sessions: 0,
-  summary: "", unreadable: 0, warnings: [], with_user: 0, without_lifetime: 0,
+  application: "shop",
+  cut: 0,
+  databases: [],
+  plain_values: 0,
+  reading_again: false,
+  returned: 0,
+  sessions: 0,
+  summary: "",
+  unreadable: 0,
+  warnings: [],
+  with_user: 0,
+  without_lifetime: 0,
 };
 const started: StartedSession = { session, session_token: "", session_jwt: "", jwt_expires_at: "" };
 export const ended: SessionsEnded = { elapsed_ms: 0, index: 0, position: "", revoked: 0, stored_sessions: [report] };
-export const fakeClient: Pick<Client, "start" | "get"> = { start: () => Promise.resolve(started), get: () => Promise.resolve({ session }) };
+export const fakeClient: Pick<Client, "start" | "get"> = {
+  start: () => Promise.resolve(started),
+  get: () => Promise.resolve({ session }),
+};
 export const wrapper: Pick<TestCluster, "login"> = { login: (userId: string): TestLogin => cluster.login(userId) };
 export const inferredWrapper: typeof cluster.login = (userId, options) => cluster.login(userId, options);
 client.start = async (request) => {
@@ -36,7 +59,9 @@ export async function readSessionTokens(): Promise<string[]> {
   return [session_token, login.sessionToken, login.headers.cookie];
 }
 
-export async function logInWithRequestFields(fields: Omit<StartRequest, "user_id" | "actor" | "factors">): Promise<void> {
+export async function logInWithRequestFields(
+  fields: Omit<StartRequest, "user_id" | "actor" | "factors">,
+): Promise<void> {
   await requestSession.login("ada", fields);
   await requestSession.login("ada", { ...fields, factors: ["pwd"] });
   cluster.login("ada", fields);
@@ -50,7 +75,9 @@ export const boundLogin: typeof recordLogin = requestSession.login.bind(requestS
 
 // Written with rotation.
 
-export const inferredFake: Client["start"] = (request) => { throw new Error(String(request.rotation)); };
+export const inferredFake: Client["start"] = (request) => {
+  throw new Error(String(request.rotation));
+};
 export const isRotating = ({ rotation }: Session): boolean => rotation;
 export const hasUsers = ({ has_visible_users }: StoreReport): boolean => has_visible_users;
 
@@ -62,9 +89,12 @@ export async function readRefreshTokens(): Promise<string[]> {
 }
 
 export const settings: Settings = { issuer: ["https://old.example", "https://new.example"] };
-export const issuers = typeof settings.issuer === "string" ? [settings.issuer] : settings.issuer?.map((issuer) => issuer.trim());
-export const loginByMode: RequestSession["login"] = (userId, options) => ({ cookie: recordLogin, body: recordLogin })[options?.rotation ?? "body"](userId);
-export const loginWithDefault: RequestSession["login"] = (userId, options) => requestSession.login(userId, { rotation: "body", ...options });
+export const issuers =
+  typeof settings.issuer === "string" ? [settings.issuer] : settings.issuer?.map((issuer) => issuer.trim());
+export const loginByMode: RequestSession["login"] = (userId, options) =>
+  ({ cookie: recordLogin, body: recordLogin })[options?.rotation ?? "body"](userId);
+export const loginWithDefault: RequestSession["login"] = (userId, options) =>
+  requestSession.login(userId, { rotation: "body", ...options });
 
 export async function logInWithRotation(options: LoginOptions, isBrowser: boolean): Promise<void> {
   await requestSession.login("ada", options);

@@ -14,9 +14,16 @@ function urls(nodes: Settings["nodes"], env: NodeJS.ProcessEnv = {}): string[] {
 
 test("missing settings fall back to the environment and defaults", () => {
   const { nodes, ...rest } = resolveSettings({}, { CURFEW_API_KEY: apiKey });
-  assert.deepEqual({ ...rest, apiKey: rest.apiKey.value, ca: rest.ca.value }, { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null, acceptSeconds: 0 });
+  assert.deepEqual(
+    { ...rest, apiKey: rest.apiKey.value, ca: rest.ca.value },
+    { apiKey, issuers: [], audience: "curfew", leewaySeconds: 5, timeoutMs: 10_000, ca: null, acceptSeconds: 0 },
+  );
   assert.deepEqual(nodes.map(String), ["http://127.0.0.1:7400/"]);
-  assert.deepEqual(urls(undefined, { CURFEW_URL: "http://a:1, https://b  http://[::1]:3/" }), ["http://a:1", "https://b", "http://[::1]:3"]);
+  assert.deepEqual(urls(undefined, { CURFEW_URL: "http://a:1, https://b  http://[::1]:3/" }), [
+    "http://a:1",
+    "https://b",
+    "http://[::1]:3",
+  ]);
   assert.deepEqual(urls(["http://a:1"], { CURFEW_URL: "http://b" }), ["http://a:1"]);
 });
 
@@ -53,7 +60,10 @@ test("an unknown setting emits one warning", (context) => {
   const settings = { apiKey, secure: true, audiance: "shop" };
   resolveSettings(settings, {});
   resolveSettings(settings, {});
-  assert.deepEqual(warn.mock.calls.map((call) => String(call.arguments[0]).includes("audiance")), [true]);
+  assert.deepEqual(
+    warn.mock.calls.map((call) => String(call.arguments[0]).includes("audiance")),
+    [true],
+  );
 });
 
 test("errors for invalid settings include a hint and omit secrets", () => {
@@ -72,20 +82,34 @@ test("errors for invalid settings include a hint and omit secrets", () => {
   for (const [settings, message] of cases) {
     assert.throws(
       () => resolveSettings({ apiKey, ...settings }, {}),
-      (error) => error instanceof SettingsError && error.code === "invalid_settings" && message.test(error.message) && !error.message.includes("secret"),
+      (error) =>
+        error instanceof SettingsError &&
+        error.code === "invalid_settings" &&
+        message.test(error.message) &&
+        !error.message.includes("secret"),
       JSON.stringify(settings),
     );
   }
-  assert.throws(() => resolveSettings({}, {}), { name: "ApiKeyRefused", code: "api_key_missing", message: /curfew applications add/ });
+  assert.throws(() => resolveSettings({}, {}), {
+    name: "ApiKeyRefused",
+    code: "api_key_missing",
+    message: /curfew applications add/,
+  });
   assert.throws(() => new Client({ apiKey: "" }), ApiKeyRefused);
 });
 
 test("issuers are an array or a comma-separated string", () => {
   const issuers = ["https://old.example", "https://new.example/"];
-  for (const text of [issuers.join(), issuers.join(" "), `\uFEFF"${issuers.join(" , ")},"\r\n`, `"${issuers.join('","')}"`]) {
+  for (const text of [
+    issuers.join(),
+    issuers.join(" "),
+    `\uFEFF"${issuers.join(" , ")},"\r\n`,
+    `"${issuers.join('","')}"`,
+  ]) {
     assert.deepEqual(resolveSettings({ apiKey }, { CURFEW_ISSUER: text }).issuers, issuers);
     assert.deepEqual(resolveSettings({ apiKey, issuer: text }, {}).issuers, issuers);
   }
   assert.deepEqual(resolveSettings({ apiKey, issuer: issuers }, { CURFEW_ISSUER: "ignored" }).issuers, issuers);
-  for (const issuer of [[], [""], " , ", [1], 1]) assert.throws(() => resolveSettings({ apiKey, issuer } as Settings, {}), SettingsError);
+  for (const issuer of [[], [""], " , ", [1], 1])
+    assert.throws(() => resolveSettings({ apiKey, issuer } as Settings, {}), SettingsError);
 });

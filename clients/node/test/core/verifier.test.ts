@@ -107,7 +107,10 @@ suite("verifier with a single node", { skip: missingBinary }, () => {
 
     proxy.listen(port, "127.0.0.1");
     await verifier.ready();
-    assert.deepEqual([verdict(verifier, revoked.session_jwt), verdict(verifier, active.session_jwt)], ["session_revoked", "accepted"]);
+    assert.deepEqual(
+      [verdict(verifier, revoked.session_jwt), verdict(verifier, active.session_jwt)],
+      ["session_revoked", "accepted"],
+    );
     verifier.close();
     for (const socket of sockets) socket.destroy();
     proxy.close();

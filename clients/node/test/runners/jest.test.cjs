@@ -4,7 +4,9 @@ const request = require("supertest");
 
 function makeApp() {
   const { curfew, requireLogin } = require("curfew/express");
-  return express().use(curfew()).get("/", requireLogin({ maxAgeSeconds: 60 }), (req, res) => res.send(req.curfew.claims.role));
+  return express()
+    .use(curfew())
+    .get("/", requireLogin({ maxAgeSeconds: 60 }), (req, res) => res.send(req.curfew.claims.role));
 }
 
 test("the error for a missing API key suggests curfew/testing", () => {
@@ -20,7 +22,13 @@ test("the fake cluster survives resetModules and follows fake timers", async () 
   await request(app).get("/").auth(ada.jwt, { type: "bearer" }).expect(200, "admin");
   jest.useFakeTimers({ doNotFake: ["nextTick", "setImmediate"] });
   jest.advanceTimersByTime(600_000);
-  await request(app).get("/").set(ada.headers).expect(401, /reauthentication_required/);
+  await request(app)
+    .get("/")
+    .set(ada.headers)
+    .expect(401, /reauthentication_required/);
   jest.advanceTimersByTime(3_600_000);
-  await request(app).get("/").set(ada.headers).expect(401, /session_expired/);
+  await request(app)
+    .get("/")
+    .set(ada.headers)
+    .expect(401, /session_expired/);
 });

@@ -19,20 +19,34 @@ export interface Runtime {
   readonly files: (port: number) => Record<string, string>;
 }
 
-export async function startFunction(context: TestContext, { name, command, args, env, files }: Runtime): Promise<{ browser: Browser; child: ChildProcess }> {
+export async function startFunction(
+  context: TestContext,
+  { name, command, args, env, files }: Runtime,
+): Promise<{ browser: Browser; child: ChildProcess }> {
   const cwd = `build/function-${name}`;
   await createProject(cwd);
   const source = /```js\n([^]*?)```/.exec(await readFile("../../docs/use/serverless.md", "utf8"))?.[1] ?? "";
   const [port = 0] = await freePorts(1);
-  for (const [file, text] of Object.entries({ "function.js": source, ...files(port) })) await writeFile(join(cwd, file), text);
-  await build({ entryPoints: [join(cwd, "function.js")], outfile: join(cwd, "bundle.js"), bundle: true, format: "esm", platform: "node" });
+  for (const [file, text] of Object.entries({ "function.js": source, ...files(port) }))
+    await writeFile(join(cwd, file), text);
+  await build({
+    entryPoints: [join(cwd, "function.js")],
+    outfile: join(cwd, "bundle.js"),
+    bundle: true,
+    format: "esm",
+    platform: "node",
+  });
   const child = spawn(command, args, { cwd, env: { ...process.env, ...env }, stdio: ["ignore", "ignore", "inherit"] });
   context.after(() => child.kill("SIGKILL"));
   const browser = new Browser(`http://127.0.0.1:${port}`);
-  await waitUntil("the function responds", async () => {
-    assert.equal(child.exitCode, null);
-    return (await browser.get("/").catch(() => null)) !== null;
-  }, 60_000);
+  await waitUntil(
+    "the function responds",
+    async () => {
+      assert.equal(child.exitCode, null);
+      return (await browser.get("/").catch(() => null)) !== null;
+    },
+    60_000,
+  );
   return { browser, child };
 }
 
@@ -47,7 +61,10 @@ export async function checkFunction(context: TestContext, cluster: Cluster, runt
   assert.equal((await browser.get("/")).text, "Hello ada");
 
   const { session, session_jwt: jwt, session_token: token } = await cluster.client.start({ user_id: "bob" });
-  assert.deepEqual(new Set(await Promise.all([jwt, jwt, jwt, token, token, token].map(verdict))), new Set(["Hello bob"]));
+  assert.deepEqual(
+    new Set(await Promise.all([jwt, jwt, jwt, token, token, token].map(verdict))),
+    new Set(["Hello bob"]),
+  );
   const other = await cluster.client.start({ user_id: "bob", audience: ["billing"] });
   assert.equal(await verdict(other.session_jwt), "token_missing");
   assert.equal(await verdict(jwt.replace(/[^.]+$/, other.session_jwt.split(".")[2] ?? "")), "token_invalid");
@@ -57,6 +74,9 @@ export async function checkFunction(context: TestContext, cluster: Cluster, runt
   child.kill("SIGSTOP");
   const { confirmed } = await cluster.revoke({ user_id: "ada" });
   child.kill("SIGCONT");
-  assert.deepEqual(confirmed?.waited_for.filter(({ api_key }) => api_key != null), []);
+  assert.deepEqual(
+    confirmed?.waited_for.filter(({ api_key }) => api_key != null),
+    [],
+  );
   assert.equal((await browser.get("/")).code, "session_revoked");
 }

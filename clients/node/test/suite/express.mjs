@@ -12,6 +12,9 @@ app.use(middleware, cors(CORS));
 app.use("/devices", devices());
 for (const [route, options] of Object.entries(GUARDS)) app.use(`/${route}`, requireLogin(options));
 app.use((req, res, next) => {
-  run(req.url, req.curfew, { makeGuard: requireLogin, json: () => json(req) }).then((response) => write(res, response), next);
+  run(req.url, req.curfew, { makeGuard: requireLogin, json: () => json(req) }).then(
+    (response) => write(res, response),
+    next,
+  );
 });
 addSockets(app.listen(PORT, "127.0.0.1"), middleware.sessions);

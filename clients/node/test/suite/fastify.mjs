@@ -13,7 +13,10 @@ await app.register(devices, { path: "/devices" });
 app.get("/socket", { websocket: true, preHandler: requireLogin() }, (socket, request) => chat(socket, request.curfew));
 for (const route of ROUTES) {
   app.all(`/${route}`, { preHandler: route in GUARDS ? requireLogin(GUARDS[route]) : [] }, async (request, reply) => {
-    const { headers, body } = await run(request.url, request.curfew, { makeGuard: requireLogin, json: () => request.body });
+    const { headers, body } = await run(request.url, request.curfew, {
+      makeGuard: requireLogin,
+      json: () => request.body,
+    });
     return reply.headers(headers).send(typeof body === "string" ? body : Readable.from(body));
   });
 }

@@ -18,5 +18,9 @@ app.use(async (c, next) => {
   c.res = undefined;
   c.res = response;
 });
-app.all("*", async (c) => toResponse(await runGuarded(c.req.url, c.var.curfew, () => devicesPage(c.var.curfew, c.req.raw), { json: () => c.req.json() })));
+app.all("*", async (c) =>
+  toResponse(
+    await runGuarded(c.req.url, c.var.curfew, () => devicesPage(c.var.curfew, c.req.raw), { json: () => c.req.json() }),
+  ),
+);
 addSockets(serve({ fetch: app.fetch, hostname: "127.0.0.1", port: PORT }), sessions);

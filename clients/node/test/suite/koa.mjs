@@ -11,7 +11,9 @@ const app = new Koa();
 app.use((ctx, next) => sessions.handle(ctx.req, ctx.res, (session) => ((ctx.curfew = session), next()), ctx));
 app.use(cors(CORS));
 app.use(async (ctx) => {
-  const { status, headers, body } = await runGuarded(ctx.url, ctx.curfew, () => devicesPage(ctx.curfew, ctx.req), { json: () => json(ctx.req) });
+  const { status, headers, body } = await runGuarded(ctx.url, ctx.curfew, () => devicesPage(ctx.curfew, ctx.req), {
+    json: () => json(ctx.req),
+  });
   ctx.body = typeof body === "string" ? body : Readable.from(body);
   ctx.status = status;
   ctx.set(headers);

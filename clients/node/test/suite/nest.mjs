@@ -14,11 +14,19 @@ for (const route of [...ROUTES, "devices"]) {
     const tools = { makeGuard: requireLogin, json: () => request.body };
     const result = await (route === "devices" ? devicesPage(session, request) : run(request.url, session, tools));
     if (response.raw === undefined) return write(response, result);
-    return response.code(result.status).headers(result.headers).send(typeof result.body === "string" ? result.body : Readable.from(result.body));
+    return response
+      .code(result.status)
+      .headers(result.headers)
+      .send(typeof result.body === "string" ? result.body : Readable.from(result.body));
   };
   [CurrentSession(), Req(), Res()].forEach((decorate, index) => decorate(Shop.prototype, route, index));
   const guards = route in GUARDS ? [UseGuards(requireLogin(GUARDS[route]))] : [];
-  Reflect.decorate([All(route), ...guards], Shop.prototype, route, Object.getOwnPropertyDescriptor(Shop.prototype, route));
+  Reflect.decorate(
+    [All(route), ...guards],
+    Shop.prototype,
+    route,
+    Object.getOwnPropertyDescriptor(Shop.prototype, route),
+  );
 }
 Controller()(Shop);
 class App {}

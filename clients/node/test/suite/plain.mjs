@@ -6,6 +6,8 @@ import { addSockets } from "./sockets.mjs";
 
 const sessions = new Sessions(SETTINGS);
 const server = createServer((req, res) =>
-  sessions.handle(req, res, async (session) => write(res, await runGuarded(req.url, session, () => devicesPage(session, req), { json: () => json(req) }))),
+  sessions.handle(req, res, async (session) =>
+    write(res, await runGuarded(req.url, session, () => devicesPage(session, req), { json: () => json(req) })),
+  ),
 );
 addSockets(server.listen(PORT, "127.0.0.1"), sessions);

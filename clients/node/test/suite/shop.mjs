@@ -3,7 +3,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, SettingsError } from "curfew";
 
 export const TRUSTED_ORIGIN = "https://friend.example";
-export const SETTINGS = { trustedOrigins: [TRUSTED_ORIGIN], crossSitePaths: ["/callback"], onOutage: "continue" };
+export const SETTINGS = {
+  trustedOrigins: [TRUSTED_ORIGIN],
+  crossSitePaths: ["/callback"],
+  passivePaths: ["/poll*"],
+  onOutage: "continue",
+};
 export const CORS = { origin: TRUSTED_ORIGIN, credentials: true };
 export const PORT = Number(process.env.PORT);
 
@@ -27,7 +32,10 @@ async function rotation({ session, query: { action, user, mode, remember }, json
   if (action === "refresh") await session.refresh(refreshToken);
   if (action === "factor") await session.addFactor("otp");
   if (action === "logout") await session.logout({ refreshToken });
-  return { headers: { ...JSON_TYPE, ...PUBLIC }, body: JSON.stringify({ jwt: session.jwt, refresh_token: session.refreshToken }) };
+  return {
+    headers: { ...JSON_TYPE, ...PUBLIC },
+    body: JSON.stringify({ jwt: session.jwt, refresh_token: session.refreshToken }),
+  };
 }
 
 async function data({ session, query }) {
@@ -59,7 +67,11 @@ async function* streamLines(count, line) {
 const HANDLERS = {
   public: () => ({ headers: PUBLIC, body: "public" }),
   hello: ({ session }) => ({ headers: { vary: "Accept-Language" }, body: session.userId ?? "nobody" }),
-  me: ({ session }) => ({ headers: JSON_TYPE, body: JSON.stringify({ user_id: session.userId, session_id: session.sessionId, role: session.claims.role ?? null }) }),
+  me: ({ session }) => ({
+    headers: JSON_TYPE,
+    body: JSON.stringify({ user_id: session.userId, session_id: session.sessionId, role: session.claims.role ?? null }),
+  }),
+  poll: async ({ session }) => ({ body: `${session.userId} ${await session.data.get("cart")}` }),
   jwt: ({ session }) => ({ body: session.jwt ?? "" }),
   strong: () => ({ body: "strong" }),
   checked: ({ session }) => {
@@ -79,13 +91,22 @@ const HANDLERS = {
   rotation,
   data,
   extend: ({ session, query }) => session.extend(Number(query.seconds)),
-  role: async ({ query: { user, role } }) => ({ headers: JSON_TYPE, body: JSON.stringify({ changed: await client().changeClaims(user, { role }) }) }),
+  role: async ({ query: { user, role } }) => ({
+    headers: JSON_TYPE,
+    body: JSON.stringify({ changed: await client().changeClaims(user, { role }) }),
+  }),
   callback: login,
   logout: ({ session }) => session.logout(),
   "logout-everywhere": ({ session, query }) => session.logoutEverywhere({ keepThis: query.keep === "1" }),
   factor: ({ session }) => session.addFactor("otp"),
-  download: ({ query }) => ({ headers: { "content-type": "text/csv" }, body: streamLines(Number(query.rows), () => "a,b\n") }),
-  events: ({ session }) => ({ headers: { "content-type": "text/event-stream" }, body: streamLines(Infinity, () => `data: ${session.claims.role}\n\n`) }),
+  download: ({ query }) => ({
+    headers: { "content-type": "text/csv" },
+    body: streamLines(Number(query.rows), () => "a,b\n"),
+  }),
+  events: ({ session }) => ({
+    headers: { "content-type": "text/event-stream" },
+    body: streamLines(Infinity, () => `data: ${session.claims.role}\n\n`),
+  }),
   client: async ({ json }) => ({ headers: JSON_TYPE, body: JSON.stringify(await client().request(await json())) }),
 };
 
@@ -104,7 +125,8 @@ export async function run(url, session, { makeGuard, json } = {}) {
       if (error.status !== 401) throw error;
     }
   };
-  const { headers, body = "" } = (await HANDLERS[pathname.slice(1)]({ session, query, json, makeGuard: makeGuard ?? check })) ?? {};
+  const { headers, body = "" } =
+    (await HANDLERS[pathname.slice(1)]({ session, query, json, makeGuard: makeGuard ?? check })) ?? {};
   return { status: 200, headers: { "content-type": "text/plain", ...headers }, body };
 }
 

@@ -11,10 +11,16 @@ const TIMEOUT_MS = 20_000;
 export const binary = resolve(process.env.CURFEW_BIN ?? "../../target/debug/curfew");
 
 /** The reason to skip tests that need a node, or `false` if the binary exists. */
-export const missingBinary: string | false = existsSync(binary) ? false : "no node: set CURFEW_BIN, or run `cargo build`";
+export const missingBinary: string | false = existsSync(binary)
+  ? false
+  : "no node: set CURFEW_BIN, or run `cargo build`";
 
 /** Polls until the condition is true, or rejects on timeout. */
-export async function waitUntil(description: string, condition: () => boolean | Promise<boolean>, timeoutMs = TIMEOUT_MS): Promise<void> {
+export async function waitUntil(
+  description: string,
+  condition: () => boolean | Promise<boolean>,
+  timeoutMs = TIMEOUT_MS,
+): Promise<void> {
   const deadline = performance.now() + timeoutMs;
   while (!(await condition())) {
     if (performance.now() > deadline) throw new Error(`not within ${timeoutMs} ms: ${description}`);
@@ -53,7 +59,11 @@ export class Cluster implements AsyncDisposable {
   /** Sends a request to the admin listener of the first node. */
   async admin(method: string, path: string, body?: object): Promise<unknown> {
     const headers = { authorization: `Bearer ${this.apiKey}`, "content-type": "application/json" };
-    const response = await fetch(`${this.adminUrl}${path}`, { method, headers, body: body === undefined ? null : JSON.stringify(body) });
+    const response = await fetch(`${this.adminUrl}${path}`, {
+      method,
+      headers,
+      body: body === undefined ? null : JSON.stringify(body),
+    });
     const text = await response.text();
     if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${text}`);
     return text === "" ? null : JSON.parse(text);

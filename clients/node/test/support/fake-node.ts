@@ -44,6 +44,11 @@ export class FakeNode implements AsyncDisposable {
 }
 
 /** Sends a JSON response. */
-export function send(response: ServerResponse, status: number, body: object, headers: Record<string, string> = {}): void {
+export function send(
+  response: ServerResponse,
+  status: number,
+  body: object,
+  headers: Record<string, string> = {},
+): void {
   response.writeHead(status, { "content-type": "application/json", ...headers }).end(JSON.stringify(body));
 }

@@ -22,15 +22,36 @@ test("page that fetches its own endpoint is private", async () => {
 });
 
 test("a response with a copied session cookie is marked no-store", async () => {
-  for (const [name, expected] of [["__Host-session", "no-store"], ["session", "no-store"], ["my-session", null]]) {
-    const response = await sessions.fetch(loggedInRequest(), () => new Response(null, { headers: [["set-cookie", "a=b"], ["set-cookie", `${name}=x`]] }));
+  for (const [name, expected] of [
+    ["__Host-session", "no-store"],
+    ["session", "no-store"],
+    ["my-session", null],
+  ]) {
+    const response = await sessions.fetch(
+      loggedInRequest(),
+      () =>
+        new Response(null, {
+          headers: [
+            ["set-cookie", "a=b"],
+            ["set-cookie", `${name}=x`],
+          ],
+        }),
+    );
     assert.equal(response.headers.get("cache-control"), expected);
   }
 });
 
 test("a user's page is shared only if it sets s-maxage", async () => {
-  for (const [original = "", expected = original] of [["max-age=9, Public", "private, max-age=9"], ["private"], ["public, s-maxage=9"], ["no-store"]]) {
-    const response = await sessions.fetch(loggedInRequest(), (session) => new Response(session.userId, { headers: { "cache-control": original } }));
+  for (const [original = "", expected = original] of [
+    ["max-age=9, Public", "private, max-age=9"],
+    ["private"],
+    ["public, s-maxage=9"],
+    ["no-store"],
+  ]) {
+    const response = await sessions.fetch(
+      loggedInRequest(),
+      (session) => new Response(session.userId, { headers: { "cache-control": original } }),
+    );
     assert.equal(response.headers.get("cache-control"), expected);
   }
 });

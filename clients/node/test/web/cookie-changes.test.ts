@@ -5,7 +5,11 @@ import { Client } from "../../src/index.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 
-type SendRequest = (action: keyof typeof ACTIONS, cookie?: string, headers?: Record<string, string>) => Promise<Response>;
+type SendRequest = (
+  action: keyof typeof ACTIONS,
+  cookie?: string,
+  headers?: Record<string, string>,
+) => Promise<Response>;
 
 const ACTIONS = {
   me: (session) => new Response(`${String(session.userId)} ${String(session.claims?.role)}`),
@@ -36,23 +40,34 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
       sessions.close();
     });
     return (action, cookie = "", headers = {}) =>
-      sessions.fetch(new Request("https://shop.example/", { method: "POST", headers: { cookie, ...headers } }), async (session) => {
-        const result = await ACTIONS[action](session);
-        return result instanceof Response ? result : new Response();
-      });
+      sessions.fetch(
+        new Request("https://shop.example/", { method: "POST", headers: { cookie, ...headers } }),
+        async (session) => {
+          const result = await ACTIONS[action](session);
+          return result instanceof Response ? result : new Response();
+        },
+      );
   }
 
   test("a delayed login can't undo a logout over plain HTTP", async (t) => {
     const send = startShop(t, undefined, false);
     const browser = { referer: "http://shop.example/cart", "user-agent": "Mozilla/5.0" };
-    const login = (await send("login", "", browser)).headers.getSetCookie().map((line) => line.split(";")[0]).join("; ");
-    const logout = cookieOf(await send("logout", "", browser));
+    const id = cookieOf(await send("logout", "", browser));
+    const login = (await send("login", id, browser)).headers
+      .getSetCookie()
+      .map((line) => line.split(";")[0])
+      .join("; ");
     assert.equal(await (await send("me", login)).text(), "bob undefined");
+    const logout = cookieOf(await send("logout", id, browser));
+    await waitUntil("the login is rejected", async () => (await (await send("me", login)).text()) !== "bob undefined");
     assert.equal(await (await send("me", `${logout}; ${login}`)).text(), "null undefined");
   });
 
   test("a session under the old cookie name is revocable but never authenticates", async (t) => {
-    for (const [domain, oldName] of [["shop.example", "__Host-session"], [undefined, "__Secure-session"]] as const) {
+    for (const [domain, oldName] of [
+      ["shop.example", "__Host-session"],
+      [undefined, "__Secure-session"],
+    ] as const) {
       const send = startShop(t, domain);
       for (const action of ["login", "logout", "everywhere"] as const) {
         const old = await client.start({ user_id: "ada" });
@@ -61,7 +76,10 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
         assert.equal(await (await send("me", cookie)).text(), "null undefined");
         assert.equal((await send(action, cookie, { origin: "https://other.example" })).ok, false);
         assert.equal(await status(), "active");
-        assert.equal((await send(action, action === "everywhere" ? `${cookie}; ${cookieOf(await send("login"))}` : cookie)).status, 200);
+        assert.equal(
+          (await send(action, action === "everywhere" ? `${cookie}; ${cookieOf(await send("login"))}` : cookie)).status,
+          200,
+        );
         assert.equal(await status(), "revoked");
       }
     }
@@ -81,7 +99,10 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
     assert.equal(cookieOf(await startShop(t)("me", cookie)), "");
     let sessionId = "";
     await waitUntil("the extension has a millisecond of its own", async () => {
-      const { session } = await client.authenticate({ session_token: cookie.split("=")[1] ?? "", extend_seconds: 7200 });
+      const { session } = await client.authenticate({
+        session_token: cookie.split("=")[1] ?? "",
+        extend_seconds: 7200,
+      });
       sessionId = session.session_id;
       return session.expires_at.slice(-4) !== session.started_at.slice(-4);
     });
@@ -90,7 +111,10 @@ describe("cookie changes", { skip: missingBinary, timeout: 60_000 }, () => {
     for (const shop of [send, startShop(t)]) {
       assert.equal(cookieOf(await shop("shared", cookie)), "");
       const page = await shop("me", cookie);
-      assert.deepEqual([await page.text(), cookieOf(page), page.headers.get("cache-control")], ["bob admin", cookie, "no-store"]);
+      assert.deepEqual(
+        [await page.text(), cookieOf(page), page.headers.get("cache-control")],
+        ["bob admin", cookie, "no-store"],
+      );
       assert.ok(maxAgeOf(page) > 7100 && maxAgeOf(page) <= 7200);
       assert.equal(cookieOf(await shop("me", cookie)), "");
     }

@@ -12,7 +12,9 @@ declare module "../../src/web/index.js" {
 }
 
 const sessions = new Sessions();
-after(() => { sessions.close(); });
+after(() => {
+  sessions.close();
+});
 
 function open(headers: Record<string, string> = {}): Promise<RequestSession> {
   return sessions.open(new Request("https://shop.example/", { headers }));
@@ -30,9 +32,15 @@ test("mistakes that would lose a value throw", async () => {
   const { data } = await open();
   await data.set("cart", ["tea"]);
   // @ts-expect-error The function must be synchronous.
-  await assert.rejects(data.update("cart", () => Promise.resolve([])), TypeError);
+  await assert.rejects(
+    data.update("cart", () => Promise.resolve([])),
+    TypeError,
+  );
   // @ts-expect-error The function must return the value.
-  await assert.rejects(data.update("cart", () => undefined), TypeError);
+  await assert.rejects(
+    data.update("cart", () => undefined),
+    TypeError,
+  );
   // @ts-expect-error The value must have the declared type.
   await assert.rejects(data.set("cart", new Set(["milk"])), TypeError);
   assert.throws(() => Object.assign(data, { cart: [] }), TypeError);
@@ -79,37 +87,40 @@ test("oversized data has its own error in new and existing sessions", async () =
 });
 
 test("a return path stays on the site", () => {
-  for (const value of [undefined, ["/a"], "https://a.example", "//a.example", "/\\a.example", "/\t/a.example", "/.//a.example", "/\ud800"]) {
+  for (const value of [
+    undefined,
+    ["/a"],
+    "https://a.example",
+    "//a.example",
+    "/\\a.example",
+    "/\t/a.example",
+    "/.//a.example",
+    "/\ud800",
+  ]) {
     assert.equal(returnPath(value), "/");
   }
   assert.equal(returnPath("/thé?from=//a%20b"), "/th%C3%A9?from=//a%20b");
 });
 
-test("a repeated login copies the data for only a minute", async (t) => {
-  const data = Buffer.from(JSON.stringify({ cart: '["tea"]' })).toString("base64");
-  const cookie = `__Host-session-anonymous=${(await sessions.client.start({ data })).session_token}`;
-  const logIn = async (): Promise<unknown> => {
-    const session = await open({ cookie });
-    await session.login("ada");
-    return session.data.get("cart");
-  };
-  const list = t.mock.method(sessions.client, "listLatest");
-  assert.deepEqual([await logIn(), list.mock.callCount(), await logIn()], [["tea"], 0, ["tea"]]);
-  const laterMs = Date.now() + 61_000;
-  t.mock.method(Date, "now", () => laterMs);
-  assert.equal(await logIn(), undefined);
-});
-
-test("a logout looks up only marked sessions, and revokes its own even if that fails", async (t) => {
-  for (const [isMarked, code] of [[false, "internal"], [true, "internal"], [true, "insufficient_scope"]] as const) {
-    const session = await open();
-    if (isMarked) await session.data.set("cart", ["tea"]);
-    await session.login("ada");
-    const session_token = session.sessionToken;
-    const lookup = t.mock.method(sessions.client, "request", () => Promise.reject(new CurfewError("lookup failed", { code, status: 403 })));
-    await (isMarked && code === "internal" ? assert.rejects(session.logout()) : session.logout());
-    assert.equal(lookup.mock.callCount(), Number(isMarked));
-    lookup.mock.restore();
-    await assert.rejects(sessions.client.authenticate({ session_token }), { code: "session_revoked" });
-  }
+test("nodes before 0.6.0 serve logins and logouts, but not data", async (t) => {
+  cluster.reset();
+  const request = sessions.client.request.bind(sessions.client);
+  const reject = (): Promise<never> =>
+    Promise.reject(new CurfewError("unknown", { code: "unknown_field", status: 400 }));
+  const [start, revoke] = [sessions.client.start.bind(sessions.client), sessions.client.revoke.bind(sessions.client)];
+  t.mock.method(sessions.client, "start", (body: Parameters<typeof start>[0]) =>
+    "browser_id" in body ? reject() : start(body),
+  );
+  t.mock.method(sessions.client, "revoke", (body: Parameters<typeof revoke>[0]) =>
+    "browser_id" in body ? reject() : revoke(body),
+  );
+  t.mock.method(sessions.client, "request", (call: Parameters<typeof request>[0]) =>
+    call.path === "/v1/sessions/data" ? reject() : request(call),
+  );
+  const session = await open({ origin: "https://shop.example", "sec-fetch-site": "same-origin" });
+  await session.login("ada");
+  await assert.rejects(session.data.set("cart", []), { code: "upgrade_required", status: 503 });
+  assert.equal(cluster.sessions("ada").length, 1);
+  await session.logout();
+  assert.equal(cluster.sessions("ada").length, 0);
 });

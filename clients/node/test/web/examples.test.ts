@@ -33,7 +33,10 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
   function run(name: string, env: Record<string, string> = {}): ChildProcess {
     tested.add(name);
     const settings = { CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, ...env };
-    const child = spawn(process.execPath, [join(FOLDER, name)], { env: { ...process.env, ...settings }, stdio: ["ignore", "pipe", "inherit"] });
+    const child = spawn(process.execPath, [join(FOLDER, name)], {
+      env: { ...process.env, ...settings },
+      stdio: ["ignore", "pipe", "inherit"],
+    });
     processes.add(child);
     return child;
   }
@@ -92,8 +95,13 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
     test("nest-shop.ts works with legacy module resolution", async () => {
       tested.add("nest-shop.ts");
       await cp(join(FOLDER, "nest-shop.ts"), join(FOLDER, "nest-shop.cts"));
-      const options = "--strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --types node";
-      await exec(process.execPath, [resolve("node_modules/typescript/bin/tsc"), ...options.split(" "), "nest-shop.cts"], { cwd: FOLDER });
+      const options =
+        "--strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --types node";
+      await exec(
+        process.execPath,
+        [resolve("node_modules/typescript/bin/tsc"), ...options.split(" "), "nest-shop.cts"],
+        { cwd: FOLDER },
+      );
       const browser = await serve("nest-shop.cjs");
       assert.equal((await browser.get("/account")).code, "token_missing");
       await browser.post("/login");
@@ -116,12 +124,18 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
   test("src/hooks.server.js", async () => {
     tested.add("src/hooks.server.js");
     Object.assign(process.env, { CURFEW_URL: cluster.urls[0], CURFEW_API_KEY: cluster.apiKey });
-    const hooks = (await import(pathToFileURL(join(FOLDER, "src/hooks.server.js")).href)) as { init(): void; handle(input: object): Promise<Response> };
+    const hooks = (await import(pathToFileURL(join(FOLDER, "src/hooks.server.js")).href)) as {
+      init(): void;
+      handle(input: object): Promise<Response>;
+    };
     hooks.init();
     const { session_token } = await cluster.client.start({ user_id: "ada" });
     const request = new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } });
     const locals: { curfew?: { userId: string } } = {};
-    const response = await hooks.handle({ event: { request, locals }, resolve: () => new Response(locals.curfew?.userId) });
+    const response = await hooks.handle({
+      event: { request, locals },
+      resolve: () => new Response(locals.curfew?.userId),
+    });
     assert.equal(await response.text(), "ada");
   });
 
@@ -129,7 +143,11 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
     tested.add("shop.test.js");
     await cp("test/runners", FOLDER, { recursive: true });
     const options = { cwd: FOLDER, env: { PATH: process.env.PATH } };
-    await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "shop.test.js"], options);
+    await exec(
+      process.execPath,
+      [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "shop.test.js"],
+      options,
+    );
     await exec(process.execPath, [resolve("node_modules/jest/bin/jest.js"), "--runInBand", "jest.test.cjs"], options);
   });
 
@@ -137,7 +155,11 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
     tested.add("real-node.test.js");
     await cp("test/runners", FOLDER, { recursive: true });
     const options = { cwd: FOLDER, env: { PATH: process.env.PATH, CURFEW_BIN: binary } };
-    await exec(process.execPath, [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "real-node.test.js"], options);
+    await exec(
+      process.execPath,
+      [resolve("node_modules/vitest/vitest.mjs"), "run", "--root", FOLDER, "real-node.test.js"],
+      options,
+    );
   });
 
   test("verify.js and support.js", async () => {
@@ -158,7 +180,10 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
   });
 
   test("every example has a test", () => {
-    assert.deepEqual(examples.filter((name) => !tested.has(name)), []);
+    assert.deepEqual(
+      examples.filter((name) => !tested.has(name)),
+      [],
+    );
   });
 });
 

@@ -14,7 +14,11 @@ const OPTIONS = { loginPage: "/login" };
 for (const method of ["get", "post"] as const) {
   for (const name of ["requireLogin", "devices"] as const) {
     test(`Express ${name} reports an active session to a ${method} request`, async (t) => {
-      const server = await listen(express().use(forExpress.curfew(), forExpress[name](OPTIONS)).use((_, response) => response.end()));
+      const server = await listen(
+        express()
+          .use(forExpress.curfew(), forExpress[name](OPTIONS))
+          .use((_, response) => response.end()),
+      );
       t.after(server.close);
       await assertRedirectsOnlyAfterLogout(new Browser(server.url), method);
     });

@@ -31,9 +31,17 @@ async function fastifyWith(options: object): Promise<FastifyInstance> {
 
 test("a misplaced Express guard fails closed", async (t) => {
   const { curfew, requireLogin } = forExpress;
-  const orders = [[requireLogin()], [requireLogin(), curfew()], [curfew(), requireLogin as unknown as forExpress.Middleware]];
+  const orders = [
+    [requireLogin()],
+    [requireLogin(), curfew()],
+    [curfew(), requireLogin as unknown as forExpress.Middleware],
+  ];
   for (const order of orders) {
-    const shop = await listen(express().set("env", "test").use(...order, (_, res) => void res.send("secret")));
+    const shop = await listen(
+      express()
+        .set("env", "test")
+        .use(...order, (_, res) => void res.send("secret")),
+    );
     t.after(shop.close);
     assert.equal((await new Browser(shop.url).get("/", cluster.login("ada").headers)).status, 500);
   }
@@ -45,7 +53,10 @@ test("an Express guard placed after its handler causes an error", async (t) => {
     const right = framework.Router();
     wrong.get("/account", sendSecret, forExpress.requireLogin());
     right.route("/account").get(sendSecret).post(forExpress.requireLogin(), sendSecret);
-    for (const [router, expected] of [[wrong, /does not guard \/account; put it before/], [right, /^secret$/]] as const) {
+    for (const [router, expected] of [
+      [wrong, /does not guard \/account; put it before/],
+      [right, /^secret$/],
+    ] as const) {
       const shop = await listen(framework().set("env", "test").use(forExpress.curfew(), router));
       t.after(shop.close);
       assert.match((await new Browser(shop.url).get("/account")).text, expected);
@@ -80,17 +91,31 @@ test("an Express guard may follow any middleware that calls next", async (t) => 
   const callsRequestNext = (req: express.Request): void => req.next?.();
   for (const framework of FRAMEWORKS) {
     const app = framework().use(forExpress.curfew(), callsRequestNext).use("/open", sendSecret);
-    const shop = await listen(app.get("/", withDefault, forExpress.requireLogin(), sendSecret).use(forExpress.requireLogin()));
+    const shop = await listen(
+      app.get("/", withDefault, forExpress.requireLogin(), sendSecret).use(forExpress.requireLogin()),
+    );
     t.after(shop.close);
     const browser = new Browser(shop.url);
-    const responses = [await browser.get("/open"), await browser.get("/"), await browser.get("/", cluster.login("ada").headers)];
-    assert.deepEqual(responses.map((response) => response.status), [200, 401, 200]);
+    const responses = [
+      await browser.get("/open"),
+      await browser.get("/"),
+      await browser.get("/", cluster.login("ada").headers),
+    ];
+    assert.deepEqual(
+      responses.map((response) => response.status),
+      [200, 401, 200],
+    );
   }
 });
 
 test("unreachable Fastify guards are detected even if register isn't awaited", async () => {
   const preHandler = requireLogin();
-  for (const options of [{ prehandler: preHandler }, { prehandler: requireLogin }, { config: { preHandler } }, { hooks: { preHandler: [preHandler] } }]) {
+  for (const options of [
+    { prehandler: preHandler },
+    { prehandler: requireLogin },
+    { config: { preHandler } },
+    { hooks: { preHandler: [preHandler] } },
+  ]) {
     const app = Fastify();
     void app.register(curfew);
     app.get("/", options as object, secret);
@@ -109,7 +134,11 @@ test("a guard in Fastify's onSend hook fails with a warning", async (t) => {
 test("a misplaced Fastify guard fails closed", async () => {
   const early = Fastify().addHook("onRequest", requireLogin());
   await early.register(curfew);
-  for (const app of [Fastify().get("/", { preHandler: requireLogin() }, secret), early.get("/", secret), await fastifyWith({ preHandler: requireLogin })]) {
+  for (const app of [
+    Fastify().get("/", { preHandler: requireLogin() }, secret),
+    early.get("/", secret),
+    await fastifyWith({ preHandler: requireLogin }),
+  ]) {
     assert.equal((await app.inject({ url: "/", headers: cluster.login("ada").headers })).statusCode, 500);
   }
 });
@@ -171,7 +200,12 @@ test("a server that can't abort downloads warns once", async (t) => {
     return warnings.length;
   };
   assert.equal(await countWarningsAfterRequest(connect(Number(new URL(tcpServer.url).port), "127.0.0.1"), "1.0"), 0);
-  for (const [version, count] of [["1.1", 0], ["1.0", 1], ["1.0", 1]] as const) assert.equal(await countWarningsAfterRequest(connect(join(folder, "s")), version), count);
+  for (const [version, count] of [
+    ["1.1", 0],
+    ["1.0", 1],
+    ["1.0", 1],
+  ] as const)
+    assert.equal(await countWarningsAfterRequest(connect(join(folder, "s")), version), count);
   assert.match(warnings.join(), /Unix socket.*looks complete/);
 });
 

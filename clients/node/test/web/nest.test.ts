@@ -4,7 +4,16 @@ import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { CACHE_MANAGER, CacheInterceptor, CacheModule } from "@nestjs/cache-manager";
-import { type CanActivate, Controller, Get, type INestApplication, Module, type ModuleMetadata, UseGuards, UseInterceptors } from "@nestjs/common";
+import {
+  type CanActivate,
+  Controller,
+  Get,
+  type INestApplication,
+  Module,
+  type ModuleMetadata,
+  UseGuards,
+  UseInterceptors,
+} from "@nestjs/common";
 import { APP_GUARD, APP_INTERCEPTOR, NestFactory, Reflector } from "@nestjs/core";
 import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
@@ -27,9 +36,18 @@ async function start(t: TestContext, { decorators = [], prepare, ...metadata }: 
     }
   }
   CurrentSession()(Pages.prototype, "page", 0);
-  Reflect.decorate([Get(), ...decorators], Pages.prototype, "page", Object.getOwnPropertyDescriptor(Pages.prototype, "page"));
+  Reflect.decorate(
+    [Get(), ...decorators],
+    Pages.prototype,
+    "page",
+    Object.getOwnPropertyDescriptor(Pages.prototype, "page"),
+  );
   Controller()(Pages);
-  const module = Module({ imports: [CurfewModule.forRoot(), CacheModule.register()], controllers: [Pages], ...metadata });
+  const module = Module({
+    imports: [CurfewModule.forRoot(), CacheModule.register()],
+    controllers: [Pages],
+    ...metadata,
+  });
   // eslint-disable-next-line @typescript-eslint/no-extraneous-class -- A Nest module has only metadata.
   class App {}
   module(App);
@@ -43,13 +61,17 @@ async function start(t: TestContext, { decorators = [], prepare, ...metadata }: 
 
 test("perSession caches pages separately for each session", async (t) => {
   const warnings = collectWarnings(t);
-  const shops: AppOptions[] = [{ decorators: [UseInterceptors(perSession(CacheInterceptor))] }, { providers: [{ provide: APP_INTERCEPTOR, useClass: perSession(CacheInterceptor) }] }];
+  const shops: AppOptions[] = [
+    { decorators: [UseInterceptors(perSession(CacheInterceptor))] },
+    { providers: [{ provide: APP_INTERCEPTOR, useClass: perSession(CacheInterceptor) }] },
+  ];
   for (const shop of shops) {
     const browser = await start(t, shop);
     const ada = cluster.login("ada", { claims: { role: "admin" } });
     const bob = cluster.login("bob");
     const pages = [];
-    for (const headers of [ada.headers, bob.headers, {}, ada.headers, {}]) pages.push((await browser.get("/", headers)).text);
+    for (const headers of [ada.headers, bob.headers, {}, ada.headers, {}])
+      pages.push((await browser.get("/", headers)).text);
     assert.deepEqual(pages, ["ada admin 1", "bob undefined 2", "null undefined 3", "ada admin 1", "null undefined 3"]);
     cluster.change(ada, { claims: { role: "buyer" } });
     const { text, headers } = await browser.get("/", ada.headers);
@@ -73,12 +95,17 @@ test("a plain CacheInterceptor emits a warning at startup", async (t) => {
   const warnings = collectWarnings(t);
   await start(t, { decorators: [UseInterceptors(CacheInterceptor)] });
   await start(t, { providers: [{ provide: APP_INTERCEPTOR, useClass: CacheInterceptor }] });
-  await start(t, { prepare: (app) => app.useGlobalInterceptors(new CacheInterceptor(app.get(CACHE_MANAGER), new Reflector())) });
+  await start(t, {
+    prepare: (app) => app.useGlobalInterceptors(new CacheInterceptor(app.get(CACHE_MANAGER), new Reflector())),
+  });
   assert.equal(warnings.filter((warning) => warning.includes("perSession(CacheInterceptor)")).length, 3);
 });
 
 test("invalid guards throw instead of being skipped by Nest 10", () => {
-  for (const guard of [requireLogin, ...[forExpress, forFastify].flatMap((adapter) => [adapter.requireLogin, adapter.requireLogin()])]) {
+  for (const guard of [
+    requireLogin,
+    ...[forExpress, forFastify].flatMap((adapter) => [adapter.requireLogin, adapter.requireLogin()]),
+  ]) {
     assert.throws(() => (guard as unknown as { canActivate(): unknown }).canActivate(), /not a Nest guard/);
   }
 });
@@ -102,5 +129,8 @@ for (const [name, shop] of Object.entries(MISTAKES)) {
 }
 
 test("a guard doesn't redirect a browser whose session is active", async (t) => {
-  await assertRedirectsOnlyAfterLogout(await start(t, { decorators: [UseGuards(requireLogin({ loginPage: "/login" }))] }), "get");
+  await assertRedirectsOnlyAfterLogout(
+    await start(t, { decorators: [UseGuards(requireLogin({ loginPage: "/login" }))] }),
+    "get",
+  );
 });

@@ -93,10 +93,18 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     await mkdir(join(FOLDER, "app/plain"));
     await writeFile(join(FOLDER, "app/plain/route.js"), UNWRAPPED_ROUTE);
     await mkdir(join(FOLDER, "app/guard"));
-    await writeFile(join(FOLDER, "app/guard/route.js"), 'import { protect } from "curfew/next";\nexport const POST = protect();');
+    await writeFile(
+      join(FOLDER, "app/guard/route.js"),
+      'import { protect } from "curfew/next";\nexport const POST = protect();',
+    );
     await mkdir(join(FOLDER, "app/odd"));
     await writeFile(join(FOLDER, "app/odd/route.js"), UNAWAITED_ROUTE);
-    for (const [name, page] of Object.entries({ repeated: REPEATED_PAGE, cart: CART_PAGE, brief: BRIEF_LOGIN_PAGE, leave: LEAVE_PAGE })) {
+    for (const [name, page] of Object.entries({
+      repeated: REPEATED_PAGE,
+      cart: CART_PAGE,
+      brief: BRIEF_LOGIN_PAGE,
+      leave: LEAVE_PAGE,
+    })) {
       await mkdir(join(FOLDER, "app", name));
       await writeFile(join(FOLDER, "app", name, "page.js"), page);
     }
@@ -106,7 +114,11 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     const [port = 0] = await freePorts(1);
     server = next(["start", "--hostname", "127.0.0.1", "--port", String(port)]);
     browser = new Browser(`http://127.0.0.1:${port}`);
-    await waitUntil("the server answers", async () => (await browser.get("/").catch(() => null))?.status === 200, START_TIMEOUT_MS);
+    await waitUntil(
+      "the server answers",
+      async () => (await browser.get("/").catch(() => null))?.status === 200,
+      START_TIMEOUT_MS,
+    );
   });
   after(async () => {
     server.kill();
@@ -114,7 +126,13 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   });
 
   function next(args: string[], variables: Record<string, string> = {}): ChildProcess {
-    const env = { ...process.env, CURFEW_URL: cluster.urls[0] ?? "", CURFEW_API_KEY: cluster.apiKey, NEXT_TELEMETRY_DISABLED: "1", ...variables };
+    const env = {
+      ...process.env,
+      CURFEW_URL: cluster.urls[0] ?? "",
+      CURFEW_API_KEY: cluster.apiKey,
+      NEXT_TELEMETRY_DISABLED: "1",
+      ...variables,
+    };
     return spawn(process.execPath, [NEXT, ...args], { cwd: FOLDER, env, stdio: ["ignore", "ignore", "inherit"] });
   }
 
@@ -143,7 +161,10 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     assert.match((await submitForm("/cart")).text, /cart:tea,milk</);
     const { text, headers } = await submitForm("/brief");
     assert.match(text, /user:ada</);
-    assert.doesNotMatch(headers["set-cookie"]?.find((line) => line.startsWith("sid=cft_")) ?? assert.fail("no cookie"), /max-age|expires/i);
+    assert.doesNotMatch(
+      headers["set-cookie"]?.find((line) => line.startsWith("sid=cft_")) ?? assert.fail("no cookie"),
+      /max-age|expires/i,
+    );
     assert.match((await submitForm("/cart")).text, /cart:tea,milk,tea,milk</);
     await submitForm("/account");
     assert.match((await browser.get("/cart")).text, /cart:undefined</);
@@ -153,8 +174,15 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     await submitForm("/");
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
     await cluster.revoke({ user_id: "ada" });
-    const { status, headers, text } = await browser.post("/account", { origin: browser.origin, "next-action": action }, "[]");
-    assert.deepEqual([status, headers["x-action-redirect"], headers.location, text], [401, `${browser.origin}/;replace`, undefined, ""]);
+    const { status, headers, text } = await browser.post(
+      "/account",
+      { origin: browser.origin, "next-action": action },
+      "[]",
+    );
+    assert.deepEqual(
+      [status, headers["x-action-redirect"], headers.location, text],
+      [401, `${browser.origin}/;replace`, undefined, ""],
+    );
   });
 
   for (const hasJavaScript of [true, false]) {
@@ -163,7 +191,8 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
       const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
       const { session, session_token } = await cluster.client.start({ user_id: "ada" });
       const changed = await cluster.client.change(session.session_id, { add_factor: { method: "otp" } });
-      const authenticate = (): Promise<unknown> => cluster.client.authenticate({ session_token: changed.session_token ?? "" });
+      const authenticate = (): Promise<unknown> =>
+        cluster.client.authenticate({ session_token: changed.session_token ?? "" });
       browser.cookies.set("sid", session_token);
       const script = { origin: browser.origin, "sec-fetch-mode": "cors" };
       const logout = hasJavaScript ? { ...script, "next-action": action } : { ...script, "sec-fetch-mode": "navigate" };
@@ -172,7 +201,15 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
       assert.equal((await browser.post("/account", script)).status, 401);
       await browser.post("/account", { ...logout, origin: "https://evil.example" }, "[]");
       const failure = await browser.post("/account", { ...logout, "sec-fetch-dest": "empty" }, "[]");
-      assert.deepEqual([failure.status, failure.headers["content-type"], failure.headers["x-action-redirect"], failure.headers["set-cookie"]], [401, "text/plain", undefined, undefined]);
+      assert.deepEqual(
+        [
+          failure.status,
+          failure.headers["content-type"],
+          failure.headers["x-action-redirect"],
+          failure.headers["set-cookie"],
+        ],
+        [401, "text/plain", undefined, undefined],
+      );
       assert.match(failure.text, /you are not logged out/);
       await assert.doesNotReject(authenticate);
 
@@ -180,7 +217,10 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
       await submitForm("/account");
       browser.cookies.set("sid", session_token);
       const { status, headers } = await browser.post("/account", logout, "[]");
-      assert.deepEqual([status, headers["x-action-redirect"] ?? headers.location], hasJavaScript ? [401, `${browser.origin}/;replace`] : [303, "/"]);
+      assert.deepEqual(
+        [status, headers["x-action-redirect"] ?? headers.location],
+        hasJavaScript ? [401, `${browser.origin}/;replace`] : [303, "/"],
+      );
       await assert.rejects(authenticate, { code: "session_revoked" });
     });
   }
@@ -188,12 +228,12 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   test("a delayed login can't undo a logout action", async () => {
     await submitForm("/");
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";
-    const { session, session_token } = await cluster.client.start({ user_id: "ada" });
+    const browser_id = browser.cookies.get("sid-browser") ?? "";
+    const { session_token } = await cluster.client.start({ user_id: "ada", browser_id });
     await browser.post("/account", { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
-    browser.cookies.set("sid-login-time", `${Date.parse(session.started_at)}.${session.session_id}`);
+    assert.notEqual(browser.cookies.get("sid-browser"), browser_id);
     browser.cookies.set("sid", session_token);
     assert.equal((await browser.get("/api/me", { "sec-fetch-site": "same-origin" })).code, "session_revoked");
-    for (const name of browser.cookies.keys()) if (name.startsWith("sid-log")) browser.cookies.delete(name);
   });
 
   test("an unguarded action can set a flash message at logout, and redirects after a revocation", async () => {
@@ -211,8 +251,16 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     const previous = await cluster.client.start({ user_id: "ada" });
     const current = await cluster.client.start({ user_id: "ada", replaces_token: previous.session_token });
     browser.cookies.set("sid", previous.session_token);
-    for (const [path, expected] of [["/account", 401], ["/guard", 401], ["/leave", 500]] as const) {
-      const { status, headers, text } = await browser.post(path, { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" }, "[]");
+    for (const [path, expected] of [
+      ["/account", 401],
+      ["/guard", 401],
+      ["/leave", 500],
+    ] as const) {
+      const { status, headers, text } = await browser.post(
+        path,
+        { origin: browser.origin, "next-action": action, "sec-fetch-dest": "empty" },
+        "[]",
+      );
       assert.deepEqual([status, headers["x-action-redirect"], headers["set-cookie"]], [expected, undefined, undefined]);
       if (expected === 401) assert.match(text, /you are not logged out. A newer login/);
     }
@@ -246,20 +294,31 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     await cluster.revoke({ user_id: "ada" });
     const { headers } = await browser.post("/guard", { origin: browser.origin, "next-action": "0".repeat(42) }, "[]");
     assert.equal(headers["x-action-redirect"], `${browser.origin}/;replace`);
-    const form = await browser.post("/guard", { origin: browser.origin, "sec-fetch-mode": "navigate", "content-type": "multipart/form-data" });
+    const form = await browser.post("/guard", {
+      origin: browser.origin,
+      "sec-fetch-mode": "navigate",
+      "content-type": "multipart/form-data",
+    });
     assert.deepEqual([form.status, new URL(form.headers.location ?? "", browser.origin).pathname], [303, "/"]);
   });
 
   test("without the feed, each page makes one node request", async (t) => {
     const proxy = await startProxy(cluster.urls[0] ?? "");
     const [port = 0] = await freePorts(1);
-    const feedless = next(["start", "--hostname", "127.0.0.1", "--port", String(port)], { CURFEW_URL: proxy.url, FEED: "off" });
+    const feedless = next(["start", "--hostname", "127.0.0.1", "--port", String(port)], {
+      CURFEW_URL: proxy.url,
+      FEED: "off",
+    });
     t.after(() => {
       feedless.kill();
       proxy.close();
     });
     const client = new Browser(`http://127.0.0.1:${port}`);
-    await waitUntil("the server answers", async () => (await client.get("/").catch(() => null))?.status === 200, START_TIMEOUT_MS);
+    await waitUntil(
+      "the server answers",
+      async () => (await client.get("/").catch(() => null))?.status === 200,
+      START_TIMEOUT_MS,
+    );
     client.cookies.set("sid", (await cluster.client.start({ user_id: "bob" })).session_token);
     for (const count of [1, 2]) {
       assert.match((await client.get("/repeated")).text, /<p>bob<\/p><p>bob<\/p>/);
@@ -289,19 +348,28 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
   test("the cookie is deleted after a revocation but kept during an outage", async () => {
     await submitForm("/");
     await cluster.revoke({ user_id: "ada" });
-    await waitUntil("the browser is logged out", async () => (await browser.get("/account")).headers.location === "/" && browser.cookies.size === 0);
+    await waitUntil(
+      "the browser is logged out",
+      async () => (await browser.get("/account")).headers.location === "/" && !browser.cookies.has("sid"),
+    );
     await submitForm("/");
     await cluster.nodes[0]?.kill();
     await waitUntil("the verifier is stale", async () => (await browser.get("/account")).status === 503);
-    assert.deepEqual([...browser.cookies.keys()], ["sid"]);
+    assert.deepEqual([...browser.cookies.keys()].sort(), ["sid", "sid-browser"]);
   });
 
   test("an edge runtime build fails with instructions", async () => {
     // The error doesn't depend on the pages, which are slow to compile.
     for (const name of ["proxy.js", "instrumentation.js", "app"]) await rm(join(FOLDER, name), { recursive: true });
     await mkdir(join(FOLDER, "app"));
-    await writeFile(join(FOLDER, "middleware.js"), 'import { protect } from "curfew/next";\nexport const middleware = protect();');
-    const build = promisify(execFile)(process.execPath, [NEXT, "build"], { cwd: FOLDER, env: { ...process.env, NEXT_TELEMETRY_DISABLED: "1" } });
+    await writeFile(
+      join(FOLDER, "middleware.js"),
+      'import { protect } from "curfew/next";\nexport const middleware = protect();',
+    );
+    const build = promisify(execFile)(process.execPath, [NEXT, "build"], {
+      cwd: FOLDER,
+      env: { ...process.env, NEXT_TELEMETRY_DISABLED: "1" },
+    });
     await assert.rejects(build, /Rename middleware\.js to proxy\.js/);
   });
 });

@@ -69,10 +69,17 @@ test("during a known outage, only one request at a time probes the nodes", async
   context.mock.method(performance, "now", () => 0);
   const settings = { nodes: node.url, apiKey: "cfk_1", feed: false };
   const sessions = new Sessions({ ...settings, onOutage: "continue" });
-  const request = (site = "same-origin"): Request => new Request("https://shop.example", { method: "POST", headers: { cookie: `__Host-session=cft_${"a".repeat(43)}`, "sec-fetch-site": site } });
+  const request = (site = "same-origin"): Request =>
+    new Request("https://shop.example", {
+      method: "POST",
+      headers: { cookie: `__Host-session=cft_${"a".repeat(43)}`, "sec-fetch-site": site },
+    });
 
   const session = await sessions.open(request());
-  assert.deepEqual([session.userId, session.isUnavailable, (await makeGuard({ loginPage: "/login" })(session, "text/html"))?.status], [null, true, 503]);
+  assert.deepEqual(
+    [session.userId, session.isUnavailable, (await makeGuard({ loginPage: "/login" })(session, "text/html"))?.status],
+    [null, true, 503],
+  );
   await assert.rejects(session.logout(), { status: 503 });
   await assert.rejects(session.login("ada"), { status: 503 });
   await Promise.all(Array.from({ length: 20 }, () => sessions.open(request())));
@@ -92,5 +99,8 @@ test("during a known outage, only one request at a time probes the nodes", async
   await assert.rejects(new Sessions(settings).open(request()), { status: 503 }, "the default fails closed");
   status = 401;
   const recovered = await Promise.all(Array.from({ length: 12 }, () => sessions.open(request())));
-  assert.ok(recovered.every(({ isUnavailable }) => !isUnavailable), "concurrent requests wait for the probe");
+  assert.ok(
+    recovered.every(({ isUnavailable }) => !isUnavailable),
+    "concurrent requests wait for the probe",
+  );
 });

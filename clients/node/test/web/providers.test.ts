@@ -20,24 +20,37 @@ describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, (
 
   function signJwt(claims: object): string {
     const iat = Math.floor(Date.now() / 1000);
-    const parts = [{ alg: "ES256", kid: "one" }, { iss: provider.url, aud: "shop", sub: "ada", iat, exp: iat + 120, ...claims }];
+    const parts = [
+      { alg: "ES256", kid: "one" },
+      { iss: provider.url, aud: "shop", sub: "ada", iat, exp: iat + 120, ...claims },
+    ];
     const text = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
     return `${text}.${sign("sha256", Buffer.from(text), { key: privateKey, dsaEncoding: "ieee-p1363" }).toString("base64url")}`;
   }
 
   async function logOutAtProvider(sid: string): Promise<void> {
-    const logout_token = signJwt({ sid, jti: randomUUID(), events: { "http://schemas.openid.net/event/backchannel-logout": {} } });
-    const response = await fetch(new URL("/v1/providers/mock/logout", cluster.urls[0]), { method: "POST", body: new URLSearchParams({ logout_token }) });
+    const logout_token = signJwt({
+      sid,
+      jti: randomUUID(),
+      events: { "http://schemas.openid.net/event/backchannel-logout": {} },
+    });
+    const response = await fetch(new URL("/v1/providers/mock/logout", cluster.urls[0]), {
+      method: "POST",
+      body: new URLSearchParams({ logout_token }),
+    });
     assert.equal(response.status, 200, await response.text());
   }
 
-  const logIn = (browser: Browser, idToken: unknown): Promise<Page> => browser.post("/login", { "content-type": "application/json" }, JSON.stringify({ idToken }));
+  const logIn = (browser: Browser, idToken: unknown): Promise<Page> =>
+    browser.post("/login", { "content-type": "application/json" }, JSON.stringify({ idToken }));
 
   before(async () => {
     provider = await listen((req, res) => {
       const keys = [{ ...publicKey.export({ format: "jwk" }), kid: "one" }];
       res.setHeader("content-type", "application/json");
-      res.end(JSON.stringify(req.url === "/keys" ? { keys } : { issuer: provider.url, jwks_uri: `${provider.url}/keys` }));
+      res.end(
+        JSON.stringify(req.url === "/keys" ? { keys } : { issuer: provider.url, jwks_uri: `${provider.url}/keys` }),
+      );
     });
     cluster = await Cluster.start(1, { CURFEW__OUTBOUND__ALLOW_NETWORKS: '["127.0.0.1"]' });
     middleware = curfew(cluster.settings);
@@ -51,7 +64,12 @@ describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, (
     });
     app.get("/who", requireLogin(), (req, res) => res.send(req.curfew.userId));
     shop = await listen(app);
-    await cluster.admin("POST", "/admin/v1/providers", { name: "mock", issuer: provider.url, client_id: "shop", application: "root" });
+    await cluster.admin("POST", "/admin/v1/providers", {
+      name: "mock",
+      issuer: provider.url,
+      client_id: "shop",
+      application: "root",
+    });
     await middleware.sessions.verifier.ready();
   });
   after(async () => {
@@ -91,7 +109,10 @@ describe("a login with an ID token", { skip: missingBinary, timeout: 60_000 }, (
       assert.doesNotMatch(inspect(failure, { depth: null }) + page.text, /eyJ/);
       await cluster.client.authenticate({ session_token: browser.cookies.get("session") ?? "" });
     }
-    await assert.rejects(cluster.client.start({ user_id: "ada", id_token: late }), { status: 409, code: "logged_out_at_provider" });
+    await assert.rejects(cluster.client.start({ user_id: "ada", id_token: late }), {
+      status: 409,
+      code: "logged_out_at_provider",
+    });
     await assert.rejects(cluster.client.start({ user_id: "ada", id_token: "" }), /id_token is empty/);
   });
 });

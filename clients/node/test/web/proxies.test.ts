@@ -9,7 +9,12 @@ import { Cluster, missingBinary } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
 import { listen } from "./support/server.js";
 
-const FORWARDED = { "x-forwarded-proto": "https", "x-forwarded-host": "shop.example", "x-forwarded-for": "203.0.113.7", "user-agent": "test" };
+const FORWARDED = {
+  "x-forwarded-proto": "https",
+  "x-forwarded-host": "shop.example",
+  "x-forwarded-for": "203.0.113.7",
+  "user-agent": "test",
+};
 
 describe("proxies", { skip: missingBinary, timeout: 60_000 }, () => {
   let cluster: Cluster;
@@ -53,7 +58,7 @@ describe("proxies", { skip: missingBinary, timeout: 60_000 }, () => {
   test("headers from a trusted proxy are honored", async () => {
     for (const browser of [await startExpress(true), await startFastify()]) {
       const page = await browser.post("/login", { ...FORWARDED, origin: "https://shop.example" });
-      assert.match(page.headers["set-cookie"]?.[0] ?? "", /^__Host-session=.*; Secure/);
+      assert.match(page.headers["set-cookie"]?.at(-1) ?? "", /^__Host-session=.*; Secure/);
       const { session } = await cluster.client.get(page.text);
       assert.deepEqual(session.attributes, { user_agent: "test", ip_address: "203.0.113.7" });
     }

@@ -14,7 +14,11 @@ beforeEach(() => {
   cluster.reset();
 });
 
-function call(init: RequestInit, action: (session: RequestSession) => Promise<void>, target = sessions): Promise<Response> {
+function call(
+  init: RequestInit,
+  action: (session: RequestSession) => Promise<void>,
+  target = sessions,
+): Promise<Response> {
   return target.fetch(new Request("https://shop.example/", { method: "POST", ...init }), async (session) => {
     await action(session);
     return new Response(session.refreshToken);
@@ -24,7 +28,8 @@ function call(init: RequestInit, action: (session: RequestSession) => Promise<vo
 test("the fake cluster rotates tokens after 10 minutes and detects reuse", async (context) => {
   context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
   const client = new Client();
-  const refresh = async (refresh_token: string): Promise<string> => (await client.refresh({ refresh_token })).refresh_token ?? "";
+  const refresh = async (refresh_token: string): Promise<string> =>
+    (await client.refresh({ refresh_token })).refresh_token ?? "";
   const { refresh_token, session_jwt } = await client.start({ user_id: "ada", rotation: true });
   context.mock.timers.tick(599_999);
   assert.equal(await refresh(refresh_token), "");
@@ -57,9 +62,19 @@ for (const state of ["active", "expired", "revoked"]) {
       const next = cluster.login(user, { rotation: "cookie" });
       if (state === "expired") context.mock.timers.tick(900_000);
       if (state === "revoked") cluster.revoke(ada);
-      const response = await call({ headers: { ...ada.headers, cookie: next.cookie } }, (session) => session.logout(), new Sessions());
-      assert.deepEqual([response.status, cluster.isLoggedIn("ada"), response.headers.has("set-cookie")], [200, false, user === "ada"]);
-      assert.equal((await call({ headers: { cookie: next.cookie } }, (session) => session.refresh())).ok, user === "bob");
+      const response = await call(
+        { headers: { ...ada.headers, cookie: next.cookie } },
+        (session) => session.logout(),
+        new Sessions(),
+      );
+      assert.deepEqual(
+        [response.status, cluster.isLoggedIn("ada"), response.headers.has("set-cookie")],
+        [200, false, user === "ada"],
+      );
+      assert.equal(
+        (await call({ headers: { cookie: next.cookie } }, (session) => session.refresh())).ok,
+        user === "bob",
+      );
     });
   }
 }
@@ -75,14 +90,21 @@ test("a logout with an invalid JWT and another user's cookie fails", async () =>
 test("a logout identifies the cookie's user without the sessions:read scope", async (context) => {
   const ada = cluster.login("ada", { rotation: "cookie" });
   const bob = cluster.login("bob", { rotation: "cookie" });
-  context.mock.method(sessions.client, "request", () => Promise.reject(new CurfewError("no scope", { code: "insufficient_scope", status: 403 })), { times: 1 });
+  context.mock.method(
+    sessions.client,
+    "request",
+    () => Promise.reject(new CurfewError("no scope", { code: "insufficient_scope", status: 403 })),
+    { times: 1 },
+  );
   const response = await call({ headers: { ...ada.headers, cookie: bob.cookie } }, (session) => session.logout());
   assert.deepEqual([response.status, cluster.isLoggedIn(ada), cluster.isLoggedIn(bob)], [200, false, true]);
 });
 
 test("a step-up delivers its token even if no node can issue the next JWT", async (context) => {
   const { headers } = cluster.login("ada", { rotation: "body" });
-  context.mock.method(sessions.client, "refresh", () => Promise.reject(new Unavailable("outage", { code: "no_answer", status: 503 })));
+  context.mock.method(sessions.client, "refresh", () =>
+    Promise.reject(new Unavailable("outage", { code: "no_answer", status: 503 })),
+  );
   const response = await call({ headers }, (session) => session.addFactor("otp"));
   assert.equal(response.headers.get("cache-control"), "no-store");
   assert.equal((await new Client().refresh({ refresh_token: await response.text() })).session.user_id, "ada");
@@ -95,15 +117,25 @@ test("a GET route rejects a refresh from another origin", async () => {
 
 test("the refresh cookie follows the cookie settings", async () => {
   const earlier = cluster.login("ada", { rotation: "cookie" });
-  for (const [settings, expected] of [[{ domain: "shop.example" }, /^__Secure-session-refresh=.*Domain=shop/], [{ cookie: "sid" }, /^sid-refresh=/]] as const) {
-    const response = await call({ headers: { cookie: earlier.cookie } }, (session) => session.login("ada", { rotation: "cookie" }), new Sessions(settings));
+  for (const [settings, expected] of [
+    [{ domain: "shop.example" }, /^__Secure-session-refresh=.*Domain=shop/],
+    [{ cookie: "sid" }, /^sid-refresh=/],
+  ] as const) {
+    const response = await call(
+      { headers: { cookie: earlier.cookie } },
+      (session) => session.login("ada", { rotation: "cookie" }),
+      new Sessions(settings),
+    );
     assert.match(response.headers.get("set-cookie") ?? "", expected);
     assert.equal(cluster.isLoggedIn(earlier), false);
   }
 });
 
 test("an invalid mode creates no session", async () => {
-  await assert.rejects(call({}, (session) => session.login("ada", { rotation: true } as unknown as LoginOptions)), /"cookie" or "body"/);
+  await assert.rejects(
+    call({}, (session) => session.login("ada", { rotation: true } as unknown as LoginOptions)),
+    /"cookie" or "body"/,
+  );
   assert.deepEqual(cluster.sessions(), []);
 });
 
@@ -116,12 +148,19 @@ test("the manual's example serves browsers and native clients", { skip: missingB
     let tokens: { jwt?: string; refresh_token?: string | null } = {};
     const post = (route: string): ReturnType<Browser["post"]> => {
       const headers = { "content-type": "application/json", authorization: `Bearer ${tokens.jwt ?? ""}` };
-      return client.post(`/auth/${route}`, headers, JSON.stringify({ refresh_token: tokens.refresh_token && backdated(tokens.refresh_token) }));
+      return client.post(
+        `/auth/${route}`,
+        headers,
+        JSON.stringify({ refresh_token: tokens.refresh_token && backdated(tokens.refresh_token) }),
+      );
     };
     for (const route of [login, "otp", "refresh"]) {
       tokens = JSON.parse((await post(route)).text) as typeof tokens;
       assert.equal(tokens.refresh_token === null, login === "login");
-      assert.equal((await client.get("/api/hello", { authorization: `Bearer ${tokens.jwt ?? ""}` })).text, '"Hello ada"');
+      assert.equal(
+        (await client.get("/api/hello", { authorization: `Bearer ${tokens.jwt ?? ""}` })).text,
+        '"Hello ada"',
+      );
     }
     assert.equal((await post("logout")).status, 204);
     assert.equal((await post("refresh")).status, 401);

@@ -27,7 +27,11 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     ({ sessions } = middleware);
     app.use(middleware);
     app.get("/account", requireLogin(), (req, res) => void res.json(req.curfew.claims));
-    app.get("/events", requireLogin(), (_, res) => void res.set("content-type", "text/event-stream").write("data: 1\n\n"));
+    app.get(
+      "/events",
+      requireLogin(),
+      (_, res) => void res.set("content-type", "text/event-stream").write("data: 1\n\n"),
+    );
     app.all("/do", async (req, res) => {
       res.json((await action(req.curfew)) ?? null);
     });
@@ -64,7 +68,9 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
       return readJwt(jwt);
     });
     await cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 10 });
-    const browser = await loginWithExpiredJwt({}).finally(() => cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 300 }));
+    const browser = await loginWithExpiredJwt({}).finally(() =>
+      cluster.admin("PATCH", "/admin/v1/policy", { jwt_ttl_seconds: 300 }),
+    );
     const before = proxy.authenticateCount();
     const pages = await Promise.all(Array.from({ length: 20 }, () => browser.get("/account")));
     assert.deepEqual(new Set(pages.map(({ status }) => status)), new Set([200]));
@@ -105,7 +111,8 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     await cluster.revoke({ session_token });
     const before = proxy.authenticateCount();
     const headers = { cookie: `session=${session_token}`, authorization: `Bearer ${session_jwt}` };
-    for (let count = 0; count < 5; count++) assert.equal((await new Browser(shop.url).get("/account", headers)).code, "session_revoked");
+    for (let count = 0; count < 5; count++)
+      assert.equal((await new Browser(shop.url).get("/account", headers)).code, "session_revoked");
     assert.equal(proxy.authenticateCount() - before, 1);
   });
 
@@ -137,10 +144,21 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     await cluster.client.change(watched.sessionId ?? "", { claims: { role: "buyer" }, apply: "now" });
     await waitUntil("the change has come", () => watched.claims?.role === "buyer");
     watched.require();
-    assert.throws(() => { unwatched.require(); }, { code: "session_changed" });
+    assert.throws(
+      () => {
+        unwatched.require();
+      },
+      { code: "session_changed" },
+    );
     await cluster.revoke({ user_id: "kim" });
     await waitUntil("the session has ended", () => ended.aborted);
-    for (const session of retained) assert.throws(() => { session.require(); }, { code: "session_revoked" });
+    for (const session of retained)
+      assert.throws(
+        () => {
+          session.require();
+        },
+        { code: "session_revoked" },
+      );
   });
 
   test("a rejected API key in the application's own client returns 500", async () => {
@@ -157,7 +175,9 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
       const session = await billing.openFacts(request);
       await session.login("ada");
       assert.equal(billing.verifier.verify(session.jwt ?? "").userId, "ada");
-      const elsewhere = await new Browser(shop.url).get("/account", { authorization: `Bearer ${session.sessionToken ?? ""}` });
+      const elsewhere = await new Browser(shop.url).get("/account", {
+        authorization: `Bearer ${session.sessionToken ?? ""}`,
+      });
       assert.equal(elsewhere.code, "token_missing", "another application does not");
     } finally {
       billing.close();
@@ -166,12 +186,24 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
 
   test("login reports a missing audience setting", async () => {
     const headers = { authorization: `Bearer ${cluster.apiKey}`, "content-type": "application/json" };
-    const added = await fetch(`${cluster.adminUrl}/admin/v1/applications`, { method: "POST", headers, body: '{"name":"forum"}' });
+    const added = await fetch(`${cluster.adminUrl}/admin/v1/applications`, {
+      method: "POST",
+      headers,
+      body: '{"name":"forum"}',
+    });
     const { key } = (await added.json()) as { key: string };
     const forum = new Sessions({ nodes: cluster.urls, apiKey: key });
     try {
-      const session = await forum.openFacts({ method: "POST", header: () => null, secure: true, host: "forum.example", ip: null });
-      await assert.rejects(session.login("ada"), (error: Error) => String(error.cause).endsWith("set CURFEW_AUDIENCE to forum"));
+      const session = await forum.openFacts({
+        method: "POST",
+        header: () => null,
+        secure: true,
+        host: "forum.example",
+        ip: null,
+      });
+      await assert.rejects(session.login("ada"), (error: Error) =>
+        String(error.cause).endsWith("set CURFEW_AUDIENCE to forum"),
+      );
     } finally {
       forum.close();
     }

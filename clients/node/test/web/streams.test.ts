@@ -98,10 +98,17 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     t.mock.method(Date, "now", () => now() - 3_600_000);
     const factors = [{ method: "pwd" }];
     const { session_token } = await cluster.client.start({ user_id: "late", factors });
-    const session = await sessions.open(new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }));
+    const session = await sessions.open(
+      new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }),
+    );
     await waitForClose(await (await login("?ttl=3")).open("GET", "/events"));
     session.require({ maxAgeSeconds: 60 });
-    assert.throws(() => { session.require({ maxAgeSeconds: 1 }); }, { code: "reauthentication_required" });
+    assert.throws(
+      () => {
+        session.require({ maxAgeSeconds: 1 });
+      },
+      { code: "reauthentication_required" },
+    );
   });
 
   test("a stream is still checked if the node doesn't support the touch field", async (t) => {
@@ -110,20 +117,31 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     const { session_token } = await cluster.client.start({ user_id: "old" });
     const feedless = new Sessions({ ...cluster.settings, nodes: proxy.url, feed: false });
     const authenticate = t.mock.method(feedless.client, "authenticate");
-    const session = await feedless.open(new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }));
+    const session = await feedless.open(
+      new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }),
+    );
     proxy.rejectOnce("/v1/sessions/authenticate");
     await cluster.revoke({ user_id: "old" });
     await waitUntil("the stream ends", () => session.ended.aborted);
-    assert.deepEqual(authenticate.mock.calls.map((call) => call.arguments[0].touch), [undefined, false, undefined]);
+    assert.deepEqual(
+      authenticate.mock.calls.map((call) => call.arguments[0].touch),
+      [undefined, false, undefined],
+    );
   });
 
   test("finished and failed handlers leave no renewal behind", async (t) => {
     const added = t.mock.method(InFlightRequests.prototype, "add").mock;
     const deleted = t.mock.method(InFlightRequests.prototype, "delete").mock;
     await login();
-    await assert.rejects(sessions.fetch(new Request("http://localhost/"), () => Promise.reject(new Error("failed"))), /failed/);
+    await assert.rejects(
+      sessions.fetch(new Request("http://localhost/"), () => Promise.reject(new Error("failed"))),
+      /failed/,
+    );
     const finished = new Set(deleted.calls.map((call) => call.arguments[0]));
-    assert.deepEqual(added.calls.map((call) => finished.has(call.arguments[0])), [true, true]);
+    assert.deepEqual(
+      added.calls.map((call) => finished.has(call.arguments[0])),
+      [true, true],
+    );
   });
 
   test("finished requests leave no watch behind", async () => {

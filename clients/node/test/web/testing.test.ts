@@ -36,7 +36,10 @@ test("changes to the fake cluster take effect immediately", async () => {
   cluster.setAvailable(true);
   assert.equal(await fetchRole(), "guest");
   assert.match(String((await app.inject({ method: "POST", url: "/" })).headers["set-cookie"]), /^sid=cft_/);
-  assert.deepEqual(cluster.sessions().map(({ user_id }) => user_id), ["ada", "eve"]);
+  assert.deepEqual(
+    cluster.sessions().map(({ user_id }) => user_id),
+    ["ada", "eve"],
+  );
   cluster.reset();
   assert.deepEqual([await fetchRole(), cluster.isLoggedIn("ada")], [401, false]);
   await app.close();
@@ -53,20 +56,35 @@ test("Verifier and Client use the fake cluster", async () => {
   cluster.setAvailable(true);
   assert.equal((await client.revoke({ user_id: "ada" })).revoked, 1);
   assert.throws(() => verifier.verify(ada.jwt), { code: "session_revoked" });
-  await assert.rejects(client.request({ method: "GET", path: "/v1/receipts" }), { code: "not_in_stand_in", message: /GET \/v1\/receipts/ });
+  await assert.rejects(client.request({ method: "GET", path: "/v1/receipts" }), {
+    code: "not_in_stand_in",
+    message: /GET \/v1\/receipts/,
+  });
   await assert.rejects(client.revoke({ user_id: "ada", dry_run: true }), { code: "not_in_stand_in" });
 });
 
 test("importing curfew/testing fails in production or after a real client is created", () => {
-  const run = (program: string, env = {}): string => spawnSync(process.execPath, ["-e", program], { env, encoding: "utf8" }).stderr;
-  assert.match(run('require("./build/src/testing.js")', { NODE_ENV: "production" }), /does not run with NODE_ENV=production/);
-  const late = 'new (require("./build/src/index.js").Client)({ apiKey: "cfk_1", nodes: "http://127.0.0.1:1" }); require("./build/src/testing.js")';
+  const run = (program: string, env = {}): string =>
+    spawnSync(process.execPath, ["-e", program], { env, encoding: "utf8" }).stderr;
+  assert.match(
+    run('require("./build/src/testing.js")', { NODE_ENV: "production" }),
+    /does not run with NODE_ENV=production/,
+  );
+  const late =
+    'new (require("./build/src/index.js").Client)({ apiKey: "cfk_1", nodes: "http://127.0.0.1:1" }); require("./build/src/testing.js")';
   assert.match(run(late), /already uses a real cluster/);
 });
 
 test("every guard rejects invalid options", () => {
   for (const guard of [forExpress.requireLogin, forFastify.requireLogin, forNest.requireLogin, protect]) {
-    for (const options of ["admin", ["admin"], null, new Request("http://localhost/"), { loginPage: true }, { maxAgeSeconds: Number.NaN }]) {
+    for (const options of [
+      "admin",
+      ["admin"],
+      null,
+      new Request("http://localhost/"),
+      { loginPage: true },
+      { maxAgeSeconds: Number.NaN },
+    ]) {
       assert.throws(() => guard(options as never), { name: "SettingsError" });
     }
   }
@@ -74,14 +92,21 @@ test("every guard rejects invalid options", () => {
 
 test("a framework's 500 response is replaced with the Curfew error that caused it", async () => {
   const response = await new Sessions().fetch(new Request("http://localhost/"), (session) => {
-    assert.throws(() => { session.require(); });
+    assert.throws(() => {
+      session.require();
+    });
     return new Response("Internal Error", { status: 500, headers: { "content-length": "14", "x-own": "stays" } });
   });
-  assert.deepEqual([response.status, ...["www-authenticate", "content-length", "x-own"].map((name) => response.headers.get(name))], [401, "Bearer", null, "stays"]);
+  assert.deepEqual(
+    [response.status, ...["www-authenticate", "content-length", "x-own"].map((name) => response.headers.get(name))],
+    [401, "Bearer", null, "stays"],
+  );
 });
 
 test("require throws for a Fetch API WebSocket after a revocation", async () => {
-  const request = new Request("http://localhost/", { headers: { ...cluster.login("ada").headers, upgrade: "websocket" } });
+  const request = new Request("http://localhost/", {
+    headers: { ...cluster.login("ada").headers, upgrade: "websocket" },
+  });
   let check = (): void => undefined;
   await new Sessions().fetch(request, (session) => {
     check = session.require.bind(session);
@@ -118,22 +143,35 @@ test("invalid arguments throw without logging out the user", async () => {
 test("errors include a GraphQL error code", async () => {
   const curfew = await new Sessions().open(new Request("http://localhost/"));
   const context = { getType: () => "graphql", getArgByIndex: () => ({ req: { curfew, headers: {} } }) };
-  assert.throws(() => forNest.requireLogin().canActivate(context as never), { extensions: { code: "UNAUTHENTICATED" } });
-  assert.throws(() => { curfew.require(); }, { extensions: { code: "UNAUTHENTICATED" } });
+  assert.throws(() => forNest.requireLogin().canActivate(context as never), {
+    extensions: { code: "UNAUTHENTICATED" },
+  });
+  assert.throws(
+    () => {
+      curfew.require();
+    },
+    { extensions: { code: "UNAUTHENTICATED" } },
+  );
   cluster.setAvailable(false);
   await assert.rejects(curfew.login("ada"), { extensions: { code: "SERVICE_UNAVAILABLE" } });
 });
 
 test("a cross-site image request can't log out the user", async () => {
   const ada = cluster.login("ada");
-  const request = new Request("https://shop.example/", { headers: { ...ada.headers, "sec-fetch-site": "cross-site", "sec-fetch-mode": "no-cors" } });
-  const response = await new Sessions({ sameSite: "none" }).fetch(request, (session) => session.logout().then(() => new Response(null)));
+  const request = new Request("https://shop.example/", {
+    headers: { ...ada.headers, "sec-fetch-site": "cross-site", "sec-fetch-mode": "no-cors" },
+  });
+  const response = await new Sessions({ sameSite: "none" }).fetch(request, (session) =>
+    session.logout().then(() => new Response(null)),
+  );
   assert.deepEqual([response.status, cluster.isLoggedIn(ada)], [403, true]);
 });
 
 test("an HTTP/2 download fails when its session is revoked", async () => {
   const sessions = new Sessions();
-  const server = createServer((request, response) => void sessions.handle(request as never, response as never, () => response.write("part 1")));
+  const server = createServer(
+    (request, response) => void sessions.handle(request as never, response as never, () => response.write("part 1")),
+  );
   await once(server.listen(0, "127.0.0.1"), "listening");
   const client = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
   try {
@@ -149,9 +187,12 @@ test("an HTTP/2 download fails when its session is revoked", async () => {
 
 test("a cookie that addFactor has replaced can only log out", async (context) => {
   const [sessions, client] = [new Sessions(), new Client()];
-  context.after(() => { sessions.close(); });
+  context.after(() => {
+    sessions.close();
+  });
   const { session, session_token } = await client.start({ user_id: "ada" });
-  const open = () => sessions.open(new Request("https://shop.example", { headers: { cookie: `__Host-session=${session_token}` } }));
+  const open = () =>
+    sessions.open(new Request("https://shop.example", { headers: { cookie: `__Host-session=${session_token}` } }));
   await (await open()).addFactor("otp");
   await assert.rejects(client.authenticate({ session_token }), { code: "session_not_found" });
   await assert.rejects((await open()).logoutEverywhere(), { status: 401 });

@@ -97,14 +97,25 @@ export class Message {
     const retentionMs = this.time("until") - this.time("at");
     if (retentionMs < 0) return this.#throwInvalid("until", "a time after `at`");
     // Validate these fields even if the scope doesn't use them.
-    for (const name of ["session_id", "user_id", "application", "except_session_id", "kid", "reason"]) this.optionalString(name);
+    for (const name of ["session_id", "user_id", "application", "except_session_id", "kid", "reason"])
+      this.optionalString(name);
     for (const name of ["index", "rev_below"]) this.#optionalInteger(name);
     const scope = this.string("scope");
     switch (scope) {
       case "session":
-        return { scope, retentionMs, sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id") };
+        return {
+          scope,
+          retentionMs,
+          sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id"),
+        };
       case "user":
-        return { scope, retentionMs, userId: this.string("user_id"), revBelow: this.integer("rev_below"), except: this.#sessionId("except_session_id") };
+        return {
+          scope,
+          retentionMs,
+          userId: this.string("user_id"),
+          revBelow: this.integer("rev_below"),
+          except: this.#sessionId("except_session_id"),
+        };
       case "application":
         return { scope, retentionMs, application: this.string("application"), revBelow: this.integer("rev_below") };
       case "all":
@@ -112,7 +123,12 @@ export class Message {
       case "key":
         return { scope, retentionMs, kid: this.string("kid") };
       case "change":
-        return { scope, retentionMs, sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id"), index: this.integer("index") };
+        return {
+          scope,
+          retentionMs,
+          sessionId: this.#sessionId("session_id") ?? this.#throwInvalid("session_id", "a session id"),
+          index: this.integer("index"),
+        };
       default:
         return this.#throwInvalid("scope", "a scope that this release knows");
     }
@@ -131,7 +147,8 @@ export class Message {
 /** Parses a position such as `7f3ac210.4711`. */
 export function parsePosition(text: string): Position {
   const [, cluster, index = ""] = POSITION.exec(text) ?? [];
-  if (cluster === undefined || !isIntegerLiteral(index)) throw new InvalidMessage("a position is not a cluster id, a dot and a log index");
+  if (cluster === undefined || !isIntegerLiteral(index))
+    throw new InvalidMessage("a position is not a cluster id, a dot and a log index");
   return { cluster, index: Number(index) };
 }
 

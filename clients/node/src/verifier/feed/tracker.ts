@@ -127,7 +127,8 @@ export class Tracker {
   }
 
   #handleEvent({ name, data, id }: ServerEvent): void {
-    if ((name === "hello") === (this.#stream !== null)) throw new InvalidMessage("the stream must have exactly one hello, as its first event");
+    if ((name === "hello") === (this.#stream !== null))
+      throw new InvalidMessage("the stream must have exactly one hello, as its first event");
     const now = this.#core.clock.read();
     if (name === "hello") this.#handleHello(Message.parse(data), id !== null, now);
     else if (name === "heartbeat") this.#handleHeartbeat(Message.parse(data).freshnessFields(), now);
@@ -137,7 +138,8 @@ export class Tracker {
     else if (name === "keys") this.#core.keyFetch.requestFetch();
     if (id === null) return;
     const position = parsePosition(id);
-    if (position.cluster !== this.#stream?.cluster) throw new InvalidMessage("an event is from a different cluster than the hello");
+    if (position.cluster !== this.#stream?.cluster)
+      throw new InvalidMessage("an event is from a different cluster than the hello");
     this.#position = position;
   }
 
@@ -150,7 +152,11 @@ export class Tracker {
     this.#setCluster(cluster);
     const anchoredAt = this.#consumeNonce(nonce, freshness);
     // Without a position, a `resync` follows, and the entries up to the index have not arrived.
-    this.#stream = new StreamState({ subscriber, cluster, heartbeatMs, boot: freshness.boot, anchoredAt }, hasPosition ? freshness.index : 0, now);
+    this.#stream = new StreamState(
+      { subscriber, cluster, heartbeatMs, boot: freshness.boot, anchoredAt },
+      hasPosition ? freshness.index : 0,
+      now,
+    );
     this.#updateLease(freshness, now);
   }
 
@@ -181,7 +187,8 @@ export class Tracker {
   }
 
   #handleResync(position: Position): void {
-    if (position.cluster !== this.#cluster) throw new InvalidMessage("a resync is from a different cluster than the hello");
+    if (position.cluster !== this.#cluster)
+      throw new InvalidMessage("a resync is from a different cluster than the hello");
     this.#core.allowTimeReset();
     // Discard pending nonces, because their responses may report the time from before a clock reset.
     this.#pendingNonces.clear();
@@ -213,7 +220,8 @@ export class Tracker {
     const revocations = message.revocations();
     const nonce = message.optionalString("nonce");
     const cursor = message.optionalString("next_cursor");
-    if (this.#consumeNonce(nonce, freshness) === null) throw new InvalidMessage("the list does not repeat its nonce, so it may come from a cache");
+    if (this.#consumeNonce(nonce, freshness) === null)
+      throw new InvalidMessage("the list does not repeat its nonce, so it may come from a cache");
     if ([this.#stream?.cluster, listCluster].some((cluster) => (cluster ?? position.cluster) !== position.cluster)) {
       throw new InvalidMessage("the list is from another cluster");
     }
@@ -227,7 +235,10 @@ export class Tracker {
   }
 
   #completeList(position: Position, now: ClockReading): void {
-    if (position.index < (this.#requiredListIndex ?? 0)) throw new InvalidMessage("the list ends before the position where the stream resumed; the node that sent it is behind");
+    if (position.index < (this.#requiredListIndex ?? 0))
+      throw new InvalidMessage(
+        "the list ends before the position where the stream resumed; the node that sent it is behind",
+      );
     this.#requiredListIndex = null;
     this.#isFull = false;
     this.#stream?.onListComplete(now);

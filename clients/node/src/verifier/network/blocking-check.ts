@@ -11,7 +11,11 @@ const TIMEOUT_MS = 3000;
 const REJECTION_CODES = ["token_invalid", "token_expired", "session_revoked", "session_changed"] as const;
 
 /** Checks a JWT with a node, synchronously. Throws `Refused` if the JWT is rejected, and returns `null` if no node can decide. */
-export function checkBlocking(jwt: string, core: Core, { nodes, apiKey, ca, timeoutMs }: ResolvedSettings): VerifiedSession | null {
+export function checkBlocking(
+  jwt: string,
+  core: Core,
+  { nodes, apiKey, ca, timeoutMs }: ResolvedSettings,
+): VerifiedSession | null {
   const claims = core.checkWithoutLease(jwt);
   const request = {
     method: "POST",

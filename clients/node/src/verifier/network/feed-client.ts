@@ -26,7 +26,10 @@ export class FeedClient {
     this.#http = new HttpClient(settings, { isBackground: true });
     this.#apiKey = settings.apiKey;
     this.#signal = signal;
-    this.#staleMode = settings.acceptSeconds > 0 ? { stale: "accept", accept_seconds: String(settings.acceptSeconds) } : { stale: "fail_closed" };
+    this.#staleMode =
+      settings.acceptSeconds > 0
+        ? { stale: "accept", accept_seconds: String(settings.acceptSeconds) }
+        : { stale: "fail_closed" };
   }
 
   close(): void {
@@ -36,13 +39,19 @@ export class FeedClient {
   /** Sends an unauthenticated GET request. */
   async getPublic(node: URL, path: string, maxBytes: number): Promise<HttpResponse> {
     const headers = { "cache-control": "no-cache" };
-    return checkStatus(await this.#http.send({ node, path, headers, timeoutMs: TIMEOUT_MS, signal: this.#signal }, maxBytes));
+    return checkStatus(
+      await this.#http.send({ node, path, headers, timeoutMs: TIMEOUT_MS, signal: this.#signal }, maxBytes),
+    );
   }
 
   /** Fetches one page of the revocation list. */
   async list(node: URL, query: Readonly<Record<string, string>>, timeoutMs = TIMEOUT_MS): Promise<Buffer> {
     const path = withQuery("/v1/revocations", query);
-    return this.#withApiKey(async (headers) => checkStatus(await this.#http.send({ node, path, headers, timeoutMs, signal: this.#signal }, LIST_MAX_BYTES)).body);
+    return this.#withApiKey(
+      async (headers) =>
+        checkStatus(await this.#http.send({ node, path, headers, timeoutMs, signal: this.#signal }, LIST_MAX_BYTES))
+          .body,
+    );
   }
 
   /** Opens the revocation stream. */
@@ -61,8 +70,20 @@ export class FeedClient {
   }
 
   async acknowledge(node: URL, body: object): Promise<Buffer> {
-    const request = { node, path: "/v1/revocations/ack", method: "POST", body: JSON.stringify(body), timeoutMs: TIMEOUT_MS, signal: this.#signal };
-    return this.#withApiKey(async (headers) => checkStatus(await this.#http.send({ ...request, headers: { ...headers, "content-type": "application/json" } }, 65_536)).body);
+    const request = {
+      node,
+      path: "/v1/revocations/ack",
+      method: "POST",
+      body: JSON.stringify(body),
+      timeoutMs: TIMEOUT_MS,
+      signal: this.#signal,
+    };
+    return this.#withApiKey(
+      async (headers) =>
+        checkStatus(
+          await this.#http.send({ ...request, headers: { ...headers, "content-type": "application/json" } }, 65_536),
+        ).body,
+    );
   }
 
   /** Sends a request, and repeats it if the API key was rejected and its file contains a new one. */
@@ -90,5 +111,7 @@ function checkStatus<Response extends { readonly status: number }>(response: Res
   const { status } = response;
   if (status === 200) return response;
   if (status === 401 || status === 403) throw new ApiKeyRejected(status);
-  throw status === 400 ? new BadRequest("it responded with status 400") : new NodeError(`it responded with status ${status}`);
+  throw status === 400
+    ? new BadRequest("it responded with status 400")
+    : new NodeError(`it responded with status ${status}`);
 }

@@ -28,7 +28,13 @@ export class Follower {
   currentNode: URL | null = null;
 
   constructor(feed: FeedContext, nodes: readonly URL[], events: FollowerEvents, signal: AbortSignal) {
-    this.#feed = { ...feed, onRead: (result) => { this.#onRead(result); feed.onRead(result); } };
+    this.#feed = {
+      ...feed,
+      onRead: (result) => {
+        this.#onRead(result);
+        feed.onRead(result);
+      },
+    };
     this.#signal = signal;
     this.#events = events;
     this.nodes = new NodeSelector(nodes);

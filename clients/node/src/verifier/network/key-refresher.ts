@@ -48,7 +48,8 @@ export class KeyRefresher {
       if (outcome === "outdated") continue;
       this.#onChange();
       failures = outcome === "current" ? 0 : failures + 1;
-      const delayMs = failures === 0 ? REFRESH_INTERVAL_MS : Math.min(BACKOFF_MS.min * 2 ** (failures - 1), BACKOFF_MS.max);
+      const delayMs =
+        failures === 0 ? REFRESH_INTERVAL_MS : Math.min(BACKOFF_MS.min * 2 ** (failures - 1), BACKOFF_MS.max);
       await this.#timer.wait(withJitter(delayMs), signal);
     }
   }

@@ -69,5 +69,8 @@ export class NodeSelector {
  * half of `max_staleness` so that probing starts while the lease is still valid.
  */
 export function heartbeatTimeoutMs(heartbeatMs: number, maxStalenessMs: number): number {
-  return Math.max(Math.min(Math.max(heartbeatMs * 3, MIN_HEARTBEAT_TIMEOUT_MS), maxStalenessMs / 2), heartbeatMs + HEARTBEAT_GRACE_MS);
+  return Math.max(
+    Math.min(Math.max(heartbeatMs * 3, MIN_HEARTBEAT_TIMEOUT_MS), maxStalenessMs / 2),
+    heartbeatMs + HEARTBEAT_GRACE_MS,
+  );
 }

@@ -46,8 +46,13 @@ export async function findFresherNode(context: ProbeContext, signal: AbortSignal
     // The current address is a candidate too, because it may be a load balancer or only the connection may have failed. It
     // is likely to hang, though, so skip it while the lease is still valid.
     const skipCurrent = nodes.length > 1 && remainingLeaseMs(core) !== null;
-    const node = await firstFresherNode({ ...context, nodes: skipCurrent ? nodes.slice(0, -1) : nodes }, timeoutMs, signal);
-    if (node !== null && (await shouldContinueAfter(Math.min(MARGIN_MS, (remainingLeaseMs(core) ?? Infinity) / 2)))) return node;
+    const node = await firstFresherNode(
+      { ...context, nodes: skipCurrent ? nodes.slice(0, -1) : nodes },
+      timeoutMs,
+      signal,
+    );
+    if (node !== null && (await shouldContinueAfter(Math.min(MARGIN_MS, (remainingLeaseMs(core) ?? Infinity) / 2))))
+      return node;
     if (!skipCurrent) timeoutMs = Math.min(timeoutMs * 2, TIMEOUT_MS.max);
   }
   return null;

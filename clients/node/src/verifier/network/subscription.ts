@@ -70,7 +70,8 @@ export class Subscription {
       this.#response.on("data", (bytes: Buffer) => {
         this.#read(bytes);
       });
-      for (const event of ["end", "error", "close"]) this.#response.on(event, () => this.#end?.(new NodeError("it closed the stream")));
+      for (const event of ["end", "error", "close"])
+        this.#response.on(event, () => this.#end?.(new NodeError("it closed the stream")));
       signal.addEventListener("abort", abort, { once: true });
       if (signal.aborted) abort();
     });
@@ -102,7 +103,10 @@ export class Subscription {
   #resetSilenceTimer(): void {
     const { core, tracker } = this.#feed;
     this.#hasReceivedEvent = true;
-    const timeoutMs = tracker.stream === null ? MIN_HEARTBEAT_TIMEOUT_MS : heartbeatTimeoutMs(tracker.stream.heartbeatMs, core.lease?.maxStalenessMs ?? Infinity);
+    const timeoutMs =
+      tracker.stream === null
+        ? MIN_HEARTBEAT_TIMEOUT_MS
+        : heartbeatTimeoutMs(tracker.stream.heartbeatMs, core.lease?.maxStalenessMs ?? Infinity);
     if (timeoutMs === this.#timeoutMs && !this.#isSilent) {
       this.#silenceTimer.refresh();
       return;
@@ -162,7 +166,9 @@ export class Subscription {
     const now = core.clock.read();
     const timeoutMs = this.#timeoutMs;
     const renewedUs = Math.max(tracker.stream?.renewedUs ?? 0, this.#openedUs);
-    const isRenewalOverdue = now.bootUs - renewedUs > Math.max(Math.min(timeoutMs * 2 ** this.#staleNodeCount, MAX_RENEWAL_TIMEOUT_MS), timeoutMs) * 1000;
+    const isRenewalOverdue =
+      now.bootUs - renewedUs >
+      Math.max(Math.min(timeoutMs * 2 ** this.#staleNodeCount, MAX_RENEWAL_TIMEOUT_MS), timeoutMs) * 1000;
     const maxLagUs = Math.max((core.lease?.maxStalenessMs ?? Infinity) * 0.625, timeoutMs) * 1000;
     const isLagging = this.#staleNodeCount === 0 && core.lease !== null && now.bootUs - core.lease.asOfUs > maxLagUs;
     return isRenewalOverdue || isLagging;
@@ -177,7 +183,8 @@ export class Subscription {
     if (this.#hasAckFailed || tracker.stream === null) return;
     const isAnchorOld = tracker.stream.anchorAgeUs(core.clock.read()) > ANCHOR_REFRESH_US;
     if (tracker.ackUrgency === "now" || isAnchorOld) void this.#acknowledge();
-    else if (tracker.ackUrgency === "soon" && this.#ackTimer === null) this.#acknowledgeIn(withJitter(tracker.stream.heartbeatMs * ACK_DELAY_HEARTBEATS));
+    else if (tracker.ackUrgency === "soon" && this.#ackTimer === null)
+      this.#acknowledgeIn(withJitter(tracker.stream.heartbeatMs * ACK_DELAY_HEARTBEATS));
   }
 
   #acknowledgeIn(ms: number): void {

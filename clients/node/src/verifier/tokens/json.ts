@@ -31,12 +31,16 @@ export function isInteger(value: unknown): value is number {
 /** Returns `null` if the object is invalid, ambiguous, or nested deeper than `depthMax`. */
 export function parseStrictObject(json: Uint8Array | string, depthMax: number): StrictObject | null {
   if (typeof json !== "string" && !isUtf8(json)) return null;
-  const text = typeof json === "string" ? json : Buffer.from(json.buffer, json.byteOffset, json.length).toString("utf8");
+  const text =
+    typeof json === "string" ? json : Buffer.from(json.buffer, json.byteOffset, json.length).toString("utf8");
   const value = parse(text);
   if (typeof value !== "object" || value === null || Array.isArray(value)) return null;
   const segments = validateAndSplit(text, depthMax);
   if (segments === null) return null;
-  return { fields: value as JsonObject, integerFields: (segments.length === 1 ? value : JSON.parse(segments.join("-1"))) as JsonObject };
+  return {
+    fields: value as JsonObject,
+    integerFields: (segments.length === 1 ? value : JSON.parse(segments.join("-1"))) as JsonObject,
+  };
 }
 
 function parse(text: string): unknown {

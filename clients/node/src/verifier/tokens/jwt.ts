@@ -61,7 +61,8 @@ export function parseJwt(jwt: unknown): ParsedJwt {
   if (fields === undefined) throw new InvalidJwt("its header cannot be read");
   const { kid, alg, typ } = fields;
   if (typeof typ !== "string" || !TYP.test(typ)) throw new InvalidJwt("typ in its header is not at+jwt");
-  if (FORBIDDEN_HEADERS.some((name) => Object.hasOwn(fields, name))) throw new InvalidJwt("its header has a field that is not allowed");
+  if (FORBIDDEN_HEADERS.some((name) => Object.hasOwn(fields, name)))
+    throw new InvalidJwt("its header has a field that is not allowed");
   if (!isKid(kid) || typeof alg !== "string") throw new InvalidJwt("its header has no valid kid and alg");
   return { kid, alg, signingInput: Buffer.from(token.slice(0, token.lastIndexOf(".")), "latin1"), payload, signature };
 }
@@ -87,7 +88,8 @@ export function readClaims(payload: Uint8Array, issuers: readonly string[], audi
     throw new InvalidJwt(`its issuer is not ${issuers.join(" or ")}`);
   }
   const audiences = Array.isArray(fields.aud) ? (fields.aud as unknown[]) : [fields.aud];
-  if (!audiences.every(isNonEmptyString) || !audiences.includes(audience)) throw new InvalidJwt(`its audience does not include ${audience}`);
+  if (!audiences.every(isNonEmptyString) || !audiences.includes(audience))
+    throw new InvalidJwt(`its audience does not include ${audience}`);
   if (Object.hasOwn(fields, "cnf")) throw new InvalidJwt("it is bound to a key, so it is not a bearer token");
   const invalidString = ["sub", "client_id", "jti"].find((name) => !isNonEmptyString(fields[name]));
   if (invalidString !== undefined) throw new InvalidJwt(`its claim ${invalidString} is not a string`);
@@ -98,7 +100,8 @@ export function readClaims(payload: Uint8Array, issuers: readonly string[], audi
   // Treat a non-integer value as absent.
   if (!isInteger(integerFields.curfew_change)) Reflect.deleteProperty(fields, "curfew_change");
   const claims = fields as unknown as Claims;
-  if (claims.exp <= claims.iat || claims.exp - claims.iat > MAX_LIFETIME_SECONDS) throw new InvalidJwt("exp must be after iat, by at most an hour");
+  if (claims.exp <= claims.iat || claims.exp - claims.iat > MAX_LIFETIME_SECONDS)
+    throw new InvalidJwt("exp must be after iat, by at most an hour");
   return claims;
 }
 

@@ -54,7 +54,9 @@ export class PublicKey {
 
   verifySignature(bytes: Uint8Array, signature: Uint8Array): boolean {
     if (this.alg === "ES256") {
-      return signature.length === 64 && verify("sha256", bytes, { key: this.#key, dsaEncoding: "ieee-p1363" }, signature);
+      return (
+        signature.length === 64 && verify("sha256", bytes, { key: this.#key, dsaEncoding: "ieee-p1363" }, signature)
+      );
     }
     return verify(this.alg === "EdDSA" ? null : "sha256", bytes, this.#key, signature);
   }
@@ -63,7 +65,8 @@ export class PublicKey {
 /** Throws {@link InvalidKeySet} if any key is malformed. */
 export function parseJwks(body: Uint8Array): Keys {
   const jwks = body.length <= JWKS_MAX_BYTES ? parseStrictObject(body, DEPTH_MAX)?.fields.keys : undefined;
-  if (!Array.isArray(jwks) || jwks.length > KEYS_MAX) throw new InvalidKeySet("the response is not a set of public keys");
+  if (!Array.isArray(jwks) || jwks.length > KEYS_MAX)
+    throw new InvalidKeySet("the response is not a set of public keys");
   const kids = new Set<string>();
   const keys = new Map<string, PublicKey>();
   for (const jwk of jwks as unknown[]) {
@@ -73,7 +76,9 @@ export function parseJwks(body: Uint8Array): Keys {
     if (kty === "oct") throw new InvalidKeySet(`the key ${kid} is secret`);
     kids.add(kid);
     // Skip unknown key types and algorithms, which a later release may add.
-    const isKnown = (typeof kty !== "string" || KEY_TYPES.includes(kty)) && (typeof alg !== "string" || Object.hasOwn(ALGORITHMS, alg));
+    const isKnown =
+      (typeof kty !== "string" || KEY_TYPES.includes(kty)) &&
+      (typeof alg !== "string" || Object.hasOwn(ALGORITHMS, alg));
     if (isKnown) keys.set(kid, parseJwk(kid, jwk as JsonWebKey));
   }
   return keys;
@@ -81,14 +86,19 @@ export function parseJwks(body: Uint8Array): Keys {
 
 function parseJwk(kid: string, jwk: JsonWebKey): PublicKey {
   const algorithm = typeof jwk.alg === "string" ? ALGORITHMS[jwk.alg] : undefined;
-  const isForSignatures = (jwk.use === undefined || jwk.use === "sig") && (jwk.key_ops === undefined || allowsVerify(jwk.key_ops));
+  const isForSignatures =
+    (jwk.use === undefined || jwk.use === "sig") && (jwk.key_ops === undefined || allowsVerify(jwk.key_ops));
   const key = algorithm !== undefined && isForSignatures ? importKey(jwk, algorithm) : null;
   if (key === null || typeof jwk.alg !== "string") throw new InvalidKeySet(`the key ${kid} cannot be used`);
   return new PublicKey(jwk.alg, key);
 }
 
 function allowsVerify(operations: unknown): boolean {
-  return Array.isArray(operations) && operations.every((operation) => typeof operation === "string") && operations.includes("verify");
+  return (
+    Array.isArray(operations) &&
+    operations.every((operation) => typeof operation === "string") &&
+    operations.includes("verify")
+  );
 }
 
 /** Returns `null` unless the parameters are a valid key of this algorithm in its canonical form. */

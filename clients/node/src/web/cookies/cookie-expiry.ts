@@ -1,11 +1,9 @@
 import type { SessionShape } from "../../client/api.js";
-import { markOf } from "../data/repeated-login.js";
 
 const SESSIONS_MAX = 40_000;
 
 interface Expiry {
   readonly expiresAtMs: number;
-  readonly isUnmarked: boolean;
   /** The `Max-Age` that still has to be sent to the browser, in seconds. */
   pendingMaxAge: number | null;
 }
@@ -19,18 +17,16 @@ export class CookieExpiryTracker {
     const expiresAtMs = Date.parse(session.expires_at);
     const entry = this.#expiries.get(key);
     // A login sets a lifetime in whole seconds, so a fractional lifetime indicates an extension.
-    const needsUpdate = entry === undefined ? (expiresAtMs - Date.parse(session.started_at)) % 1000 !== 0 : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
-    this.#put(key, { expiresAtMs, isUnmarked: markOf(session) === undefined, pendingMaxAge: needsUpdate && !endsWithBrowser(session) ? maxAgeOf(session) : null });
+    const needsUpdate =
+      entry === undefined
+        ? (expiresAtMs - Date.parse(session.started_at)) % 1000 !== 0
+        : entry.pendingMaxAge !== null || expiresAtMs > entry.expiresAtMs;
+    this.#put(key, { expiresAtMs, pendingMaxAge: needsUpdate && !endsWithBrowser(session) ? maxAgeOf(session) : null });
   }
 
   /** Records that the browser's cookie matches the session's expiration time. */
   markSent(key: string, session: SessionShape): void {
-    this.#put(key, { expiresAtMs: Date.parse(session.expires_at), isUnmarked: markOf(session) === undefined, pendingMaxAge: null });
-  }
-
-  /** Whether the session is known to have no login mark. */
-  isUnmarked(key: string): boolean {
-    return this.#expiries.get(key)?.isUnmarked === true;
+    this.#put(key, { expiresAtMs: Date.parse(session.expires_at), pendingMaxAge: null });
   }
 
   takePendingMaxAge(key: string): number | null {

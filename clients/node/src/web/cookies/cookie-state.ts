@@ -1,10 +1,10 @@
 import type { SessionShape } from "../../client/api.js";
 import { CurfewError } from "../../errors.js";
-import { AnonymousCookie } from "./anonymous-cookie.js";
+import { BrowserCookie } from "./browser-cookie.js";
 import type { Cookie } from "./cookies.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
-import { LogoutCookie } from "./logout-cookie.js";
+import { LegacyCookies } from "./legacy-cookies.js";
 import { RefreshTokens } from "./refresh-tokens.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
@@ -16,7 +16,7 @@ export interface WebResponse {
   readonly setCookie?: (cookie: Cookie) => void;
   /** Whether `setCookie` may throw, as it does while Next.js renders a page. */
   readonly mayBeReadOnly?: boolean;
-  /** Whether one of the request's cookies comes from `setCookie` instead of from the browser. */
+  /** @deprecated This is no longer called. */
   readonly hasAddedCookie?: (cookie: FoundCookie) => boolean;
 }
 
@@ -33,10 +33,11 @@ export class CookieState {
   /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
-  readonly logout: LogoutCookie;
-  readonly #anonymousCookie: SessionCookie;
-  #anonymous: AnonymousCookie | null = null;
-  #dataCookies: Cookie[] = [];
+  readonly legacy: LegacyCookies;
+  readonly #services: Services;
+  #browser: BrowserCookie | null = null;
+  /** Changes to the browser ID and to the cookies of version 0.5.0, by name. */
+  readonly #otherChanges = new Map<string, Cookie>();
   #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
@@ -45,15 +46,17 @@ export class CookieState {
   #endedMs: number | null = null;
 
   constructor(services: Services, request: WebRequest, response: WebResponse) {
-    const { cookie, refreshCookie, anonymousCookie } = services;
-    this.logout = new LogoutCookie(services, request, response);
+    const { cookie, refreshCookie } = services;
+    this.#services = services;
+    this.legacy = new LegacyCookies(services, request, this.#changeOther);
     this.refresh = new RefreshTokens(refreshCookie, request, response);
     this.#cookie = cookie;
-    this.#anonymousCookie = anonymousCookie;
     this.#request = request;
     this.#response = response;
     this.#found = cookie.find(request);
-    this.retired = cookie.findRetired(request).flatMap(({ token }) => (this.#found.some((candidate) => candidate.token === token) ? [] : token));
+    this.retired = cookie
+      .findRetired(request)
+      .flatMap(({ token }) => (this.#found.some((candidate) => candidate.token === token) ? [] : token));
     this.#initialLoginCount = cookie.loginCount;
   }
 
@@ -62,36 +65,19 @@ export class CookieState {
     return this.#found;
   }
 
-  /** False if the login cookie is one that this request has just set, which Next.js reports like any other. */
-  get isFromBrowser(): boolean {
-    return this.#found.every((cookie) => this.#response.hasAddedCookie?.(cookie) !== true);
-  }
-
-  get mayBeReadOnly(): boolean {
-    return this.#response.mayBeReadOnly === true;
-  }
-
   /** Parsed on first use, because most requests don't need it. */
-  get anonymous(): AnonymousCookie {
-    return (this.#anonymous ??= new AnonymousCookie(this.#anonymousCookie, this.#request, this.#response));
+  get browser(): BrowserCookie {
+    return (this.#browser ??= new BrowserCookie(this.#services, this.#request, this.legacy, this.#changeOther));
   }
 
-  get dataChanges(): Cookie[] {
-    return [...(this.#anonymous?.changes.values() ?? []), ...this.#dataCookies];
+  /** The cookies that the response sets before the session cookie. */
+  get otherChanges(): Cookie[] {
+    return [...this.#otherChanges.values(), ...this.refresh.changes.values()];
   }
 
-  setDataCookie(cookie: Cookie): void {
-    this.#dataCookies = [...this.#dataCookies.filter(({ name }) => name !== cookie.name), cookie];
-    try {
-      this.#response.setCookie?.(cookie);
-    } catch {
-      // Next.js can't set cookies while it renders a page, so the next action or route handler does.
-    }
-  }
-
-  /** How long ago the request arrived. */
-  get ageMs(): number {
-    return performance.now() - this.#openedMs;
+  /** Next.js can't set cookies while it renders a page. */
+  get isWritable(): boolean {
+    return !this.hasBegun && this.#response.mayBeReadOnly !== true;
   }
 
   get hasBegun(): boolean {
@@ -105,19 +91,22 @@ export class CookieState {
   }
 
   markSessionEnded(): void {
-    // The login cookie keeps the next user from inheriting a leftover anonymous session.
-    if (this.anonymous.token === undefined) this.#endedMs = performance.now();
+    this.#endedMs = performance.now();
   }
 
   /** Throws if the headers have been sent. Call it before changing the session. */
   assertWritable(): void {
     if (!this.#response.hasBegun()) return;
-    const message = "the response has already started, so the cookie cannot be set; log in or out before you send anything";
+    const message =
+      "the response has already started, so the cookie cannot be set; log in or out before you send anything";
     throw new CurfewError(message, { code: "response_begun", status: 500 });
   }
 
   warnIfLate(): void {
-    if (this.#hasBegun) process.emitWarning("the response began before its cookie was ready; add `await` to `login`, `refresh`, `addFactor`, `extend`, or the `data` method");
+    if (this.#hasBegun)
+      process.emitWarning(
+        "the response began before its cookie was ready; add `await` to `login`, `refresh`, `addFactor`, or `extend`",
+      );
   }
 
   set(token: string, session: SessionShape): void {
@@ -127,13 +116,11 @@ export class CookieState {
   }
 
   /** Extends the cookie's lifetime, unless the response already changes the cookie. */
-  extend(token: string, sessionId: string, takePendingMaxAge: () => number | null): void {
+  extend(token: string, takePendingMaxAge: () => number | null): void {
     const found = this.#found.find((candidate) => candidate.token === token);
     if (found === undefined || this.#pendingCookie !== null) return;
     const seconds = takePendingMaxAge();
-    if (seconds === null) return;
-    this.#pendingCookie = this.#cookie.extend(this.#request, found, seconds);
-    this.logout.recordResend(sessionId, seconds);
+    if (seconds !== null) this.#pendingCookie = this.#cookie.withMaxAge(this.#request, found, seconds);
   }
 
   remove(): void {
@@ -148,10 +135,19 @@ export class CookieState {
   finalize(isPublic: boolean): Cookie | null {
     this.#hasBegun = true;
     const [found] = this.#found;
-    if (this.#pendingCookie !== null || this.#endedMs === null || isPublic || found === undefined) return this.#pendingCookie;
-    const isTimely = this.#endedMs - this.#openedMs <= MAX_CHECK_MS && performance.now() - this.#endedMs <= MAX_HANDLER_MS;
-    return isTimely && this.#cookie.loginCount === this.#initialLoginCount ? this.#cookie.remove(this.#request, found.name) : null;
+    if (this.#pendingCookie !== null || this.#endedMs === null || isPublic || found === undefined)
+      return this.#pendingCookie;
+    const isTimely =
+      this.#endedMs - this.#openedMs <= MAX_CHECK_MS && performance.now() - this.#endedMs <= MAX_HANDLER_MS;
+    return isTimely && this.#cookie.loginCount === this.#initialLoginCount
+      ? this.#cookie.remove(this.#request, found.name)
+      : null;
   }
+
+  readonly #changeOther = (cookie: Cookie): void => {
+    this.#response.setCookie?.(cookie);
+    this.#otherChanges.set(cookie.name, cookie);
+  };
 
   #change(cookie: Cookie): void {
     this.#pendingCookie = cookie;

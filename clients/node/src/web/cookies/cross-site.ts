@@ -32,7 +32,8 @@ export class CrossSitePolicy {
     this.#sites = [...this.#origins].map((origin) => siteOf(hostnameOf(origin)));
     this.#paths = readList("crossSitePaths", crossSitePaths);
     const invalid = this.#paths.find((path) => !/^\/[^?#*]*$/.test(path));
-    if (invalid !== undefined) throw new SettingsError(`crossSitePaths: ${JSON.stringify(invalid)} is not a path; use the form /callback`);
+    if (invalid !== undefined)
+      throw new SettingsError(`crossSitePaths: ${JSON.stringify(invalid)} is not a path; use the form /callback`);
   }
 
   trusts(origin: string): boolean {
@@ -57,6 +58,16 @@ export class CrossSitePolicy {
     return request.path !== undefined && this.#paths.includes(request.path) && !isHandshake(request);
   }
 
+  get hasExemptPaths(): boolean {
+    return this.#paths.length > 0;
+  }
+
+  /** Whether the request may use or set the browser ID, which other sites can send if there are exempt paths. */
+  mayActForBrowser(request: WebRequest): boolean {
+    if (this.isForged(request)) return this.isExempt(request);
+    return !(this.hasExemptPaths ? this.#isEmbedded(request) : this.violatesLax(request));
+  }
+
   needsSameSiteNone(request: WebRequest): boolean {
     if (this.sameSite !== null) return this.sameSite === "none";
     if (this.#sites.length === 0) return false;
@@ -66,13 +77,20 @@ export class CrossSitePolicy {
 
   /** Whether this is a request from an untrusted site that `SameSite=Lax` would have sent without the cookie. */
   violatesLax(request: WebRequest): boolean {
+    return (this.sameSite === null ? this.#sites.length > 0 : this.sameSite === "none") && this.#isEmbedded(request);
+  }
+
+  #isEmbedded(request: WebRequest): boolean {
     const { header } = request;
-    if (this.sameSite === "lax" || (this.sameSite === null && this.#sites.length === 0)) return false;
     const site = header("sec-fetch-site");
     const origin = header("origin");
     const referer = header("referer");
-    const isCrossSite = site === null ? origin !== null && siteOf(hostnameOf(origin)) !== applicationSite(request) : site === "cross-site";
-    const isTopLevelNavigation = header("sec-fetch-mode") === "navigate" && (header("sec-fetch-dest") ?? "document") === "document";
+    const isCrossSite =
+      site === null
+        ? origin !== null && siteOf(hostnameOf(origin)) !== applicationSite(request)
+        : site === "cross-site";
+    const isTopLevelNavigation =
+      header("sec-fetch-mode") === "navigate" && (header("sec-fetch-dest") ?? "document") === "document";
     if (!isCrossSite || isTopLevelNavigation) return false;
     // Frames and images send no `Origin`.
     return !this.trusts(origin ?? (referer !== null && URL.canParse(referer) ? new URL(referer).origin : ""));
@@ -97,16 +115,21 @@ function siteOf(hostname: string): string {
   return /^[\d.]+$/.test(hostname) ? hostname : hostname.split(".").slice(-2).join(".");
 }
 
-function readList(name: string, list: unknown): string[] {
+export function readList(name: string, list: unknown): string[] {
   if (Array.isArray(list) && list.every((item) => typeof item === "string")) return [...list];
   throw new SettingsError(`${name} must be an array of strings`);
 }
 
 function readOrigin(text: string): string {
   const origin = URL.canParse(text) && !text.includes("*") ? new URL(text).origin : "null";
-  if (origin.includes(",")) process.emitWarning(`trustedOrigins: ${JSON.stringify(text)} matches no page; pass each origin as a separate string`);
+  if (origin.includes(","))
+    process.emitWarning(
+      `trustedOrigins: ${JSON.stringify(text)} matches no page; pass each origin as a separate string`,
+    );
   if (origin !== "null") return origin;
   // `URL` reports a null origin for custom schemes, such as `capacitor://localhost`.
   if (/^[a-z][a-z\d+.-]*:\/\/[\w.-]+(?::\d+)?\/?$/i.test(text)) return text.toLowerCase().replace(/\/$/, "");
-  throw new SettingsError(`trustedOrigins: ${JSON.stringify(text)} is not an origin; use the form https://shop.example.com`);
+  throw new SettingsError(
+    `trustedOrigins: ${JSON.stringify(text)} is not an origin; use the form https://shop.example.com`,
+  );
 }

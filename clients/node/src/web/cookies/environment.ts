@@ -14,7 +14,12 @@ export function isLoopback(host: string): boolean {
 }
 
 export function isPlainLoopback({ secure, host, header }: WebRequest): boolean {
-  return !secure && isLoopback(host) && !/\bhttps\b/i.test(header("x-forwarded-proto") ?? "") && !/\bproto="?https\b/i.test(header("forwarded") ?? "");
+  return (
+    !secure &&
+    isLoopback(host) &&
+    !/\bhttps\b/i.test(header("x-forwarded-proto") ?? "") &&
+    !/\bproto="?https\b/i.test(header("forwarded") ?? "")
+  );
 }
 
 export function detectEnvironment(request: WebRequest): Environment {
@@ -28,5 +33,10 @@ export function detectEnvironment(request: WebRequest): Environment {
   if (referer !== null) hosts.push(hostnameOf(referer));
   if (request.httpVersion === "1.0" || hosts.some((host) => !isLoopback(host.trim()))) return "production";
   // Identity providers send `Origin: null` in development too. For `unknown`, the cookie is `Secure` and has no domain.
-  return origin !== null || /\b(?:Chrome|HeadlessChrome|Firefox)\//.test(header("user-agent") ?? "") ? "unknown" : "development";
+  return origin !== null || trustsLocalhost(request) ? "unknown" : "development";
+}
+
+/** Whether the browser accepts a `Secure` cookie from plain HTTP at `localhost`. */
+export function trustsLocalhost({ header }: WebRequest): boolean {
+  return /\b(?:Chrome|HeadlessChrome|Firefox)\//.test(header("user-agent") ?? "");
 }

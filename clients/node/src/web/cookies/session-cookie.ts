@@ -3,8 +3,8 @@ import { SettingsError } from "../../errors.js";
 import { endsWithBrowser, maxAgeOf } from "./cookie-expiry.js";
 import { type Cookie, cookieValues } from "./cookies.js";
 import type { CrossSitePolicy } from "./cross-site.js";
-import { isPlainLoopback, type Environment, detectEnvironment } from "./environment.js";
-import type { WebRequest } from "../request.js";
+import { isPlainLoopback, type Environment, detectEnvironment, trustsLocalhost } from "./environment.js";
+import { isThirdPartyScript, type WebRequest } from "../request.js";
 
 /** Settings for the session cookie. */
 export interface CookieSettings {
@@ -23,7 +23,6 @@ export interface FoundCookie {
 }
 
 const COOKIES_MAX = 4;
-const RETRY_MAX_AGE_SECONDS = 3600;
 
 /** Appended to the session cookie's name to form the refresh cookie's name. */
 export const REFRESH_SUFFIX = "-refresh";
@@ -32,11 +31,9 @@ export const REFRESH_SUFFIX = "-refresh";
  * could leave a retired token in the other cookie, which would later look like a stolen copy.
  */
 const PARTITIONED_SUFFIX = `-partitioned${REFRESH_SUFFIX}`;
-export const LOGOUT_SUFFIX = "-logout";
-const GENERATION = /-(\d{1,15})$/;
-const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, anonymous: "-anonymous", logout: LOGOUT_SUFFIX, loginTime: "-login-time", data: "-data" };
+const SUFFIXES = { session: "", refresh: REFRESH_SUFFIX, browser: "-browser" };
 
-/** Determines the name and attributes of a cookie that contains a token or the time of a login or logout. */
+/** Determines the name and attributes of a cookie that contains a token or a browser ID. */
 export class SessionCookie {
   /** The number of session cookies that this process has issued, used to detect concurrent logins. */
   loginCount = 0;
@@ -47,10 +44,16 @@ export class SessionCookie {
   readonly #suffix: string;
   readonly #isToken: (text: string) => boolean;
 
-  constructor({ cookie, domain, secure }: CookieSettings, crossSite: CrossSitePolicy, kind: keyof typeof SUFFIXES = "session") {
+  constructor(
+    { cookie, domain, secure }: CookieSettings,
+    crossSite: CrossSitePolicy,
+    kind: keyof typeof SUFFIXES = "session",
+  ) {
     if (secure !== undefined && typeof secure !== "boolean") throw new SettingsError("secure must be true or false");
     if (secure === false && (crossSite.sameSite === "none" || /^__(?:host|secure)-/i.test(cookie ?? ""))) {
-      throw new SettingsError("secure: browsers reject a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`");
+      throw new SettingsError(
+        "secure: browsers reject a cookie without `Secure` if it has `SameSite=None`, or a name such as `__Host-`",
+      );
     }
     if (cookie !== undefined && (typeof cookie !== "string" || !/^[\w!#$%&'*+.^`|~-]+$/.test(cookie))) {
       throw new SettingsError("cookie: a cookie name may contain only letters, digits, `-` and `_`");
@@ -59,30 +62,27 @@ export class SessionCookie {
       throw new SettingsError("domain: write only the domain, for example example.com");
     }
     if (domain !== undefined && cookie?.startsWith("__Host-") === true) {
-      throw new SettingsError("cookie: browsers reject a `__Host-` cookie with a domain; begin its name with `__Secure-`");
+      throw new SettingsError(
+        "cookie: browsers reject a `__Host-` cookie with a domain; begin its name with `__Secure-`",
+      );
     }
     this.#crossSite = crossSite;
     this.#secure = secure ?? null;
     this.#customName = cookie ?? null;
     this.#domain = domain ?? null;
     this.#suffix = SUFFIXES[kind];
-    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, anonymous: isCanonicalToken, logout: isTimestamp, loginTime: isLoginTime, data: isEncryptedToken }[kind];
+    this.#isToken = { session: isSessionToken, refresh: isRefreshToken, browser: isBrowserId }[kind];
   }
 
   /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
-    const names = new Set([this.name, this.#partitioned(this.name), ...(this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [])]);
-    if (this.#suffix === SUFFIXES.anonymous) {
-      const sent = new Set((request.header("cookie") ?? "").split(";").map((pair) => pair.split("=")[0]?.trim() ?? ""));
-      const numbered = [...sent].filter((name) => GENERATION.test(name) && names.has(name.replace(GENERATION, "")));
-      return findByNames([...numbered.sort((a, b) => generationOf(b) - generationOf(a)).slice(0, COOKIES_MAX), ...names], request, this.#isToken);
-    }
-    if (![LOGOUT_SUFFIX, SUFFIXES.data].includes(this.#suffix)) return findByNames([...names], request, this.#isToken);
-    return (request.header("cookie") ?? "").split(";").flatMap((pair) => {
-      const [name = "", token = ""] = pair.trim().split("=");
-      const end = this.#suffix === LOGOUT_SUFFIX ? token : /[\da-f]{8}$/.exec(name)?.[0];
-      return end !== undefined && this.#isToken(token) && [...names].some((own) => name === `${own}-${end}`) ? { name, token } : [];
-    });
+    return findByNames(this.namesIn(request), request, this.#isToken);
+  }
+
+  /** Returns the names under which this request may carry the cookie. */
+  namesIn(request: WebRequest): string[] {
+    const plain = this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [];
+    return [...new Set([this.name, this.#partitioned(this.name), ...plain])];
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */
@@ -94,34 +94,40 @@ export class SessionCookie {
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
   isSetBy(header: string | null): boolean {
-    const end = [LOGOUT_SUFFIX, SUFFIXES.anonymous, SUFFIXES.data].includes(this.#suffix) ? "" : "=";
-    return header?.split(",").some((line) => [this.name, this.#partitioned(this.name), this.#plainName].some((name) => line.trimStart().startsWith(name + end))) === true;
+    return (
+      header
+        ?.split(",")
+        .some((line) =>
+          [this.name, this.#partitioned(this.name), this.#plainName].some((name) =>
+            line.trimStart().startsWith(`${name}=`),
+          ),
+        ) === true
+    );
+  }
+
+  /** Returns the name of a new cookie. */
+  nameFor(request: WebRequest): string {
+    return this.#environment(request) === "development" ? this.#plainName : this.name;
   }
 
   create(request: WebRequest, token: string, session: SessionShape): Cookie {
-    const name = this.#environment(request) === "development" ? this.#plainName : this.name;
+    const name = this.nameFor(request);
     const cookie = this.replace(request, name, token, session);
     // Browsers that block third-party cookies accept only a partitioned cookie in response to another site's script.
-    const isThirdParty = cookie.sameSite === "none" && request.header("sec-fetch-site") === "cross-site" && request.header("sec-fetch-mode") === "cors";
-    return isThirdParty ? this.replace(request, this.#partitioned(name), token, session) : cookie;
-  }
-
-  /** Returns the cookie that lets the browser retry a rejected data write. */
-  createRetry(request: WebRequest, marker: string): Cookie {
-    return this.createWithMaxAge(request, marker, RETRY_MAX_AGE_SECONDS, "-retry");
-  }
-
-  createWithMaxAge(request: WebRequest, value: string, maxAgeSeconds: number, suffix = ""): Cookie {
-    const name = this.#environment(request) === "development" ? this.#plainName : this.name;
-    return this.#build(request, name + suffix, value, maxAgeSeconds);
+    return cookie.sameSite === "none" && isThirdPartyScript(request)
+      ? this.replace(request, this.#partitioned(name), token, session)
+      : cookie;
   }
 
   /** Like `create`, but with a given name. */
   replace(request: WebRequest, name: string, token: string, session: SessionShape): Cookie {
-    return { ...this.#build(request, name, token, maxAgeOf(session)), ...(endsWithBrowser(session) && { endsWithBrowser: true }) };
+    return {
+      ...this.#build(request, name, token, maxAgeOf(session)),
+      ...(endsWithBrowser(session) && { endsWithBrowser: true }),
+    };
   }
 
-  extend(request: WebRequest, { name, token }: FoundCookie, maxAgeSeconds: number): Cookie {
+  withMaxAge(request: WebRequest, { name, token }: FoundCookie, maxAgeSeconds: number): Cookie {
     return this.#build(request, name, token, maxAgeSeconds);
   }
 
@@ -132,10 +138,22 @@ export class SessionCookie {
 
   #build(request: WebRequest, name: string, value: string, maxAgeSeconds: number): Cookie {
     const environment = this.#environment(request);
-    const secure = this.#secure ?? (environment !== "development" || name.startsWith("__"));
-    const sameSite = secure && environment !== "development" && this.#crossSite.needsSameSiteNone(request) ? "none" : "lax";
+    // An identity provider's posted callback needs the browser ID, even in development.
+    const isForCallback = this.#suffix === SUFFIXES.browser && this.#crossSite.hasExemptPaths;
+    const mayBeSecure = environment !== "development" || (isForCallback && trustsLocalhost(request));
+    const secure = this.#secure ?? (mayBeSecure || name.startsWith("__"));
+    const sameSite =
+      secure && mayBeSecure && (isForCallback || this.#crossSite.needsSameSiteNone(request)) ? "none" : "lax";
     const partitioned = name !== this.name && name === this.#partitioned(this.name);
-    return { name, value, maxAgeSeconds, secure, sameSite, domain: environment === "production" ? this.#domain : null, ...(partitioned && { partitioned }) };
+    return {
+      name,
+      value,
+      maxAgeSeconds,
+      secure,
+      sameSite,
+      domain: environment === "production" ? this.#domain : null,
+      ...(partitioned && { partitioned }),
+    };
   }
 
   /** Only the refresh cookie has a partitioned variant. */
@@ -145,10 +163,6 @@ export class SessionCookie {
 
   #environment(request: WebRequest): Environment {
     return this.#secure === true ? "production" : detectEnvironment(request);
-  }
-
-  get allowsPlainHttp(): boolean {
-    return this.#secure === false;
   }
 
   /** The name that is accepted in every environment. */
@@ -168,31 +182,13 @@ function findByNames(names: readonly string[], request: WebRequest, isToken: (te
   return found.filter(({ token }) => isToken(token)).slice(0, COOKIES_MAX);
 }
 
-/** Returns the number at the end of an anonymous cookie's name, or 0. */
-export function generationOf(name: string): number {
-  return Number(GENERATION.exec(name)?.[1] ?? 0);
-}
-
 /** Whether a string looks like a Curfew session token. */
 export function isSessionToken(text: string): boolean {
   return /^cft_[\w-]{16,252}$/.test(text);
 }
 
-/** Requires exactly 32 bytes of Base64, because a node rejects a login whose `visitor_token` is malformed. */
-function isCanonicalToken(text: string): boolean {
-  return /^cft_[\w-]{42}[AEIMQUYcgkosw048]$/.test(text);
-}
-
-function isTimestamp(text: string): boolean {
-  return /^\d{1,15}$/.test(text);
-}
-
-function isEncryptedToken(text: string): boolean {
-  return /^[\w-]{64,512}$/.test(text);
-}
-
-function isLoginTime(text: string): boolean {
-  return /^\d{1,15}\.[\w-]+$/.test(text);
+function isBrowserId(text: string): boolean {
+  return /^[\w-]{20,256}$/.test(text);
 }
 
 /** Whether a value has the format of a refresh token. */

@@ -5,16 +5,23 @@
 import { isUtf8 } from "../../builtins.js";
 import { CurfewError } from "../../errors.js";
 
+/** Version 0.5.0 kept its own records under these keys. */
+const LEGACY_KEYS = ["curfew:changes", "curfew:sealed"];
+
 /** Maps each key to the JSON text of its value. */
 export type Entries = ReadonlyMap<string, string>;
 
-export function decodeEntries(base64: string | null | undefined): Entries {
+export function encodeEntries(entries: Entries): string {
+  return Buffer.from(JSON.stringify(Object.fromEntries(entries))).toString("base64");
+}
+
+export function decodeEntries(base64: string | null | undefined): Map<string, string> {
   const bytes = Buffer.from(base64 ?? "", "base64");
   if (bytes.length === 0) return new Map();
   const object = isUtf8(bytes) ? decodeValue(bytes.toString()) : null;
   if (typeof object !== "object" || object === null || Array.isArray(object)) throw invalidDataError();
   if (!Object.values(object).every((value) => typeof value === "string")) throw invalidDataError();
-  return new Map(Object.entries(object as Record<string, string>));
+  return new Map(Object.entries(object as Record<string, string>).filter(([key]) => !LEGACY_KEYS.includes(key)));
 }
 
 /** Returns `undefined` for a missing entry. */
@@ -32,12 +39,17 @@ export function encodeValue(value: unknown): string | undefined {
   if (value === undefined) return undefined;
   return JSON.stringify(value, (_, item: unknown) => {
     // JSON would silently drop the contents of these.
-    const isLossy = ["function", "symbol"].includes(typeof item) || [Promise, Map, Set].some((type) => item instanceof type);
-    if (isLossy) throw new TypeError("session data must be JSON, so it cannot contain a promise, function, symbol, Map, or Set");
+    const isLossy =
+      ["function", "symbol"].includes(typeof item) || [Promise, Map, Set].some((type) => item instanceof type);
+    if (isLossy)
+      throw new TypeError("session data must be JSON, so it cannot contain a promise, function, symbol, Map, or Set");
     return item;
   });
 }
 
-function invalidDataError(): CurfewError {
-  return new CurfewError("the session's data is in a different format from the one that the SDK writes; read it through the HTTP API", { code: "session_data_invalid", status: 500 });
+export function invalidDataError(): CurfewError {
+  return new CurfewError(
+    "the session's data is in a different format from the one that the SDK writes; read it through the HTTP API",
+    { code: "session_data_invalid", status: 500 },
+  );
 }

@@ -1,21 +1,41 @@
 import { CurfewError, LoginRequired, Unavailable } from "../../errors.js";
+import { invalidDataError } from "./entries.js";
 
-export const CONFLICT_TIMEOUT_MS = 10_000;
+const OVERTAKEN_CODES = ["browser_logged_in", "browser_logged_out"];
 
 export function conflictError(): Unavailable {
-  return new Unavailable("other requests keep changing the session's data; try again", { code: "session_data_conflict", status: 503, retryAfter: 1 });
+  return new Unavailable("other requests keep changing the session's data; try again", {
+    code: "session_data_conflict",
+    status: 503,
+    retryAfter: 1,
+  });
 }
 
-export function hasCode(error: unknown, ...codes: string[]): boolean {
-  return error instanceof CurfewError && codes.includes(error.code);
-}
-
-export function sessionEndedError(): LoginRequired {
-  return new LoginRequired("the session token is no longer valid, so the data was not saved", { code: "session_revoked", status: 401 });
-}
-
-/** Nodes report oversized data differently for new and existing sessions. */
-export function throwSaveError(error: unknown): never {
-  if (!(error instanceof CurfewError && (error.code === "body_too_large" || error.message.includes("session_data_max_bytes")))) throw error;
-  throw new CurfewError("the session's data is too large; store less, or raise session_data_max_bytes", { code: "session_data_too_large", status: 500, cause: error });
+/** Converts a node's error to the one that a data method throws. */
+export function throwDataError(error: unknown): never {
+  if (!(error instanceof CurfewError)) throw error;
+  const { code, message, status } = error;
+  if ([...OVERTAKEN_CODES, "session_revoked", "session_expired", "session_not_found"].includes(code)) {
+    const isReplaced = error.isReplaced === true || OVERTAKEN_CODES.includes(code);
+    throw new LoginRequired("The data was not saved, because the session has ended or was replaced. Try again.", {
+      code: "session_revoked",
+      status: 401,
+      isReplaced,
+    });
+  }
+  if (code === "body_too_large" || message.includes("session_data_max_bytes")) {
+    throw new CurfewError("the session's data is too large; store less, or raise session_data_max_bytes", {
+      code: "session_data_too_large",
+      status: 500,
+      cause: error,
+    });
+  }
+  if (code === "unknown_field" || status === 404 || status === 405) {
+    throw new Unavailable("session data requires version 0.6.0 on every node; upgrade the cluster first", {
+      code: "upgrade_required",
+      status: 503,
+      cause: error,
+    });
+  }
+  throw code === "conflict" ? invalidDataError() : error;
 }

@@ -28,28 +28,31 @@ export class SessionData {
 
   /** Returns a copy of the value, or `undefined` if there is none. */
   get<Key extends string>(key: Key): Promise<SessionValues[Key] | undefined> {
-    return this.#run(key, (store) => store.read(key));
+    return this.#run(key, async (store) => (await store.read()).get(key));
   }
 
   /** Stores a value. If the request has no session, this creates an anonymous one. */
   async set<Key extends string>(key: Key, value: SessionValues[Key]): Promise<void> {
     const text = encodeValue(value);
-    await this.#run(key, async (store) => (await store.write(key, () => text)).after);
+    await this.#run(key, (store) => store.write(new Map([[key, text]])).then(() => undefined));
   }
 
   /** Removes a value and returns it. If several requests remove it concurrently, only one receives it. */
   remove<Key extends string>(key: Key): Promise<SessionValues[Key] | undefined> {
-    return this.#run(key, async (store) => (await store.write(key, () => undefined)).before);
+    return this.#run(key, async (store) => (await store.update(key, () => undefined)).before);
   }
 
-  /** Replaces a value atomically, and returns the new one. `change` runs again if another request writes first. */
-  update<Key extends string>(key: Key, change: (value: SessionValues[Key] | undefined) => SessionValues[Key]): Promise<SessionValues[Key]> {
+  /** Replaces a value atomically, and returns the new one. `change` runs again if another request changes this key first. */
+  update<Key extends string>(
+    key: Key,
+    change: (value: SessionValues[Key] | undefined) => SessionValues[Key],
+  ): Promise<SessionValues[Key]> {
     const changeText = (text: string | undefined): string => {
       const changed = encodeValue(change(decodeValue(text)));
       if (changed === undefined) throw new TypeError("update: the function must return the new value");
       return changed;
     };
-    return this.#run(key, async (store) => (await store.write(key, changeText)).after);
+    return this.#run(key, async (store) => (await store.update(key, changeText)).after);
   }
 
   #run<Value>(key: unknown, action: (store: DataStore) => Promise<string | undefined>): Promise<Value> {

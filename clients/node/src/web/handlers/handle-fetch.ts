@@ -57,7 +57,10 @@ function finalizeResponse(response: Response, session: RequestSession): Response
   if (body === null) session.mayStayOpen();
   if (changes.error !== null) return errorResponse(changes.error, headers);
   const isWatched = body !== null && session.hasUser;
-  return new Response(isWatched ? streamUntilSessionEnds(body, session, isEventStream(headers.get("content-type"))) : body, { status, statusText, headers });
+  return new Response(
+    isWatched ? streamUntilSessionEnds(body, session, isEventStream(headers.get("content-type"))) : body,
+    { status, statusText, headers },
+  );
 }
 
 function errorResponse(error: CurfewError, headers: Headers): Response {
@@ -68,7 +71,11 @@ function errorResponse(error: CurfewError, headers: Headers): Response {
 }
 
 /** When the session ends, an event stream closes normally. A download fails, so that it can't be mistaken for complete. */
-function streamUntilSessionEnds(body: ReadableStream<Uint8Array>, session: RequestSession, isSse: boolean): ReadableStream<Uint8Array> {
+function streamUntilSessionEnds(
+  body: ReadableStream<Uint8Array>,
+  session: RequestSession,
+  isSse: boolean,
+): ReadableStream<Uint8Array> {
   const reader = body.getReader();
   let state: "unread" | "open" | "closed" = "unread";
   let timer: NodeJS.Timeout | undefined;

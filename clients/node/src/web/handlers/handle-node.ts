@@ -3,6 +3,7 @@ import { CurfewError } from "../../errors.js";
 import { type Answer, NODE_STATUS_HEADER, reportProblem } from "../../problem.js";
 import { warnAboutMissingReset } from "../truncation-warning.js";
 import { closeWithSession } from "./handle-upgrade.js";
+import { hasBegun } from "./hold-response.js";
 import { type Forwarded, fromNode, isHandshake } from "../request.js";
 import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
@@ -20,12 +21,13 @@ export async function handleNode<Result>(
   forwarded?: Forwarded,
 ): Promise<Result | undefined> {
   try {
-    const session = await sessions.open(request, forwarded, { hasBegun: () => response.headersSent });
+    const session = await sessions.open(request, forwarded, { hasBegun: () => hasBegun(response) });
     attachSession(request, response, session);
     return await next(session);
   } catch (error) {
     if (!(error instanceof CurfewError) || response.headersSent) throw error;
-    if (response.getHeader("access-control-allow-origin") === undefined) setHeaders(response, sessions.corsHeaders(request.headers.origin));
+    if (response.getHeader("access-control-allow-origin") === undefined)
+      setHeaders(response, sessions.corsHeaders(request.headers.origin));
     send(response, reportProblem(error));
     return undefined;
   }
@@ -53,12 +55,17 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
   });
   // Libraries such as @fastify/websocket send the handshake through the middleware, and then take the socket.
   const socket = response.socket ?? request.socket;
-  if (request.httpVersion === "1.0" && !socket.destroyed && (socket.remoteAddress === undefined || "encrypted" in socket)) {
+  if (
+    request.httpVersion === "1.0" &&
+    !socket.destroyed &&
+    (socket.remoteAddress === undefined || "encrypted" in socket)
+  ) {
     warnAboutMissingReset("a server on a Unix socket or with TLS");
   }
   const isWebSocket = session.hasUser && isHandshake(fromNode(request));
   // The response to an upgrade may never close.
-  if ("once" in response && (request.headers.upgrade === undefined || !isHandshake(fromNode(request)))) session.beginHandler();
+  if ("once" in response && (request.headers.upgrade === undefined || !isHandshake(fromNode(request))))
+    session.beginHandler();
   if (isClosed) session.endHandler(ABANDONED_HANDLER_MS);
   if (isWebSocket && !socket.destroyed) closeWithSession(socket, session);
   const writeHead = response.writeHead.bind(response) as (status: number, message?: string) => ServerResponse;
@@ -78,15 +85,22 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
     const isSse = isEventStream(header("content-type"));
     // Defer the watch, because most responses finish immediately and don't need one.
     setImmediate(() => {
-      if (session.hasUser && !isWebSocket && !isClosed && !response.writableEnded) endWithSession(request, response, session, isSse);
+      if (session.hasUser && !isWebSocket && !isClosed && !response.writableEnded)
+        endWithSession(request, response, session, isSse);
     });
-    if (error === null && status === requestedStatus) return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
+    if (error === null && status === requestedStatus)
+      return typeof rest[0] === "string" ? writeHead(status, rest[0]) : writeHead(status);
     clearStatusMessage(response);
     return writeHead(error?.status ?? status);
   };
 }
 
-function endWithSession(request: IncomingMessage, response: ServerResponse, session: RequestSession, isSse: boolean): void {
+function endWithSession(
+  request: IncomingMessage,
+  response: ServerResponse,
+  session: RequestSession,
+  isSse: boolean,
+): void {
   const terminate = (reason: unknown): void => {
     if (response.writableEnded || response.destroyed) return;
     // The handler may write again before it sees `close`. Without a listener, that error would crash the process.
@@ -117,7 +131,9 @@ function setHeaders(response: ServerResponse, headers: HeadersArgument): void {
     return;
   }
   const list = Array.isArray(headers[0]) ? headers.flat() : headers;
-  const pairs = list.flatMap((name, index) => (index % 2 === 0 ? [[String(name), list[index + 1] ?? ""] as const] : []));
+  const pairs = list.flatMap((name, index) =>
+    index % 2 === 0 ? [[String(name), list[index + 1] ?? ""] as const] : [],
+  );
   for (const [name] of pairs) response.removeHeader(name);
   for (const [name, value] of pairs) addHeader(response, name, value);
 }

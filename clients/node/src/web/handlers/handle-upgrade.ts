@@ -12,7 +12,12 @@ import type { Sessions } from "../sessions.js";
 const CLOSE_FRAME = Buffer.from([0x88, 2, 0x03, 0xf0]);
 
 /** See `Sessions.upgrade`. */
-export async function handleUpgrade(sessions: Sessions, request: IncomingMessage, socket: Duplex, forwarded?: Forwarded): Promise<RequestSession | null> {
+export async function handleUpgrade(
+  sessions: Sessions,
+  request: IncomingMessage,
+  socket: Duplex,
+  forwarded?: Forwarded,
+): Promise<RequestSession | null> {
   // The socket has no error listener until the WebSocket library takes it over.
   const ignore = (): void => undefined;
   socket.on("error", ignore);

@@ -11,14 +11,18 @@ import { type InFlightRequest, InFlightRequests } from "./in-flight.js";
 import { JwtCache, cacheKey } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
 import { OutageFallback } from "./outage-fallback.js";
-import { NEW_LOGIN_REASON, RejectionCache } from "./rejection-cache.js";
-import { DEFAULT_TOUCH_INTERVAL_MS, firstTouchMs, nextTouchMs, renewalMs, Schedule, usableUntilMs } from "./schedule.js";
+import { RejectionCache } from "./rejection-cache.js";
+import {
+  DEFAULT_TOUCH_INTERVAL_MS,
+  firstTouchMs,
+  nextTouchMs,
+  renewalMs,
+  Schedule,
+  usableUntilMs,
+} from "./schedule.js";
 
 /** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
 const CHECK_TIMEOUT_MS = 3000;
-
-/** Short, because the revocation reason only determines whether to delete the cookie. */
-const EXPLAIN_TIMEOUT_MS = 500;
 
 /** How long to omit `touch` after a node has rejected it. */
 const TOUCH_UNSUPPORTED_MS = 60_000;
@@ -26,8 +30,8 @@ const TOUCH_UNSUPPORTED_MS = 60_000;
 /** A node's message suggests that the session is gone, but it stays active after a step-up. */
 const UNKNOWN_TOKEN_MESSAGE = "the session token is unknown or was replaced; log in again";
 
-/** What caused a check. Only a request counts as activity. */
-type Trigger = "request" | "stream" | "handler";
+/** What caused a check. Only `request` counts as activity. Streams and passive paths use `passive`. */
+export type Trigger = "request" | "passive" | "handler";
 
 export interface Credential {
   readonly kind: "token" | "jwt";
@@ -75,7 +79,11 @@ export class SessionChecker {
   #canReportJwts = true;
   #omitTouchUntilMs = 0;
 
-  constructor(client: Client, verifier: Verifier, settings: { audience: string; timeoutMs: number; acceptSeconds: number }) {
+  constructor(
+    client: Client,
+    verifier: Verifier,
+    settings: { audience: string; timeoutMs: number; acceptSeconds: number },
+  ) {
     this.#client = client;
     this.#verifier = verifier;
     this.#audience = settings.audience;
@@ -91,7 +99,8 @@ export class SessionChecker {
     if (this.#verifier.hasFeed) return this.#check(credential, trigger);
     return this.#check(credential, trigger).catch(async (error: unknown) => {
       // An API key without `sessions:read` can check JWTs only with the feed.
-      if (!(error instanceof CurfewError && error.code === "insufficient_scope" && this.#verifier.requestFeed())) throw error;
+      if (!(error instanceof CurfewError && error.code === "insufficient_scope" && this.#verifier.requestFeed()))
+        throw error;
       await this.#verifier.ready();
       return this.#check(credential, trigger);
     });
@@ -101,7 +110,9 @@ export class SessionChecker {
   async confirm({ kind, value }: Credential): Promise<void> {
     if (kind !== "token") return;
     try {
-      await this.breaker.runWrite((options) => this.#client.authenticate({ session_token: value, consistency: "strict" }, options));
+      await this.breaker.runWrite((options) =>
+        this.#client.authenticate({ session_token: value, consistency: "strict" }, options),
+      );
     } catch (error) {
       this.#recordRejection(cacheKey(value), error);
       throw error;
@@ -112,21 +123,26 @@ export class SessionChecker {
     if (!(error instanceof LoginRequired) || this.#rejections.get(key) !== null) return;
     this.#fallback.recordRejection(this.#jwts.get(key), error);
     this.#jwts.delete(key);
-    this.#rejections.add(key, { code: error.code, message: error.message });
+    // After a step-up, the session is still active, so this rejection can change.
+    if (error.code === "session_not_found" && error.isReplaced === true) return;
+    this.#rejections.add(key, { code: error.code, message: error.message, isReplaced: error.isReplaced });
   }
 
   async #check(credential: Credential, trigger: Trigger): Promise<ActiveSession | null> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value, trigger);
     const key = cacheKey(credential.value);
     const rejection = this.#rejections.get(key);
-    if (rejection !== null) throw new LoginRequired(rejection.message, { code: rejection.code, status: 401 });
+    if (rejection !== null) throw new LoginRequired(rejection.message, { ...rejection, status: 401 });
     const jwt = this.#jwts.get(key);
     const result = jwt === undefined ? null : this.#verify(jwt);
     const nowMs = this.#verifier.core.verifiedAtMs;
-    if (result === null || result instanceof Refused || nowMs >= usableUntilMs(result.claims)) return this.#renewShared(key, credential.value, trigger);
+    if (result === null || result instanceof Refused || nowMs >= usableUntilMs(result.claims))
+      return this.#renewShared(key, credential.value, trigger);
     if (trigger === "request" && this.#schedule.claim(key, nowMs)) {
       // A later request retries. It also reports a rejection, which `#renew` has cached.
-      const call = this.#renew(key, credential.value, trigger).catch(() => { this.#reschedule(key, 0); });
+      const call = this.#renew(key, credential.value, trigger).catch(() => {
+        this.#reschedule(key, 0);
+      });
       if (this.#awaitsBackgroundCalls) await call;
     }
     return result;
@@ -135,13 +151,17 @@ export class SessionChecker {
   /** Renews a stream's JWT even if it is valid, unless a request or another stream has already replaced `current`. */
   async renew(token: string, current: ActiveSession): Promise<ActiveSession | null> {
     const key = cacheKey(token);
-    return this.#jwts.get(key) === current.jwt ? this.#renewShared(key, token, "stream") : this.check({ kind: "token", value: token }, "stream");
+    return this.#jwts.get(key) === current.jwt
+      ? this.#renewShared(key, token, "passive")
+      : this.check({ kind: "token", value: token }, "passive");
   }
 
   /** Keeps the cached JWT of a request current while its handler runs. */
   track(login: Login | null): InFlightRequest {
     // Workers cancel a timer when the request that created it ends, so requests can't share one.
-    const owner = this.#awaitsBackgroundCalls ? new InFlightRequests((current) => this.#renewIfDue(current)) : this.#inFlight;
+    const owner = this.#awaitsBackgroundCalls
+      ? new InFlightRequests((current) => this.#renewIfDue(current))
+      : this.#inFlight;
     const request = { owner, login, deadlineMs: Infinity };
     owner.add(request);
     return request;
@@ -160,7 +180,8 @@ export class SessionChecker {
     const nowMs = this.#verifier.core.nowMs();
     if (credential.kind === "jwt" || nowMs < renewalMs(session.claims)) return;
     const key = cacheKey(credential.value);
-    if (this.#rejections.get(key) !== null || nowMs < renewalMs(readJwt(this.#jwts.get(key) ?? session.jwt).claims)) return;
+    if (this.#rejections.get(key) !== null || nowMs < renewalMs(readJwt(this.#jwts.get(key) ?? session.jwt).claims))
+      return;
     await this.#coalesce(`handler${key}`, () => this.#renew(key, credential.value, "handler"));
   }
 
@@ -172,9 +193,12 @@ export class SessionChecker {
 
   /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
   async refresh(token: string): Promise<RefreshResult> {
-    const { session, session_jwt, refresh_token } = await this.breaker.runWrite((options) => this.#client.refresh({ refresh_token: token }, options));
+    const { session, session_jwt, refresh_token } = await this.breaker.runWrite((options) =>
+      this.#client.refresh({ refresh_token: token }, options),
+    );
     const active = this.#requireCurrent(session_jwt);
-    if (active === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
+    if (active === null)
+      throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
     return { active, session, successor: refresh_token ?? null };
   }
 
@@ -182,7 +206,9 @@ export class SessionChecker {
   checkAudience(audience: readonly string[]): void {
     if (audience.includes(this.#audience)) return;
     const actual = audience[0] ?? "";
-    throw new SettingsError(`sessions of this API key have the audience ${actual}, not ${this.#audience}; set CURFEW_AUDIENCE to ${actual}`);
+    throw new SettingsError(
+      `sessions of this API key have the audience ${actual}, not ${this.#audience}; set CURFEW_AUDIENCE to ${actual}`,
+    );
   }
 
   cacheJwt(token: string, response: AuthenticatedSession): ActiveSession {
@@ -206,24 +232,6 @@ export class SessionChecker {
     this.#rejections.add(key, { code: "session_revoked", message, isReplaced: reason === "replaced" });
   }
 
-  /**
-   * Whether a rejected token's cookie is safe to delete. It isn't if a login replaced the session, because the browser
-   * may have a newer cookie. The same applies to an unknown token, which `addFactor` may have replaced.
-   */
-  async canDeleteCookie(token: string): Promise<boolean> {
-    const rejection = this.#rejections.get(cacheKey(token));
-    if (rejection?.code !== "session_revoked") return rejection?.code === "session_expired";
-    rejection.isReplaced ??= this.#verifier.hasFeed ? this.#isReplaced(token) : await this.#isReplaced(token);
-    return !(await rejection.isReplaced);
-  }
-
-  async #isReplaced(token: string): Promise<boolean> {
-    const call = { method: "POST", path: "/v1/sessions/explain", body: { session_token: token }, timeoutMs: EXPLAIN_TIMEOUT_MS } as const;
-    // If the request fails, keep the cookie.
-    const explanation = await this.#client.request<{ revoked?: { reason: string | null } | null }>(call).catch(() => null);
-    return explanation?.revoked == null || explanation.revoked.reason === NEW_LOGIN_REASON;
-  }
-
   async #checkJwt(jwt: string, trigger: Trigger): Promise<ActiveSession | null> {
     if (!this.#isForThisApplication(jwt)) return null;
     const result = this.#verify(jwt);
@@ -232,13 +240,19 @@ export class SessionChecker {
       throw fromRefused(new Refused("session_revoked", "the session was revoked"));
     }
     if (result instanceof Refused) {
-      return this.#coalesce(trigger + cacheKey(jwt), () => this.#verifyRemotely(jwt, trigger)).catch((error: unknown) => {
-        this.#fallback.recordRejection(jwt, error);
-        // The verifier may have learned the issuer meanwhile.
-        return this.#isForThisApplication(jwt) ? this.#fallback.accept(jwt, error) : null;
-      });
+      return this.#coalesce(trigger + cacheKey(jwt), () => this.#verifyRemotely(jwt, trigger)).catch(
+        (error: unknown) => {
+          this.#fallback.recordRejection(jwt, error);
+          // The verifier may have learned the issuer meanwhile.
+          return this.#isForThisApplication(jwt) ? this.#fallback.accept(jwt, error) : null;
+        },
+      );
     }
-    if (trigger === "request" && this.#canReportJwts && this.#schedule.claim(result.sessionId, this.#verifier.core.verifiedAtMs, firstTouchMs(result.claims))) {
+    if (
+      trigger === "request" &&
+      this.#canReportJwts &&
+      this.#schedule.claim(result.sessionId, this.#verifier.core.verifiedAtMs, firstTouchMs(result.claims))
+    ) {
       const call = this.#reportJwt(result);
       if (this.#awaitsBackgroundCalls) await call;
     }
@@ -260,7 +274,8 @@ export class SessionChecker {
   }
 
   #scheduleRenewal(key: string, { session, session_jwt }: AuthenticatedSession): void {
-    if (session.user_id !== null) this.#reschedule(key, Math.min(nextTouchMs(session) ?? Infinity, renewalMs(readJwt(session_jwt).claims)));
+    if (session.user_id !== null)
+      this.#reschedule(key, Math.min(nextTouchMs(session) ?? Infinity, renewalMs(readJwt(session_jwt).claims)));
   }
 
   #reschedule(key: string, dueMs: number): void {
@@ -270,7 +285,9 @@ export class SessionChecker {
   /** Checks the issuer and audience without verifying the signature. */
   #isForThisApplication(jwt: string): boolean {
     const claims = peekClaims(jwt);
-    return claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss);
+    return (
+      claims !== null && [claims.aud].flat().includes(this.#audience) && this.#verifier.core.mayBeIssuer(claims.iss)
+    );
   }
 
   /** Implements "Ask a node" in verifier/docs/feed-protocol.md. */
@@ -286,7 +303,7 @@ export class SessionChecker {
     }
   }
 
-  /** Requests and streams share separate calls, because a stream's call doesn't count as activity. */
+  /** Each trigger has its own shared call, because only some calls count as activity. */
   #renewShared(key: string, token: string, trigger: Trigger): Promise<ActiveSession | null> {
     return this.#coalesce(trigger + key, () => this.#renew(key, token, trigger)).catch((error: unknown) => {
       const session = this.#fallback.accept(this.#jwts.get(key), error);
@@ -320,7 +337,11 @@ export class SessionChecker {
     const result = this.#checkIssued(jwt);
     if (!(result instanceof Refused)) return result;
     if (result.code === "session_revoked") throw fromRefused(result);
-    throw new Unavailable("the session is changing; try again", { code: "session_changed", status: 503, retryAfter: 1 });
+    throw new Unavailable("the session is changing; try again", {
+      code: "session_changed",
+      status: 503,
+      retryAfter: 1,
+    });
   }
 
   /**
@@ -331,7 +352,9 @@ export class SessionChecker {
     if (jwt === undefined) return null;
     const result = this.#verify(jwt);
     if (!(result instanceof Refused)) return result;
-    return result.code === "session_revoked" || result.code === "session_changed" ? result : this.#decodeIfAudienceMatches(jwt);
+    return result.code === "session_revoked" || result.code === "session_changed"
+      ? result
+      : this.#decodeIfAudienceMatches(jwt);
   }
 
   #verify(jwt: string): ActiveSession | Refused {
@@ -354,15 +377,19 @@ export class SessionChecker {
   }
 
   async #authenticate(request: AuthenticateRequest, trigger: Trigger): Promise<AuthenticatedSession> {
-    const send = (body: AuthenticateRequest): Promise<AuthenticatedSession> => this.breaker.run((options) => this.#client.authenticate(body, options));
-    const skipsTouch = trigger === "stream" && performance.now() >= this.#omitTouchUntilMs;
-    const response = await send(skipsTouch || trigger === "handler" ? { ...request, touch: false } : request).catch((error: unknown) => {
-      if (error instanceof LoginRequired && error.code === "session_not_found" && request.session_token != null) error.message = UNKNOWN_TOKEN_MESSAGE;
-      // Nodes before 0.5.0 count every check as activity.
-      if (!(skipsTouch && error instanceof CurfewError && error.code === "unknown_field")) throw error;
-      this.#omitTouchUntilMs = performance.now() + TOUCH_UNSUPPORTED_MS;
-      return send(request);
-    });
+    const send = (body: AuthenticateRequest): Promise<AuthenticatedSession> =>
+      this.breaker.run((options) => this.#client.authenticate(body, options));
+    const skipsTouch = trigger === "passive" && performance.now() >= this.#omitTouchUntilMs;
+    const response = await send(skipsTouch || trigger === "handler" ? { ...request, touch: false } : request).catch(
+      (error: unknown) => {
+        if (error instanceof LoginRequired && error.code === "session_not_found" && request.session_token != null)
+          error.message = UNKNOWN_TOKEN_MESSAGE;
+        // Nodes before 0.5.0 count every check as activity.
+        if (!(skipsTouch && error instanceof CurfewError && error.code === "unknown_field")) throw error;
+        this.#omitTouchUntilMs = performance.now() + TOUCH_UNSUPPORTED_MS;
+        return send(request);
+      },
+    );
     if (request.session_token != null) {
       const key = cacheKey(request.session_token);
       this.cookieExpiries.observe(key, response.session);

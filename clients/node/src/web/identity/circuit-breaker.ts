@@ -48,7 +48,10 @@ export class CircuitBreaker {
     } catch (error) {
       const nowMs = performance.now();
       const pauseMs = isProbe && nowMs - startMs >= SLOW_PROBE_MS ? nowMs - startMs : 0;
-      this.#outage = error instanceof Unavailable && error.status !== 429 ? { error, untilMs: nowMs + OUTAGE_TTL_MS, nextProbeMs: nowMs + pauseMs } : null;
+      this.#outage =
+        error instanceof Unavailable && error.status !== 429
+          ? { error, untilMs: nowMs + OUTAGE_TTL_MS, nextProbeMs: nowMs + pauseMs }
+          : null;
       throw error;
     }
   }

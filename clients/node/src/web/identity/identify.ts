@@ -1,12 +1,11 @@
 /** Authenticates a request from its cookies and `Authorization` header. */
 import { LoginRequired, type Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
-import type { Credential, Login, SessionChecker } from "./checker.js";
+import type { Credential, Login, SessionChecker, Trigger } from "./checker.js";
 import type { CookieState } from "../cookies/cookie-state.js";
-import type { LogoutCookie } from "../cookies/logout-cookie.js";
+import type { LegacyCookies } from "../cookies/legacy-cookies.js";
 import { peekClaims } from "./jwt.js";
-import { checkNewerLogin } from "./newer-login.js";
-import { STEP_UP_MESSAGE } from "./rejection-cache.js";
+import { explainNewerLogin } from "./replaced-cookie.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { isSessionToken } from "../cookies/session-cookie.js";
@@ -21,6 +20,8 @@ export interface PresentedCredential {
   readonly state: "active" | "unknown" | "rejected";
   /** Set only if the session is active. */
   readonly sessionId: string | null;
+  /** Whether the session has ended and has no successor, so that its cookie is safe to delete. */
+  readonly isDeletable?: boolean;
 }
 
 export interface Identity {
@@ -32,7 +33,7 @@ export interface Identity {
 }
 
 interface CheckResult extends Identity {
-  readonly presented: readonly [] | readonly [PresentedCredential];
+  readonly rejection: LoginRequired | null;
 }
 
 const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
@@ -41,61 +42,83 @@ const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
 export async function identify(services: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
   const { checker, crossSite } = services;
   const isForged = crossSite.isForged(request);
-  const cookieCheck = checkCookies(checker, cookies);
+  const trigger = services.isPassive(request.path) ? "passive" : "request";
+  const cookieCheck = checkCookies(checker, cookies, trigger);
   // That check may revoke a session from which a gateway derived the bearer credential.
-  if (cookies.found.length > 0 && cookies.logout.isPresent) await cookieCheck;
-  const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), false), cookieCheck]);
+  if (cookies.found.length > 0 && cookies.legacy.isPresent) await cookieCheck;
+  const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), trigger), cookieCheck]);
   const presented = [...cookie.presented, ...bearer.presented];
-  if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login)) return { ...bearer, presented };
+  if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login))
+    return { ...bearer, presented };
   // Keep the credentials, so that a login from an identity provider still replaces the previous session.
   if (isForged && crossSite.isExempt(request)) return { ...ANONYMOUS, presented };
   if (!isForged && cookies.found.length > 0 && crossSite.violatesLax(request)) return ANONYMOUS;
   if (cookie.login !== null && isForged) throw new CrossSiteRequest();
-  if (!isForged && cookie.rejection?.code === "session_revoked" && cookie.rejection.message !== STEP_UP_MESSAGE) {
-    const rejection = await checkNewerLogin(services, request, cookies);
-    if (rejection !== null) return { login: null, rejection, presented };
-  }
-  if (cookie.rejection !== null && cookies.isNavigation) {
-    const deletable = await Promise.all(cookies.found.map(({ token }) => checker.canDeleteCookie(token)));
-    if (deletable.every(Boolean)) cookies.markSessionEnded();
-  }
-  return { ...cookie, presented };
+  if (cookie.rejection === null) return { ...cookie, presented };
+  if (cookies.isNavigation && cookie.presented.every(({ isDeletable }) => isDeletable)) cookies.markSessionEnded();
+  return { login: null, rejection: explainNewerLogin(cookie.rejection, request), presented };
 }
 
 /** The first cookie with an active session wins. */
-async function checkCookies(checker: SessionChecker, { found, logout }: CookieState): Promise<Identity> {
+async function checkCookies(
+  checker: SessionChecker,
+  { found, legacy }: CookieState,
+  trigger: Trigger,
+): Promise<CheckResult> {
   const presented: PresentedCredential[] = [];
   let last = ANONYMOUS;
   for (const { token } of found) {
     const credential = { kind: "token", value: token } as const;
     if (last.login !== null) {
-      if (token !== last.login.credential.value) presented.push({ credential, isCookie: true, state: "unknown", sessionId: null });
+      if (token !== last.login.credential.value)
+        presented.push({ credential, isCookie: true, state: "unknown", sessionId: null });
       continue;
     }
-    const checked = await check(checker, credential, true, logout);
+    const checked = await check(checker, credential, trigger, legacy);
     presented.push(...checked.presented);
     if (checked !== ANONYMOUS) last = checked;
   }
   return { ...last, presented };
 }
 
-async function check(checker: SessionChecker, credential: Credential | null, isCookie: boolean, logout?: LogoutCookie): Promise<CheckResult> {
+/** Pass `legacy` only if the credential is a cookie. */
+async function check(
+  checker: SessionChecker,
+  credential: Credential | null,
+  trigger: Trigger,
+  legacy?: LegacyCookies,
+): Promise<CheckResult> {
   if (credential === null) return ANONYMOUS;
+  const isCookie = legacy !== undefined;
   try {
-    const session = await checker.check(credential);
+    const session = await checker.check(credential, trigger);
     if (session === null) return ANONYMOUS;
-    if (logout?.isPresent === true) await logout.rejectLateLogin(credential.value, session.sessionId);
-    return { login: { credential, session }, rejection: null, presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }] };
+    if (legacy?.isPresent === true) await legacy.rejectLateLogin(credential.value, session.sessionId);
+    return {
+      login: { credential, session },
+      rejection: null,
+      presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }],
+    };
   } catch (error) {
     if (!(error instanceof LoginRequired)) throw error;
     const state = error.code === "token_expired" || error.code === "session_changed" ? "unknown" : "rejected";
-    return { login: null, rejection: error, presented: [{ credential, isCookie, state, sessionId: null }] };
+    // If the token was replaced or is unknown, the browser may have received a newer cookie in the meantime.
+    const isDeletable =
+      error.code === "session_expired" || (error.code === "session_revoked" && error.isReplaced === false);
+    return {
+      login: null,
+      rejection: error,
+      presented: [{ credential, isCookie, state, sessionId: null, isDeletable }],
+    };
   }
 }
 
 /** Detects a bearer credential that a gateway derived from the cookie, even if it is an outdated JWT. */
 function isSameSession({ credential, state, sessionId }: PresentedCredential, cookie: Login | null): boolean {
-  return cookie !== null && (state === "unknown" ? peekClaims(credential.value)?.sid : sessionId) === cookie.session.sessionId;
+  return (
+    cookie !== null &&
+    (state === "unknown" ? peekClaims(credential.value)?.sid : sessionId) === cookie.session.sessionId
+  );
 }
 
 /** Ignores bearer values that don't look like a session token or a JWT. */

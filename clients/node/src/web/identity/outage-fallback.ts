@@ -19,7 +19,10 @@ export class OutageFallback {
 
   /** Returns the JWT's session if the nodes are unavailable, or the API key may not ask them. Otherwise, throws `error`. */
   accept(jwt: string | undefined, error: unknown): ActiveSession {
-    const cannotAsk = error instanceof Unavailable ? error.status !== 429 : error instanceof CurfewError && error.code === "insufficient_scope";
+    const cannotAsk =
+      error instanceof Unavailable
+        ? error.status !== 429
+        : error instanceof CurfewError && error.code === "insufficient_scope";
     if (jwt === undefined || !cannotAsk) throw error;
     try {
       const session = this.#core.verify(jwt);

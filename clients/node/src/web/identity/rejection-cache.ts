@@ -10,8 +10,7 @@ const TTL_MS = { ended: 60_000, other: 1000 };
 export interface Rejection {
   readonly code: string;
   readonly message: string;
-  /** Whether a login replaced the session. Fetched on demand. */
-  isReplaced?: boolean | Promise<boolean>;
+  readonly isReplaced: boolean | null;
 }
 
 /** Caches rejections, so that an invalid cookie doesn't cause a request to a node every time. */

@@ -70,7 +70,10 @@ export class SessionWatch {
     const { core } = this.#verifier;
     const isRenewalDue = core.nowMs() >= this.#renewAtMs;
     const mayPollNode = checksInFlight < MAX_CONCURRENT_CHECKS || !this.#verifier.hasFeed;
-    const needsCheck = isRenewalDue || core.revocations.revocationReason(this.#session.claims) !== null || (!core.isReady && mayPollNode);
+    const needsCheck =
+      isRenewalDue ||
+      core.revocations.revocationReason(this.#session.claims) !== null ||
+      (!core.isReady && mayPollNode);
     if (needsCheck) await this.#check(isRenewalDue);
     this.#schedulePoll(needsCheck ? REMOTE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS);
   }
@@ -79,16 +82,22 @@ export class SessionWatch {
     const { kind, value } = this.#credential;
     checksInFlight++;
     try {
-      if (isRenewalDue && kind === "jwt") throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
-      const session = await (isRenewalDue ? this.#checker.renew(value, this.#session) : this.#checker.check(this.#credential, "stream"));
-      if (session === null) throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
+      if (isRenewalDue && kind === "jwt")
+        throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
+      const session = await (isRenewalDue
+        ? this.#checker.renew(value, this.#session)
+        : this.#checker.check(this.#credential, "passive"));
+      if (session === null)
+        throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
       if (this.#isClosed) return;
       this.#track(session);
       this.#events.onRenew(session);
     } catch (error) {
       // An outage must not keep an expired JWT or outdated claims in use.
       const { core } = this.#verifier;
-      const isJwtInvalid = this.#session.expiresAt.getTime() < core.nowMs() || core.revocations.revocationReason(this.#session.claims) !== null;
+      const isJwtInvalid =
+        this.#session.expiresAt.getTime() < core.nowMs() ||
+        core.revocations.revocationReason(this.#session.claims) !== null;
       if (isJwtInvalid || error instanceof LoginRequired) this.#end(error as CurfewError);
     } finally {
       checksInFlight--;

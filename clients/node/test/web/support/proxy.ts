@@ -20,9 +20,13 @@ export async function startProxy(node: string): Promise<NodeProxy> {
       response.writeHead(400).end('{"code":"unknown_field"}');
       return;
     }
-    const forward = send(new URL(request.url ?? "/", node), { method: request.method, headers: request.headers }, (upstream) => {
-      upstream.pipe(response.writeHead(upstream.statusCode ?? 502, upstream.headers));
-    });
+    const forward = send(
+      new URL(request.url ?? "/", node),
+      { method: request.method, headers: request.headers },
+      (upstream) => {
+        upstream.pipe(response.writeHead(upstream.statusCode ?? 502, upstream.headers));
+      },
+    );
     forward.on("error", () => response.destroy());
     response.on("close", () => forward.destroy());
     request.pipe(forward);

@@ -9,5 +9,6 @@ const handle = route(async (request, session, { params }) => {
   return toResponse(await run(request.url, session, { makeGuard: protect, json: () => request.json() }));
 });
 
-export const GET = (request, context) => (request.nextUrl.pathname === "/devices" ? devices().GET : handle)(request, context);
+export const GET = (request, context) =>
+  (request.nextUrl.pathname === "/devices" ? devices().GET : handle)(request, context);
 export const POST = GET;

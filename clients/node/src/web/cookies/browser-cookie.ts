@@ -1,0 +1,80 @@
+import { randomBytes } from "../../builtins.js";
+import type { WebRequest } from "../request.js";
+import type { Services } from "../services.js";
+import type { Cookie } from "./cookies.js";
+import type { LegacyCookies } from "./legacy-cookies.js";
+import type { SessionCookie } from "./session-cookie.js";
+
+const MAX_AGE_SECONDS = 365 * 86_400;
+
+/** Holds the random ID by which nodes order a browser's logins, logouts, and writes. It never authenticates a user. */
+export class BrowserCookie {
+  /** If `false`, another site sent the request, so it must neither use nor overwrite the ID. */
+  readonly isUsable: boolean;
+  readonly #cookie: SessionCookie;
+  readonly #request: WebRequest;
+  readonly #send: (cookie: Cookie) => void;
+  readonly #name: string | undefined;
+  #id: string | undefined;
+  #isInCookie: boolean;
+
+  constructor(
+    { browserCookie, crossSite }: Services,
+    request: WebRequest,
+    legacy: LegacyCookies,
+    send: (cookie: Cookie) => void,
+  ) {
+    this.isUsable = crossSite.mayActForBrowser(request);
+    this.#cookie = browserCookie;
+    this.#request = request;
+    this.#send = send;
+    const [found] = browserCookie.find(request);
+    this.#name = found?.name;
+    this.#isInCookie = found !== undefined;
+    if (this.isUsable) this.#id = found?.token ?? legacy.browserId;
+  }
+
+  /** Whether the request has the cookie, even if it may not use it. */
+  get wasSent(): boolean {
+    return this.#name !== undefined;
+  }
+
+  get id(): string | undefined {
+    return this.#id;
+  }
+
+  /** Sets the cookie if the browser lacks it. Returns the ID, unless the request may not use one. */
+  ensure(): string | undefined {
+    if (!this.#isInCookie) this.#set(this.#id ?? newBrowserId());
+    return this.#id;
+  }
+
+  /** Whether logins and logouts set the cookie. Other clients often expect only the session cookie. */
+  get isExpected(): boolean {
+    const { header } = this.#request;
+    const sign = header("origin") ?? header("sec-fetch-site") ?? header("sec-fetch-dest");
+    return this.#id !== undefined || sign !== null || header("user-agent")?.startsWith("Mozilla/") === true;
+  }
+
+  /** Gives the browser a new ID after a logout. */
+  replace(): void {
+    if (this.isExpected) this.#set(newBrowserId());
+  }
+
+  /** Makes the browser delete the cookie when it closes. */
+  endWithBrowser(): void {
+    if (this.#id !== undefined) this.#set(this.#id, true);
+  }
+
+  #set(token: string, endsWithBrowser = false): void {
+    if (!this.isUsable) return;
+    const name = this.#name ?? this.#cookie.nameFor(this.#request);
+    this.#send({ ...this.#cookie.withMaxAge(this.#request, { name, token }, MAX_AGE_SECONDS), endsWithBrowser });
+    this.#id = token;
+    this.#isInCookie = true;
+  }
+}
+
+export function newBrowserId(): string {
+  return randomBytes(16).toString("hex");
+}

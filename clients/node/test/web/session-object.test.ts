@@ -1,0 +1,124 @@
+/** `req.session`, with Express 4 and 5. */
+import { cluster } from "../../src/testing.js";
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createRequire } from "node:module";
+import type { AddressInfo } from "node:net";
+import { test, type TestContext } from "node:test";
+import type express from "express";
+import { curfew, type ExpressSession } from "../../src/express.js";
+
+interface Passport {
+  serializeUser(convert: (user: string, done: (error: null, id: string) => void) => void): void;
+  deserializeUser(convert: (id: string, done: (error: null, user: string) => void) => void): void;
+  authenticate(strategy: "session"): express.RequestHandler;
+}
+
+interface PassportRequest {
+  readonly user?: string;
+  readonly session: ExpressSession;
+  login(user: string, done: (error?: unknown) => void): void;
+  logout(done: (error?: unknown) => void): void;
+}
+
+type Browser = (path: string, values?: object) => Promise<Response>;
+
+const load = createRequire(__filename);
+
+async function openShop(t: TestContext, name: string, userKey?: string): Promise<Browser> {
+  cluster.reset();
+  const framework = load(name) as typeof express;
+  const passport = new (load("passport") as { Passport: new () => Passport }).Passport();
+  passport.serializeUser((user, done) => {
+    done(null, user);
+  });
+  passport.deserializeUser((id, done) => {
+    done(null, id);
+  });
+  const app = framework()
+    .set("env", "test")
+    .use(framework.json(), curfew({ session: true, ...(userKey && { userKey }) }), passport.authenticate("session"));
+  app.post("/:action", (plain, response, next) => {
+    const request = plain as unknown as PassportRequest;
+    const finish = (error?: unknown): void => {
+      if (error != null) {
+        next(error);
+        return;
+      }
+      Object.assign(request.session, plain.body);
+      response.json({ user: request.user ?? null, ...request.session });
+    };
+    const { action } = plain.params;
+    if (action === "revoke") cluster.revoke("ada");
+    if (action === "login") request.login("ada", finish);
+    else if (action === "logout") request.logout(finish);
+    else if (action === "regenerate") request.session.regenerate(finish);
+    else if (action === "destroy") request.session.destroy(() => response.json({}));
+    else finish();
+  });
+  const server = app.listen(0, "127.0.0.1");
+  await once(server, "listening");
+  t.after(() => {
+    server.close().closeAllConnections();
+  });
+  const jar = new Map<string, string>();
+  return async (path, values = {}) => {
+    const cookie = [...jar].map((pair) => pair.join("=")).join("; ");
+    const headers = { cookie, "content-type": "application/json", "user-agent": "Mozilla/5.0" };
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}${path}`;
+    const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(values) });
+    for (const line of response.headers.getSetCookie()) {
+      const [key = "", value = ""] = line.split(/[=;]/);
+      if (value === "") jar.delete(key);
+      else jar.set(key, value);
+    }
+    return response;
+  };
+}
+
+async function read(send: Browser): Promise<unknown> {
+  const response = await send("/read");
+  assert.deepEqual([response.status, response.headers.getSetCookie()], [200, []]);
+  return response.json();
+}
+
+for (const name of ["express", "express4"]) {
+  test(`${name}: a Passport login lasts until it is revoked`, async (t) => {
+    const send = await openShop(t, name);
+    assert.deepEqual(await read(send), { user: null });
+    await send("/login", { flash: "Welcome" });
+    assert.deepEqual(await read(send), { user: "ada", passport: { user: "ada" }, flash: "Welcome" });
+    assert.equal(cluster.sessions("ada").length, 1);
+    cluster.revoke("ada");
+    assert.deepEqual(await (await send("/read")).json(), { user: null });
+  });
+
+  test(`${name}: a logout keeps only the values that follow it`, async (t) => {
+    const send = await openShop(t, name);
+    await send("/login", { cart: ["tea"] });
+    await send("/logout", { flash: "Goodbye" });
+    assert.deepEqual([await read(send), cluster.sessions("ada")], [{ user: null, flash: "Goodbye" }, []]);
+  });
+
+  test(`${name}: userKey selects the login, and regenerate and destroy end it`, async (t) => {
+    const send = await openShop(t, name, "account");
+    for (const action of ["/regenerate", "/destroy"]) {
+      await send("/store", { cart: ["tea"] });
+      await send("/store", { account: { id: 7 } });
+      assert.deepEqual(
+        [await read(send), cluster.sessions("7").length],
+        [{ user: null, cart: ["tea"], account: { id: 7 } }, 1],
+      );
+      await send(action);
+      assert.deepEqual([await read(send), cluster.sessions("7")], [{ user: null }, []]);
+    }
+  });
+
+  test(`${name}: a rejected save replaces the response`, async (t) => {
+    const send = await openShop(t, name);
+    await send("/login");
+    assert.equal((await send("/store", { note: "x".repeat(70_000) })).status, 500);
+    const response = await send("/revoke", { cart: ["tea"] });
+    assert.deepEqual([response.status, ((await response.json()) as { code: string }).code], [401, "session_revoked"]);
+  });
+}
