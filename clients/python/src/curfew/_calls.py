@@ -50,9 +50,6 @@ class Call:
     """Writes carry an ``Idempotency-Key``, so a retried write is applied only once."""
     may_wait: bool = False
     """The node may delay its response deliberately, so an attempt may use half of the remaining time."""
-    preconditions: Mapping[str, str] = field(default_factory=dict)
-    idempotency_key: str | None = None
-    """Default: a new random key."""
 
 
 @dataclass(frozen=True)
@@ -60,10 +57,10 @@ class Pause:
     seconds: float
 
 
-def start(user_id: str | None, options: Mapping[str, Any], idempotency_key: str | None = None) -> Call:
+def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
     check_id_token(options)
     body = dict(options) if user_id is None else {"user_id": user_id, **options}
-    return Call("POST", "/v1/sessions", body, is_write=True, idempotency_key=idempotency_key)
+    return Call("POST", "/v1/sessions", body, is_write=True)
 
 
 def check_id_token(options: Mapping[str, Any]) -> None:
@@ -100,19 +97,6 @@ def list_page(user_id: str, cursor: str | None, **parameters: str) -> Call:
 def change(session_id: str, changes: Mapping[str, Any]) -> Call:
     may_wait = changes.get("confirm") == "everywhere"
     return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
-
-
-def get_data(session_id: str) -> Call:
-    """Reads a session's data, which must be JSON."""
-    return Call("GET", f"/v1/sessions/{_path_segment(session_id)}/data?consistency=strict")
-
-
-def put_data(session_id: str, data: Mapping[str, str], version: int | None) -> Call:
-    """Replaces a session's data if it is still at this version. ``None`` means that it has no data."""
-    preconditions = {"If-None-Match": "*"} if version is None else {"If-Match": f'"{version}"'}
-    return Call(
-        "PUT", f"/v1/sessions/{_path_segment(session_id)}/data", data, is_write=True, preconditions=preconditions
-    )
 
 
 def revoke(sessions: Mapping[str, Any]) -> Call:
@@ -227,11 +211,11 @@ def _authorize(
 def _headers(call: Call) -> dict[str, str]:
     if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
         raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
-    headers = {"Accept": "application/json", **call.preconditions}
+    headers = {"Accept": "application/json"}
     if call.body is not None:
         headers["Content-Type"] = "application/json"
     if call.is_write:
-        headers["Idempotency-Key"] = call.idempotency_key or str(uuid.uuid4())
+        headers["Idempotency-Key"] = str(uuid.uuid4())
     return headers
 
 
@@ -268,13 +252,15 @@ def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewEr
         error_class = LoginRequired
     else:
         error_class = RequestRefused
-    return error_class(
+    error = error_class(
         str(problem.get("detail") or f"a node returned status {status} with a body that is not a Curfew response"),
         code=code,
         status=status,
         request_id=problem.get("request_id") or response.headers.get("X-Request-Id"),
         retry_after=_parse_retry_after(response.headers.get("Retry-After")),
     )
+    error.is_replaced = problem.get("replaced")
+    return error
 
 
 def _parse_retry_after(text: str | None) -> float | None:

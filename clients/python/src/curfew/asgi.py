@@ -18,6 +18,7 @@ from .web import AsyncSession, Web, WebRequest, answer_to, litestar_cache
 from .web.asgi_response import Response, Socket, close_socket, send_answer, send_with_cors
 from .web.asgi_routes import refuse_unreachable_guards
 from .web.connection import can_cut_asgi, reset_asgi
+from .web.data._session_object import SessionObject, read_user_key
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, decorate, has_its_name
@@ -40,9 +41,18 @@ __all__ = ["AsyncSession", "CurfewMiddleware", "devices", "login_required", "ses
 
 
 class CurfewMiddleware:
-    """Authenticates requests, renews sessions, and closes streams and WebSockets when their session ends."""
+    """Authenticates requests, renews sessions, and closes streams and WebSockets when their session ends.
 
-    def __init__(self, app: App, **options: Unpack[WebOptions]) -> None:
+    Args:
+        session: Whether Curfew stores ``request.session``, which then shares its keys with ``data``.
+        user_key: The key of ``request.session`` that holds the user. Storing or removing it is a login or a logout.
+            The default is ``_user_id``.
+    """
+
+    def __init__(
+        self, app: App, *, session: bool = False, user_key: str | None = None, **options: Unpack[WebOptions]
+    ) -> None:
+        self._user_key = read_user_key(session, user_key)
         self._app = app
         self._options = options
         self._has_patched_litestar = False
@@ -89,15 +99,18 @@ class CurfewMiddleware:
         request = _request(scope)
         try:
             state = await self._web.enter(request, self._web.async_nodes)
+            session = AsyncSession(self._web, state, self._web.async_nodes)
+            session_object = await self._load_session_object(session, scope)
         except CurfewError as error:
             await self._reject(error, request, scope, receive, send)
             return
-        session = AsyncSession(self._web, state, self._web.async_nodes)
         scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
+        if session_object is not None:
+            scope["session"] = session_object.values
         if scope["type"] == "http":
             self._web.begin_handler(state)
             try:
-                await Response(session, self._app, scope, receive, send).serve()
+                await Response(session, self._app, scope, receive, send, session_object).serve()
             finally:
                 self._web.end_handler(state)
             return
@@ -115,6 +128,15 @@ class CurfewMiddleware:
                 await self._reject(error, request, scope, receive, send)
         finally:
             socket.close()
+
+    async def _load_session_object(self, session: AsyncSession, scope: Scope) -> SessionObject | None:
+        if self._user_key is None:
+            return None
+        if "session" in scope:
+            raise wrong_setting("another middleware has already set request.session; remove SessionMiddleware")
+        session_object = SessionObject(session, self._user_key)
+        await session_object.load()
+        return session_object
 
     async def _reject(
         self, error: CurfewError, request: WebRequest, scope: Scope, receive: Receive, send: Send

@@ -13,6 +13,9 @@ class CurfewError(Exception):
         retry_after: The number of seconds to wait before retrying, if known.
     """
 
+    is_replaced: bool | None = None
+    """Whether a newer login or a step-up replaced the rejected token. ``None`` if the node didn't say."""
+
     def __init__(
         self,
         message: str = "",

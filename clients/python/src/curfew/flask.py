@@ -16,12 +16,16 @@ import weakref
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
 from flask import Response, current_app, g, has_request_context, request
+from flask.sessions import SecureCookieSessionInterface
 
 from .errors import CurfewError
 from .settings import wrong_setting
 from .web import LoginState, Session, Web, WebRequest, answer_to, flask_cache
+from .web._flask_session import FlaskSessions
+from .web._other_logins import warn_once
 from .web.app import WebSettings
 from .web.connection import can_cut_wsgi, reset_wsgi
+from .web.data._session_object import read_user_key
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, decorate, describe_guard_above_route, has_its_name, is_below_a_guard
@@ -31,7 +35,7 @@ from .web.request import WEBSOCKET
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from flask import Flask
+    from flask import Flask, Request
 
     from ._typing import Unpack
     from .types import AcrName
@@ -49,10 +53,24 @@ _APPS: weakref.WeakSet[Flask] = weakref.WeakSet()
 
 
 class Curfew:
-    """The extension: ``Curfew(app)``, or ``curfew = Curfew()`` and later ``curfew.init_app(app)``."""
+    """The extension: ``Curfew(app)``, or ``curfew = Curfew()`` and later ``curfew.init_app(app)``.
 
-    def __init__(self, app: Flask | None = None, **options: Unpack[WebOptions]) -> None:
+    Args:
+        session: Whether Curfew stores ``flask.session``, which then shares its keys with ``data``.
+        user_key: The key of ``flask.session`` that holds the user. Storing or removing it is a login or a logout.
+            The default is Flask-Login's key, ``_user_id``.
+    """
+
+    def __init__(
+        self,
+        app: Flask | None = None,
+        *,
+        session: bool = False,
+        user_key: str | None = None,
+        **options: Unpack[WebOptions],
+    ) -> None:
         # Validate the settings now. The API key may be provided later.
+        self._user_key = read_user_key(session, user_key)
         self._needs_cache_check = WebSettings(options.copy()).check_caches
         self._checked_apps: weakref.WeakSet[Flask] = weakref.WeakSet()
         self._options = options
@@ -74,6 +92,8 @@ class Curfew:
         app.teardown_request(_disconnect_rejected_socket)
         app.after_request(self._after_request)
         app.register_error_handler(CurfewError, self._handle_error)
+        if self._user_key is not None:
+            app.session_interface = FlaskSessions(self._enter, self._finish, self._user_key)
 
     def close(self) -> None:
         """Closes the connections to the nodes, for example after a test. A later request opens new ones."""
@@ -99,13 +119,32 @@ class Curfew:
         flask_cache.keep_pages_of_users_out(app)
         if app not in self._checked_apps:
             _reject_guard_above_route(app)
+            if self._user_key is not None and not isinstance(app.session_interface, FlaskSessions):
+                raise wrong_setting("another extension has replaced flask.session; remove it, or remove session=True")
+            if hasattr(app, "login_manager") and isinstance(app.session_interface, SecureCookieSessionInterface):
+                warn_once("Flask-Login keeps its login in a cookie, which Curfew cannot revoke; use session=True")
             self._checked_apps.add(app)
 
+    def _enter(self, own_request: Request) -> Session:
+        """Authenticates a request once. An earlier hook may read ``flask.session``, which is empty if this fails."""
+        cache = vars(own_request)
+        if "_curfew_session" not in cache:
+            web, web_request = self._web(), _request(own_request)
+            try:
+                state = run(web.enter(web_request, web.nodes))
+            except CurfewError as error:
+                state = LoginState(web_request, outage=error)
+                cache["_curfew_error"] = error
+            cache["_curfew_session"] = Session(web, state)
+        return cast("Session", cache["_curfew_session"])
+
     def _before_request(self) -> None:
-        web = self._web()
         self._check_app()
-        g.curfew = Session(web, run(web.enter(_request(), web.nodes)))
-        self._begin_handler(g.curfew.state)
+        session = self._enter(request)
+        if "_curfew_error" in vars(request):
+            raise vars(request)["_curfew_error"]
+        g.curfew = session
+        self._begin_handler(session.state)
 
     def _begin_handler(self, state: LoginState) -> None:
         # Nested requests can share `g`, so the request itself records what its teardown must end.
@@ -120,7 +159,7 @@ class Curfew:
         if not hasattr(event, "curfew"):
             self._check_app()
             web = self._web()
-            handshake = dataclasses.replace(_request(), method=WEBSOCKET)
+            handshake = dataclasses.replace(_request(request), method=WEBSOCKET)
             try:
                 state = run(web.enter(handshake, web.nodes))
             except CurfewError as error:
@@ -133,15 +172,22 @@ class Curfew:
 
     def _after_request(self, response: Response) -> Response:
         session: Session | None = g.get("curfew")
-        if session is None:
-            return response
+        if session is not None and not isinstance(current_app.session_interface, FlaskSessions):
+            self._finish(session, response, None)
+        return response
+
+    def _finish(self, session: Session, response: Response, failed_save: CurfewError | None) -> None:
         state = session.state
         # Some extensions, such as Flask-RESTful, handle errors themselves.
-        error_response = state.error and response.status_code == 500 and answer_to(state.error, state.request)
-        if error_response:
+        error = failed_save or (state.error if response.status_code == 500 else None)
+        if error_response := error and answer_to(error, state.request):
             response.status_code = error_response.status
             response.data = error_response.body
+            for name in ("Location", "Content-Encoding", "Content-Disposition", "ETag"):
+                response.headers.remove(name)
             response.headers.update(error_response.headers)
+        elif failed_save is not None:
+            raise failed_save
         changes, cookies = state.finish(lambda name: ", ".join(response.headers.getlist(name)))
         for name, value in changes.items():
             response.headers.remove(name)
@@ -155,10 +201,9 @@ class Curfew:
             response.call_on_close(getattr(chunks, "close", bool))  # A HEAD response never iterates over the body.
             response.response = session.until_ended(chunks)
             response.direct_passthrough = False
-        return response
 
     def _handle_error(self, error: CurfewError) -> Response:
-        error_response = answer_to(error, _request(), self._web().login_url)
+        error_response = answer_to(error, _request(request), self._web().login_url)
         if error_response is None:
             raise error
         return _response(error_response)
@@ -251,7 +296,7 @@ def devices() -> Response:
     return _response(run(show_devices(_session().steps, request.stream.read(BODY_MAX))))
 
 
-def _request() -> WebRequest:
+def _request(request: Request) -> WebRequest:
     return WebRequest(
         method=request.method,
         scheme=request.scheme,

@@ -57,6 +57,10 @@ class StartRequest(TypedDict):
     audience: NotRequired[list[str] | None]
     """The services that the JWTs are intended for. Defaults to the cluster's audience. The sessions of a
     registered application always have exactly that application's audience."""
+    browser_id: NotRequired[str | None]
+    """The browser's random ID. The login replaces the browser's other sessions in the same write, and
+    inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`. While any
+    member runs a release before 0.6.0, the node returns 400."""
     claims: NotRequired[dict[str, Any] | None]
     """Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names."""
     data: NotRequired[str | None]
@@ -117,6 +121,8 @@ AcrName = Literal["aal1", "aal2", "aal3"]
 class AuthenticateRequest(TypedDict):
     """The credential to validate: either `session_token` or `session_jwt`."""
 
+    browser_id: NotRequired[str | None]
+    """Without a credential, returns this browser's anonymous session. It never finds a login."""
     consistency: NotRequired[Consistency | None]
     """The default is `local`."""
     extend_seconds: NotRequired[int | None]
@@ -136,7 +142,7 @@ class AuthenticateRequest(TypedDict):
     touch: NotRequired[bool | None]
     """If `false`, the check doesn't reset the idle timeout. Use it for checks that the user didn't cause,
     such as those of an open stream. The session must have a user, a JWT is validated but not exchanged,
-    and the only other option allowed is `consistency`. The default is `true`."""
+    and the only other options allowed are `consistency` and `with_data`. The default is `true`."""
     with_data: NotRequired[bool | None]
     """If `true` and the session has data, the response includes `data` and `data_version`. The node then
     checks with a quorum first, unless you specify `consistency`."""
@@ -182,6 +188,10 @@ class RevokeRequest(TypedDict):
     revoke the key first. To revoke the sessions of a different application, the API key also needs
     `admin:write`.  When combined with `user_id`, this must be a registered application. The user's
     sessions are then revoked in that application and in the applications that share its users."""
+    browser_id: NotRequired[str | None]
+    """Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for
+    a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`.
+    While any member runs a release before 0.6.0, the node returns 400."""
     confirm: NotRequired[Confirm | None]
     """How far the revocation must propagate before the node responds. The default is `quorum`.  With
     `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response is a stream of

@@ -15,7 +15,12 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 
 TRUSTED_ORIGIN = "https://friend.example"
-OPTIONS: Any = {"trusted_origins": [TRUSTED_ORIGIN], "cross_site_paths": ["/callback"], "on_outage": "continue"}
+OPTIONS: Any = {
+    "trusted_origins": [TRUSTED_ORIGIN],
+    "cross_site_paths": ["/callback"],
+    "passive_paths": ["/poll*"],
+    "on_outage": "continue",
+}
 CORS: Any = {
     "allow_origins": [TRUSTED_ORIGIN],
     "allow_credentials": True,

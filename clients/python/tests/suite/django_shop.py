@@ -41,6 +41,8 @@ def handle(request: Any, name: str) -> Any:
     match name:
         case "hello":
             return HttpResponse(session.user_id or "nobody", headers=common.VARY_HEADERS)
+        case "poll":
+            return HttpResponse(f"{session.user_id} {session.data.get('cart')}")
         case "jwt":
             return HttpResponse(session.jwt or "")
         case "me":

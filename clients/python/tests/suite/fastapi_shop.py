@@ -25,6 +25,11 @@ async def jwt(request: Request, session: Session) -> Response:
     return Response(session.jwt)
 
 
+@app.get("/poll")
+async def poll(session: Session) -> Response:
+    return Response(f"{session.user_id} {await session.data.get('cart')}")
+
+
 @app.get("/hello")
 async def hello(request: Request, session: Session) -> Response:
     await asyncio.sleep(common.seconds(request.query_params))

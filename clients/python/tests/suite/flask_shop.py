@@ -26,6 +26,8 @@ def handle(name: str) -> Any:
             return name, common.PUBLIC_HEADERS
         case "hello":
             return session.user_id or "nobody", common.VARY_HEADERS
+        case "poll":
+            return f"{session.user_id} {session.data.get('cart')}"
         case "jwt":
             return session.jwt or ""
         case "me":

@@ -28,6 +28,8 @@ async def handle(request: Request) -> Response:
             return Response("public", headers=common.PUBLIC_HEADERS)
         case "/hello":
             return Response(session.user_id or "nobody", headers=common.VARY_HEADERS)
+        case "/poll":
+            return Response(f"{session.user_id} {await session.data.get('cart')}")
         case "/jwt":
             return Response(session.jwt)
         case "/me":

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 from typing import TYPE_CHECKING
 
 import pytest
 from django.core.exceptions import SynchronousOnlyOperation
 
-from curfew import Client, LoginRequired, RequestRefused
+from curfew import LoginRequired, RequestRefused, Unavailable
 from curfew.django import DjangoSession
+from curfew.testing.routes import Routes
 from curfew.web import LoginState, Web, WebRequest, return_path
-from curfew.web.data import _repeated_login
 from curfew.web.nodes import run
 
 if TYPE_CHECKING:
     from cluster import Cluster
 
+    from curfew._calls import Call
     from curfew.testing import StandIn
 
 
@@ -104,31 +104,22 @@ def test_oversized_data_has_its_own_error_in_new_and_existing_sessions(cluster: 
     web.nodes.close()
 
 
-def test_repeated_login_copies_data_only_within_the_window(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    web = Web()
-    anonymous = Client().request("POST", "/v1/sessions", {"data": base64.b64encode(b'{"cart": "1"}').decode()})
+def test_nodes_before_0_6_0_serve_logins_but_not_data(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer = Routes.answer
 
-    def log_in() -> object:
-        session = open_session(web, cookie=f"__Host-session-anonymous={anonymous['session_token']}")
-        session.login("ada")
-        return session.data.get("cart")
+    def answer_as_old_node(routes: Routes, call: Call, body: bytes | None, audience: str) -> object:
+        if "browser_id" in (call.body or {}):
+            raise RequestRefused("there is no field browser_id", code="unknown_field", status=400)
+        return answer(routes, call, body, audience)
 
-    assert [log_in(), log_in()] == [1, 1]
-    monkeypatch.setattr(_repeated_login, "WINDOW_SECONDS", -1)
-    assert log_in() is None
-
-
-def test_delayed_login_cannot_undo_a_logout_over_plain_http(curfew: StandIn) -> None:
-    web = Web(secure=False)
-    headers = {"referer": "http://shop.example/cart", "user-agent": "Mozilla/5.0"}
-    login, logout = open_session(web, **headers), open_session(web, **headers)
-    login.login("ada")
-    logout.logout()
-    cookies: list[str] = []
-    for session, is_logged_in in ((login, True), (logout, False)):
-        cookies += [line.partition(";")[0] for line in session.state.finish(lambda _: None)[1]]
-        request = open_session(web, cookie="; ".join(cookies)).state.request
-        assert (run(web.enter(request, web.nodes)).identity is not None) == is_logged_in
+    monkeypatch.setattr(Routes, "answer", answer_as_old_node)
+    session = open_session(Web(), origin="https://shop.example")
+    session.login("ada")
+    with pytest.raises(Unavailable, match=r"requires version 0\.6\.0"):
+        session.data.set("cart", [])
+    assert len(curfew.sessions("ada")) == 1
+    session.logout()
+    assert not curfew.sessions("ada")
 
 
 def test_login_with_a_jwt_revokes_a_session_that_has_no_data(curfew: StandIn) -> None:

@@ -101,7 +101,7 @@ def test_flask_client_logs_in_behind_a_proxy(cluster: Cluster) -> None:
 
     app.wsgi_app = ProxyFix(app.wsgi_app)  # type: ignore[method-assign]
     headers = {"X-Forwarded-Proto": "https", "X-Forwarded-For": "203.0.113.9"}
-    assert client.post("/login", headers=headers).headers["Set-Cookie"].startswith("__Host-session=cft_")
+    assert client.post("/login", headers=headers).headers.getlist("Set-Cookie")[-1].startswith("__Host-session=cft_")
     sessions = cluster.call("GET", "/v1/users/flask/sessions?status=all")["sessions"]
     assert [session["attributes"]["ip_address"] for session in sessions] == ["127.0.0.1", "203.0.113.9"]
     curfew.close()

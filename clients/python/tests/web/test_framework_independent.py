@@ -26,7 +26,7 @@ def test_jwt_cache_is_bounded() -> None:
     cache = JwtMemory(sessions_max=100)
     for number in range(1000):
         cache.keep(b"%d" % number, "jwt")
-        cache.refuse(b"-%d" % number, Refusal("session_revoked", is_over=True))
+        cache.refuse(b"-%d" % number, Refusal("session_revoked", is_replaced=False))
         cache.find(b"0")
     assert len(cache) == 100
     assert cache.find(b"0")
@@ -36,7 +36,7 @@ def test_jwt_cache_is_bounded() -> None:
 def test_cached_rejection_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     cache = JwtMemory()
     monkeypatch.setattr("time.monotonic", lambda: 100.0)
-    cache.refuse(b"a", Refusal("session_not_found", is_over=False))
+    cache.refuse(b"a", Refusal("session_not_found", is_replaced=None))
     assert cache.find(b"a")
     monkeypatch.setattr("time.monotonic", lambda: 100.0 + REFUSAL_SECONDS + 1)
     assert cache.find(b"a") is None
@@ -46,7 +46,7 @@ def test_late_jwt_does_not_undo_a_logout() -> None:
     cache = JwtMemory()
     cache.keep(b"a", "old")
     before = cache.find(b"a")
-    cache.refuse(b"a", Refusal("session_revoked", is_over=True))
+    cache.refuse(b"a", Refusal("session_revoked", is_replaced=False))
     cache.renew(b"a", before, "late")
     entry = cache.find(b"a")
     assert entry is not None

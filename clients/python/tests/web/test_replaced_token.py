@@ -85,7 +85,7 @@ def test_guard_redirects_only_after_the_session_has_ended(cluster: Cluster, is_f
             assert guard_response(web, "GET", token).status == 303
 
 
-def test_form_is_warned_only_about_a_recent_login(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_form_is_warned_about_a_newer_login(cluster: Cluster) -> None:
     web = Web(nodes=cluster.urls, api_key=cluster.key, login_url="/login")
     origin = "https://shop.example"
     with web.verifier, closing(web.nodes):
@@ -96,5 +96,3 @@ def test_form_is_warned_only_about_a_recent_login(cluster: Cluster, monkeypatch:
             assert (response.status, response.headers["Content-Type"]) == (401, content_type)
             assert b"A newer login" in response.body
         assert guard_response(web, "GET", token, origin=origin).status == 303
-        monkeypatch.setattr("curfew.web._replaced_cookie.WINDOW_MS", -1000)
-        assert b"the session has ended" in guard_response(web, "POST", token, origin=origin).body

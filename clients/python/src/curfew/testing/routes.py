@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import re
 import secrets
@@ -17,12 +18,13 @@ from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequ
 from ..web.cookie import is_refresh_token
 from ..web.guard import Guard
 from ..web.identity import REPLACED
+from ._browsers import Browsers
 from .feeds import ISSUER, encode
 from .rotation import TokenReused
 from .store import SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
 
     from .._calls import Call
     from .._verifier.feed import Feed
@@ -47,8 +49,6 @@ class Asked(NamedTuple):
     bearer: str | None
     audience: str
     body: bytes = b""
-    preconditions: Mapping[str, str] = {}
-    idempotency_key: str | None = None
 
 
 class Routes:
@@ -56,7 +56,7 @@ class Routes:
 
     def __init__(self) -> None:
         self.store = Store()
-        self._login_bodies: dict[str | None, bytes] = {}
+        self._browsers = Browsers(self.store)
 
     def answer(self, call: Call, body: bytes | None, audience: str) -> Any:
         """Returns the response body, or raises the error that a client would."""
@@ -69,10 +69,7 @@ class Routes:
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
                 with self.store.lock:
                     name = unquote("".join(match.groups()))
-                    request = Asked(
-                        name, fields, call.bearer, audience, body or b"", call.preconditions, call.idempotency_key
-                    )
-                    return route(self, request)
+                    return route(self, Asked(name, fields, call.bearer, audience, body or b""))
         raise _unsupported_error(f"{call.method} {path}")
 
     def open_feed(self, settings: Settings) -> Feed:
@@ -94,7 +91,9 @@ class Routes:
             raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
         if (inherits := members.get("inherit_data")) and "replaces_token" not in members:
             raise _problem(400, "invalid_field", "inherit_data requires replaces_token")
-        if "visitor_token" in members and ("user_id" not in members or ("replaces_token" in members and not inherits)):
+        browser_id = members.get("browser_id")
+        may_combine = inherits or browser_id or "replaces_token" not in members
+        if "visitor_token" in members and not ("user_id" in members and may_combine):
             raise _problem(400, "invalid_field", "visitor_token requires user_id, and inherit_data with replaces_token")
         limit = members.get("sessions_per_user_max")
         if limit is not None and (
@@ -127,23 +126,14 @@ class Routes:
                 "session_id": staff["session_id"],
                 "reason": actor["reason"],
             }
-        inherited = None
-        if previous := self.store.find({"session_token": members.get("replaces_token")}):
-            is_same_user = previous.session["user_id"] == session["user_id"] and "actor" not in previous.session
-            if inherits and previous.is_active and is_same_user:
-                inherited = previous.data, previous.data_version
-            self.store.end([previous], REPLACED)
-        elif "replaces_token" in members:
-            self.store.end(self.store.find_by_replaced_token(members["replaces_token"]), REPLACED)
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
-        anonymous = self.store.find({"session_token": members.get("visitor_token")})
-        if anonymous and anonymous.is_active and anonymous.session["user_id"] is None:
-            del self.store.records[anonymous.session["session_id"]]
-            inherited = anonymous.data, anonymous.data_version
-        if inherited and (inherits or "data" not in members):
-            record.data, record.data_version = inherited
+        record.browser_id = browser_id
+        source = self._replace_sessions(members, session)
+        if source and (inherits or "data" not in members):
+            record.data, record.data_version = source.data, source.data_version
         elif "data" in members:
             record.data, record.data_version = data, 1
+        record.rev = self.store.index
         record.issue_token(members.get("session_token"))
         record.touch()
         self.store.records[session["session_id"]] = record
@@ -152,12 +142,28 @@ class Routes:
             self.store.end([other for other in active if "actor" not in other.session][:-limit], "session limit")
         return record
 
+    def _replace_sessions(self, members: dict[str, Any], session: dict[str, Any]) -> Record | None:
+        """Ends the sessions that a new one replaces, and returns the one whose data it takes."""
+        browser_id, token = members.get("browser_id"), members.get("replaces_token")
+        previous = self.store.find({"session_token": token})
+        presented = previous if previous and previous.is_active else None
+        visitor = self.store.find({"session_token": members.get("visitor_token")})
+        visitor = visitor if visitor and visitor.is_active and visitor.session["user_id"] is None else None
+        replaced, source = self._browsers.enter(browser_id, session, has_active_token=presented is not None)
+        if browser_id:
+            source = presented or visitor or source
+        else:
+            source = visitor or (presented if members.get("inherit_data") else None)
+        for other in filter(None, (visitor, *replaced)):
+            if other.session["user_id"] is None:
+                self.store.records.pop(other.session["session_id"], None)
+        self.store.end([previous] if previous else self.store.find_by_replaced_token(token or ""), REPLACED)
+        self.store.end([other for other in replaced if other.session["user_id"] is not None], REPLACED)
+        is_own = source and source.session["user_id"] in (None, session["user_id"]) and "actor" not in source.session
+        return source if is_own else None
+
     def _start(self, request: Asked) -> Any:
-        if self._login_bodies.get(request.idempotency_key, request.body) != request.body:
-            raise _problem(422, "idempotency_key_reused", "the Idempotency-Key was used with a different body")
         record = self.start_session(request.members, request.audience)
-        if request.idempotency_key is not None:
-            self._login_bodies[request.idempotency_key] = request.body
         return {**self._with_jwt(record, request), **record.token_field()}
 
     def _refresh(self, request: Asked) -> Any:
@@ -176,7 +182,8 @@ class Routes:
 
     def _authenticate(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, AuthenticateRequest.__annotations__)
-        record = self._find_active_session(fields)
+        anonymous = None if _has_credential(fields) else self._browsers.anonymous(fields.get("browser_id"))
+        record = anonymous or self._find_active_session(fields)
         if record.rotation:
             self._require_current(record, fields["session_jwt"])
         if not Guard(fields.get("required_acr"), fields.get("max_factor_age_seconds")).is_met_by(
@@ -234,14 +241,28 @@ class Routes:
         return json.loads(record.data)
 
     def _put_data(self, request: Asked) -> None:
-        if len(request.body) > DATA_MAX_BYTES:
-            raise _problem(413, "body_too_large", "the body exceeds session_data_max_bytes")
+        _check_size(request.body)
         record = self._find_updatable_session(request.name)
-        expected = '"0"' if "If-None-Match" in request.preconditions else request.preconditions.get("If-Match")
-        if expected not in (None, f'"{record.data_version}"'):
-            raise _problem(412, "version_mismatch", "the data has changed")
         record.data = request.body
         record.data_version += 1
+
+    def _change_keys(self, request: Asked) -> None:
+        allowed = ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]
+        fields = _validate_fields(request.members, allowed)
+        browser_id = fields.get("browser_id")
+        record = self._find_active_session(fields) if _has_credential(fields) else self._browsers.anonymous(browser_id)
+        self._browsers.check(browser_id)
+        entries = _parse_entries(record.data if record else b"")
+        if any(entries.get(key) != value for key, value in fields.get("expect", {}).items()):
+            raise _problem(412, "version_mismatch", "a key has changed")
+        removed = entries if fields.get("clear") else fields.get("remove", ())
+        entries = {key: text for key, text in entries.items() if key not in removed} | fields.get("set", {})
+        data = _check_size(json.dumps(entries, ensure_ascii=False, separators=(",", ":")).encode())
+        if record is not None:
+            record.data = data
+            record.data_version += 1
+        elif entries:
+            self.start_session({"browser_id": browser_id, "data": base64.b64encode(data).decode()}, request.audience)
 
     def _revoke(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
@@ -251,6 +272,8 @@ class Routes:
         else:
             record = self.store.find({"session_id": request.name, **fields})
             records = [record] if record else self.store.find_by_replaced_token(fields.get("session_token", ""))
+        if "browser_id" in fields:
+            records = self._browsers.log_out(fields["browser_id"], records)
         if fields.get("dry_run"):
             return {**self.store.end([], None), "revoked": sum(record.is_active for record in records), "dry_run": True}
         return self.store.end(records, fields.get("reason"))
@@ -300,7 +323,8 @@ class Routes:
         record = self.store.find(credential)
         if record is None:
             code = "token_invalid" if "session_jwt" in credential else "session_not_found"
-            raise _problem(status, code, "there is no such session")
+            replaced = self.store.find_by_replaced_token(credential.get("session_token") or "")
+            raise _problem(status, code, "there is no such session", replaced=any(each.is_active for each in replaced))
         return record
 
     def _find_updatable_session(self, session_id: str) -> Record:
@@ -318,6 +342,7 @@ class Routes:
 _ROUTES = {
     "POST /v1/sessions": Routes._start,
     "POST /v1/sessions/authenticate": Routes._authenticate,
+    "POST /v1/sessions/data": Routes._change_keys,
     "POST /v1/sessions/refresh": Routes._refresh,
     "POST /v1/sessions/revoke": Routes._revoke,
     "POST /v1/sessions/explain": Routes._explain,
@@ -335,8 +360,27 @@ _ROUTES = {
 
 def _require_active(record: Record) -> Record:
     if not record.is_active:
-        raise _problem(401, f"session_{record.status}", "the session has ended")
+        replaced = record.session.get("revoked", {}).get("reason") == REPLACED
+        raise _problem(401, f"session_{record.status}", "the session has ended", replaced=replaced)
     return record
+
+
+def _has_credential(fields: dict[str, Any]) -> bool:
+    return "session_token" in fields or "session_jwt" in fields
+
+
+def _check_size(data: bytes) -> bytes:
+    if len(data) > DATA_MAX_BYTES:
+        raise _problem(413, "body_too_large", "the body exceeds session_data_max_bytes")
+    return data
+
+
+def _parse_entries(data: bytes) -> dict[str, str]:
+    with contextlib.suppress(ValueError):
+        entries = json.loads(data or b"{}")
+        if isinstance(entries, dict) and all(isinstance(text, str) for text in entries.values()):
+            return entries
+    raise _problem(409, "conflict", "the session's data is not a JSON object of strings")
 
 
 def _validate_fields(fields: dict[str, Any], allowed: Iterable[str]) -> dict[str, Any]:
@@ -353,8 +397,8 @@ def _unsupported_error(feature: str) -> NotImplementedError:
     return NotImplementedError(f"the fake cluster in curfew.testing does not support {feature}; test with a real node")
 
 
-def _problem(status: int, code: str, detail: str) -> CurfewError:
-    return error_from_response(Response(status, {}, b""), {"code": code, "detail": detail})
+def _problem(status: int, code: str, detail: str, *, replaced: bool | None = None) -> CurfewError:
+    return error_from_response(Response(status, {}, b""), {"code": code, "detail": detail, "replaced": replaced})
 
 
 def _factor(raw_fields: dict[str, str]) -> dict[str, str]:

@@ -40,6 +40,7 @@ class Record:
     data: bytes = field(default=b"", repr=False)
     data_version: int = 0
     """0 if the session has no data."""
+    browser_id: str | None = field(default=None, repr=False)
 
     def issue_token(self, custom_token: str | None = None) -> None:
         """Replaces the session token, or the refresh token if the session rotates."""

@@ -17,7 +17,11 @@ if TYPE_CHECKING:
 
 LOGIN_PAGE_DELAY_SECONDS = 10
 TITLES = {401: "Log in first", 403: "Not allowed here", 503: "Try again soon"}
-CONFLICT_TITLES = {"session_limit_reached": "End another session first", "logged_out_at_provider": "Log in again"}
+CONFLICT_TITLES = {
+    "session_limit_reached": "End another session first",
+    "logged_out_at_provider": "Log in again",
+    "browser_logged_out": "Log in again",
+}
 
 
 @dataclass

@@ -5,9 +5,7 @@ Internal, except for :class:`WebOptions`.
 
 from __future__ import annotations
 
-import dataclasses
 import functools
-import hmac
 import logging
 import re
 import sys
@@ -20,11 +18,11 @@ from .._process import PerProcess, is_lambda, is_serverless
 from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from ..settings import Settings, SettingsOptions, check_options, wrong_setting
 from ..verifier import FeedlessVerifier, LazyVerifier
+from ._browser_cookie import BrowserCookie
 from ._in_flight import InFlightRequests
-from ._logout_cookie import LogoutCookie
-from ._replaced_cookie import ReplacedCookies, check_newer_login
+from ._replaced_cookie import explain_rejection
 from .connection import CutWarning
-from .cookie import LOGOUT_SUFFIX, SessionCookie, is_session_token
+from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, TokenRefused, session_id_in
 from .memory import key_of
 from .nodes import AsyncNodes, BlockingNodes, Flights
@@ -59,6 +57,8 @@ class WebOptions(SettingsOptions, total=False):
     """By default ``lax``, and ``none`` if a trusted origin is on another site."""
     cross_site_paths: Iterable[str]
     """Paths to which any site may post a login, such as the callback of a provider."""
+    passive_paths: Iterable[str]
+    """Paths whose requests don't reset the idle timeout, such as ``/poll`` or ``/poll/*``."""
     login_url: str | None
     """Where to redirect a browser when a page requires a login. By default, the response is 401."""
     check_caches: bool
@@ -83,6 +83,9 @@ class WebSettings:
         self.cross_site_paths = frozenset(
             map(_validate_path, _string_list("cross_site_paths", options.pop("cross_site_paths", ())))
         )
+        self._passive_paths = _string_list("passive_paths", options.pop("passive_paths", ()))
+        if not all(re.fullmatch(r"/[^?#*]*\*?", path) for path in self._passive_paths):
+            raise wrong_setting("passive_paths takes paths such as /poll or /poll/*")
         self.cookie = SessionCookie(
             options.pop("cookie", None),
             options.pop("domain", None),
@@ -106,6 +109,19 @@ class WebSettings:
             raise wrong_setting('on_outage must be "reject" or "continue"')
         check_options(options)
 
+    def is_passive(self, request: WebRequest) -> bool:
+        """Whether the request doesn't count as activity."""
+        return any(
+            request.bare_path.startswith(path[:-1]) if path.endswith("*") else request.bare_path == path
+            for path in self._passive_paths
+        )
+
+    def browser_of(self, state: LoginState) -> BrowserCookie:
+        """Returns the request's browser ID cookie."""
+        if state.browser is None:
+            state.browser = BrowserCookie(self.cookie, state.request, self.cross_site_paths, self.login_url)
+        return state.browser
+
 
 class Web(WebSettings):
     """Framework-independent session handling for one application."""
@@ -116,7 +132,6 @@ class Web(WebSettings):
         client_options = cast("SettingsOptions", options)
         settings = Settings.load(**client_options)
         self.audience = settings.audience
-        self.data_cookie_key = hmac.digest(settings.api_key.encode(), b"curfew data cookie", "sha256")
         if settings.accept_seconds and not self.has_feed:
             raise wrong_setting('stale="accept" requires the revocation feed, which is off; remove the setting')
         verifier = self.request_verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
@@ -126,7 +141,6 @@ class Web(WebSettings):
         self._in_flight = PerProcess(InFlightRequests)
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
-        self._replaced_cookies = ReplacedCookies()
 
     @property
     def verifier(self) -> LazyVerifier:
@@ -202,14 +216,12 @@ class Web(WebSettings):
             state.tokens = {token: name for token, name in state.tokens.items() if self.cookie.is_of_development(name)}
             state.retired_tokens = []
         await self._authenticate_cookie(identifier, state, nodes)
-        if state.refused is not None and self.login_url is not None and request.wants_html:
-            await self._replaced_cookies.check(state, identifier, nodes)
         bearer = await self._bearer(request, nodes)
         if bearer is not None:
             state.presented_jwt = None if is_session_token(bearer) else bearer
             await self._authenticate_bearer(state, bearer, nodes)
         elif state.refused is not None and not self._is_forgeable(request):
-            await check_newer_login(state, LogoutCookie(self.cookie, identifier, state, nodes), identifier, nodes)
+            state.refused = explain_rejection(state.refused, request)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
             state.identity = None  # This path accepts logins from any site.
@@ -218,12 +230,12 @@ class Web(WebSettings):
         return state
 
     async def _authenticate_cookie(self, identifier: Identifier, state: LoginState, nodes: Nodes) -> None:
+        legacy = self.browser_of(state).legacy
         all_ended = bool(state.tokens)
         for token, name in state.tokens.items():
             try:
-                identity = await identifier.by_token(nodes, token)
-                if LOGOUT_SUFFIX in (state.request.header("cookie") or ""):
-                    await LogoutCookie(self.cookie, identifier, state, nodes).reject_late_login(token, identity)
+                identity = await identifier.by_token(nodes, token, touch=not self.is_passive(state.request))
+                await legacy.reject_late_login(token, identity, identifier, nodes)
             except TokenRefused as rejection:
                 state.refused = rejection
                 all_ended = all_ended and rejection.is_over
@@ -232,21 +244,15 @@ class Web(WebSettings):
                 state.by_cookie = True
                 state.refused = None
                 state.tokens = {token: name, **state.tokens}
-                state.extended_cookie = functools.partial(self._extended_cookie, nodes, identity, token, name)
+                state.extended_cookie = functools.partial(self._extended_cookie, token, name)
                 return
-        # The login cookie keeps the next user from inheriting a leftover anonymous session.
-        if all_ended and not dataclasses.replace(self.cookie, is_anonymous=True).found(state.request):
+        if all_ended:
             self.delete_cookie(state)
             state.is_tidying = True
 
-    def _extended_cookie(
-        self, nodes: Nodes, identity: Identity, token: str, name: str, state: LoginState
-    ) -> str | None:
-        if (seconds := self.identifier.cookie_ends.take_due(key_of(token))) is None:
-            return None
-        logout_cookie = LogoutCookie(self.cookie, self.identifier, state, nodes)
-        logout_cookie.record_resend(identity.session.session_id, seconds, self.request_verifier.now())
-        return self.cookie.set(state.request, token, seconds, name)
+    def _extended_cookie(self, token: str, name: str, state: LoginState) -> str | None:
+        seconds = self.identifier.cookie_ends.take_due(key_of(token))
+        return None if seconds is None else self.cookie.set(state.request, token, seconds, name)
 
     async def _bearer(self, request: WebRequest, nodes: Nodes) -> str | None:
         """Returns the Curfew credential in ``Authorization``. Other values are left to the application."""
@@ -261,7 +267,7 @@ class Web(WebSettings):
         identify = self.identifier.by_token if is_session_token(bearer) else self.identifier.by_jwt
         identity: Identity | None = None
         try:
-            identity = await identify(nodes, bearer)
+            identity = await identify(nodes, bearer, touch=not self.is_passive(state.request))
         except LoginRequired as rejection:
             is_outdated = rejection.code in OUTDATED and not is_session_token(bearer)
             if is_outdated and session_id_in(bearer) == cookie_session_id:
@@ -270,7 +276,8 @@ class Web(WebSettings):
             state.bearer = bearer if is_outdated else None
             state.rejected_bearer = bearer
         else:
-            if identity.session.session_id in (cookie_session_id, state.late_session_id):
+            late_session_id = self.browser_of(state).legacy.late_session_id if state.tokens else None
+            if identity.session.session_id in (cookie_session_id, late_session_id):
                 return
             state.refused = None
             state.bearer = bearer

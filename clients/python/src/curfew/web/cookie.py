@@ -1,4 +1,4 @@
-"""Internal. The cookies that contain the session token and the refresh token."""
+"""Internal. The cookies that contain the session token, the refresh token, and the browser ID."""
 
 from __future__ import annotations
 
@@ -15,11 +15,8 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")
 _TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
-_CANONICAL_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{42}[AEIMQUYcgkosw048]")
-"""Exactly 32 bytes of Base64. A node rejects a login whose ``visitor_token`` is malformed."""
+_BROWSER_ID = re.compile(r"[0-9A-Za-z_-]{20,256}")
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
-_GENERATION = re.compile(r"(?<=-anonymous)-([0-9]{1,15})$")
-LOGOUT_SUFFIX = "-logout"
 _PREFIXES = ("__Host-", "__Secure-")
 _PARTITIONED_SUFFIX = "-partitioned-refresh"
 """A partitioned cookie has a separate name because requests don't include cookie attributes. Under one name, a rotation
@@ -42,11 +39,6 @@ def is_refresh_token(value: object) -> TypeGuard[str]:
     return isinstance(value, str) and _REFRESH_TOKEN.fullmatch(value) is not None
 
 
-def generation_of(name: str) -> int:
-    """Returns the number at the end of an anonymous cookie's name, or 0."""
-    return int(match[1]) if (match := _GENERATION.search(name)) else 0
-
-
 @dataclass(frozen=True)
 class SessionCookie:
     """Reads ``Cookie`` and builds ``Set-Cookie`` headers according to the settings."""
@@ -60,10 +52,10 @@ class SessionCookie:
     trusted_origins: frozenset[str] = frozenset()
     is_refresh: bool = False
     """Whether this is the refresh cookie, whose names end with ``-refresh``."""
-    is_anonymous: bool = False
-    """Whether this is the anonymous session's cookie, whose names end with ``-anonymous``."""
-    marker_suffix: str = ""
-    """The end of the cookie's name, if it is not a credential."""
+    is_browser: bool = False
+    """Whether this is the browser ID's cookie, whose names end with ``-browser``."""
+    is_for_callback: bool = False
+    """Whether an identity provider's posted callback needs the cookie, even in development."""
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
@@ -86,9 +78,8 @@ class SessionCookie:
 
     def name_for_new_token(self, request: WebRequest) -> str:
         """Browsers that block third-party cookies accept only a partitioned one from another site's script."""
-        is_third_party = request.header("sec-fetch-site") == "cross-site" and request.header("sec-fetch-mode") == "cors"
         name = self.name(request)
-        return self._partitioned(name) if is_third_party and self.crosses_sites(request) else name
+        return self._partitioned(name) if request.is_third_party_script and self.crosses_sites(request) else name
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """Maps each of the request's tokens to its cookie name."""
@@ -96,7 +87,7 @@ class SessionCookie:
 
     def accepted_names(self, request: WebRequest) -> list[str]:
         """The names that the cookie can have in this request."""
-        names = [STAND_IN_COOKIE] if _process.fake_cluster and not (self.is_anonymous or self.marker_suffix) else []
+        names = [STAND_IN_COOKIE] if _process.fake_cluster and not self.is_browser else []
         names.append(self.name(request))
         if self.own_name is None and request.has_local_host and not self.secure:
             # A proxied request can look local, and applications on localhost share their cookies.
@@ -121,6 +112,8 @@ class SessionCookie:
 
     def crosses_sites(self, request: WebRequest) -> bool:
         """Whether the cookie has ``SameSite=None``."""
+        if self.is_for_callback:
+            return self.secure is not False and (not self._is_local(request) or request.accepts_secure_at_localhost)
         if self._is_development(request):
             return False
         if self.same_site is not None:
@@ -133,15 +126,14 @@ class SessionCookie:
 
     def set(self, request: WebRequest, token: str, max_age_seconds: int | None, name: str | None = None) -> str:
         """Returns the ``Set-Cookie`` value that stores a token. Without a maximum age, it ends with the browser."""
-        full_name = name or self.name(request)
-        name = _GENERATION.sub("", full_name) if self.is_anonymous else full_name
+        name = name or self.name(request)
         is_partitioned = name != self.name(request) and name == self._partitioned(self.name(request))
         is_plain = not is_partitioned and (self._is_development(request) or name != self.name(request))
-        same_site = "None" if self.crosses_sites(request) and not is_plain else "Lax"
+        same_site = "None" if self.crosses_sites(request) and (self.is_for_callback or not is_plain) else "Lax"
         max_age = "" if max_age_seconds is None else f"; Max-Age={max_age_seconds}"
-        header = f"{full_name}={token}; Path=/{max_age}; HttpOnly; SameSite={same_site}"
+        header = f"{name}={token}; Path=/{max_age}; HttpOnly; SameSite={same_site}"
         allows_secure = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost
-        if not is_plain or allows_secure or name.startswith("__"):
+        if not is_plain or allows_secure or same_site == "None" or name.startswith("__"):
             header += "; Secure"
         is_production = name == self._secure_name + self._suffix or not self._is_local(request)
         if self.domain and name != STAND_IN_COOKIE and is_production:
@@ -154,9 +146,7 @@ class SessionCookie:
 
     @property
     def _suffix(self) -> str:
-        if self.marker_suffix:
-            return self.marker_suffix
-        return "-refresh" if self.is_refresh else "-anonymous" if self.is_anonymous else ""
+        return "-refresh" if self.is_refresh else "-browser" if self.is_browser else ""
 
     @property
     def _secure_name(self) -> str:
@@ -173,12 +163,9 @@ class SessionCookie:
         return self.secure is False or self._is_local(request)
 
     def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
-        is_token = (_REFRESH_TOKEN if self.is_refresh else _CANONICAL_TOKEN if self.is_anonymous else _TOKEN).fullmatch
+        is_token = (_REFRESH_TOKEN if self.is_refresh else _BROWSER_ID if self.is_browser else _TOKEN).fullmatch
         names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
         parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
-        if self.is_anonymous:
-            numbered = [key for key, _ in cookies if generation_of(key) and _GENERATION.sub("", key) in names]
-            names = [*sorted(numbered, key=generation_of, reverse=True)[:TOKENS_MAX], *names]
         tokens = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
         return dict(list(tokens.items())[:TOKENS_MAX])

@@ -7,7 +7,6 @@ from collections import OrderedDict
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
-from ._login_mark import mark_of
 from .memory import SESSIONS_MAX
 
 if TYPE_CHECKING:
@@ -18,7 +17,6 @@ class _Expiry(NamedTuple):
     expires_at: datetime
     pending_max_age: int | None
     """The ``Max-Age`` that has not been sent to the browser yet."""
-    is_unmarked: bool
 
 
 class CookieEnds:
@@ -39,14 +37,9 @@ class CookieEnds:
             else:
                 needs_update = entry.pending_max_age is not None or expires_at > entry.expires_at
             max_age = cookie_max_age(session) if needs_update and not is_sent else None
-            self._expiries[key] = _Expiry(expires_at, max_age, mark_of(session) is None)
+            self._expiries[key] = _Expiry(expires_at, max_age)
             if len(self._expiries) > SESSIONS_MAX:
                 self._expiries.popitem(last=False)
-
-    def is_unmarked(self, key: bytes) -> bool:
-        """Whether the session is known to have no login mark."""
-        with self._lock:
-            return key in self._expiries and self._expiries[key].is_unmarked
 
     def take_due(self, key: bytes) -> int | None:
         """Returns the new ``Max-Age`` of a cookie, once."""
@@ -80,11 +73,6 @@ def max_age_of(session: Session) -> int:
     return max(
         int((_parse_timestamp(session["expires_at"]) - _parse_timestamp(session["last_seen_at"])).total_seconds()), 1
     )
-
-
-def epoch_ms(timestamp: str) -> int:
-    """Converts a node's timestamp to milliseconds since the Unix epoch."""
-    return round(_parse_timestamp(timestamp).timestamp() * 1000)
 
 
 def _parse_timestamp(text: str) -> datetime:

@@ -60,13 +60,14 @@ class TokenRefused(LoginRequired):
         cause = "the session token is unknown or was replaced" if is_unknown else "the session has ended"
         super().__init__(f"{cause}; log in again", code=refusal.code, status=401)
         self.is_over = refusal.is_over
+        self.is_replaced = refusal.is_replaced
 
 
 class Identifier:
     """Checks credentials in memory if possible, and otherwise with one request to a node.
 
     Requests that are checked in memory periodically call a node in the background, which resets the idle timeout and
-    renews the JWT before it expires. A stream passes ``touch=False``, because its checks are not activity.
+    renews the JWT before it expires. Streams and passive paths pass ``touch=False``, because they aren't activity.
     """
 
     def __init__(
@@ -314,22 +315,27 @@ class Identifier:
             self._authenticate, nodes, touch=touch, allows_old_nodes=allows_old_nodes, session_token=token
         )
         try:
-            if is_revoked:
-                raise _credential_error("session_revoked")
             response = await authenticate()
             identity = self._accept(response, token)
             if identity is None:
                 # The verifier has received a revocation or change that this node hasn't applied yet.
                 response = await authenticate(consistency="strict")
                 identity = self._accept(response, token)
-        except LoginRequired as error:
+            if identity is None:
+                raise _session_changing_error()
+        except CurfewError as error:
+            # After a revocation, the node only adds whether a newer login caused it.
+            if not (is_revoked or isinstance(error, LoginRequired)):
+                raise
+            code = "session_revoked" if is_revoked else error.code
             if previous is not None and previous.jwt:
-                self.fallback.record_rejection(previous.jwt, session_id_in(previous.jwt), error.code)
-            rejection = Refusal(error.code, await _should_delete_cookie(nodes, self.breaker, token, error.code))
-            self.memory.refuse(key_of(token), rejection)
+                self.fallback.record_rejection(previous.jwt, session_id_in(previous.jwt), code)
+            rejection = Refusal(code, error.is_replaced)
+            if code == "session_not_found" and error.is_replaced:
+                self.memory.forget(key_of(token))  # The session is active, so this rejection can change.
+            else:
+                self.memory.refuse(key_of(token), rejection)
             raise TokenRefused(rejection) from None
-        if identity is None:
-            raise _session_changing_error()
         self.memory.renew(key_of(token), previous, identity.jwt)
         if touch:
             self._schedule_renewal(token, response)
@@ -418,18 +424,6 @@ async def belongs_to_other_user(nodes: Nodes, token: str, jwt: str) -> bool:
         except LoginRequired:
             return False
     return bool(session["status"] == "active" and session["user_id"] != _decode_unverified(jwt).user_id)
-
-
-async def _should_delete_cookie(nodes: Nodes, breaker: CircuitBreaker, token: str, code: str) -> bool:
-    """Unknown tokens are kept, because they may belong to another application or have been replaced by step-up."""
-    if code != "session_revoked":
-        return code == "session_expired"
-    try:
-        async with breaker.guard(nodes.sleep):
-            explanation = await nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token})
-        return bool(explanation["revoked"]["reason"] != REPLACED)
-    except (CurfewError, KeyError, TypeError):
-        return False
 
 
 def _session_changing_error() -> Unavailable:

@@ -17,10 +17,13 @@ class Refusal(NamedTuple):
     """The reason that a session token was rejected."""
 
     code: str
-    is_over: bool
-    """Whether to delete the cookie. False if a new login replaced the session, because a late response must not delete
-    the new cookie.
-    """
+    is_replaced: bool | None
+    """Whether a newer login or a step-up replaced the token, if that is known."""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the cookie is safe to delete, because the browser can't have received a newer one."""
+        return self.code == "session_expired" or (self.code == "session_revoked" and self.is_replaced is False)
 
 
 class Held(NamedTuple):

@@ -18,7 +18,6 @@ from ..errors import Unavailable
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from .._calls import Call
     from .._typing import Unpack
     from ..settings import SettingsOptions
     from ..types import (
@@ -52,10 +51,6 @@ class Nodes(Protocol):
     @property
     def client(self) -> _SessionClient:
         """The API client."""
-        ...
-
-    async def send(self, call: Call) -> Any:
-        """Makes a call for which the client has no public method."""
         ...
 
     async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -137,11 +132,6 @@ class BlockingNodes:
         client = Client(**options)
         self.client = _BlockingClient(client)
         self.close = client.close
-        self._call = client._call
-
-    async def send(self, call: Call) -> Any:
-        """See :meth:`Nodes.send`."""
-        return self._call(call)
 
     async def sleep(self, seconds: float) -> None:
         """Blocks the thread."""
@@ -170,10 +160,6 @@ class AsyncNodes:
         self._flights = flights
         self._tasks = set[asyncio.Task[None]]()
         self.client = AsyncClient(**options)
-
-    async def send(self, call: Call) -> Any:
-        """See :meth:`Nodes.send`."""
-        return await self.client._call(call)
 
     async def sleep(self, seconds: float) -> None:
         """Suspends the task."""

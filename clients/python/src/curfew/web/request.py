@@ -88,6 +88,11 @@ class WebRequest:
         )
 
     @property
+    def is_third_party_script(self) -> bool:
+        """Whether a script on another site made this request."""
+        return self.header("sec-fetch-site") == "cross-site" and self.header("sec-fetch-mode") == "cors"
+
+    @property
     def bare_path(self) -> str:
         """The path without the query string."""
         return unquote(self.path.partition("?")[0])

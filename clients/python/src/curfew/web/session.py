@@ -10,21 +10,17 @@ import contextlib
 import dataclasses
 import functools
 import re
-import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
-from .. import _calls
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
-from ._login_mark import mark_of
-from ._logout_cookie import LogoutCookie
+from ._browser_cookie import new_browser_id
+from .app import cross_site_error
 from .calls import Noted
 from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
-from .data._merge import USER_CHANGE_ATTRIBUTE
-from .data._repeated_login import revoke_duplicates, start_with_data
 from .guard import Guard
 from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
@@ -35,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator, Coroutine, Iterable, Mapping
 
     from .._typing import Unpack
-    from ..types import AcrName, ChangeRequest, FactorRequest, Session, SessionAnswer
+    from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer
     from .app import Web
     from .identity import Identity
     from .nodes import Nodes
@@ -92,19 +88,16 @@ class AsyncSession(Visitor):
     @property
     def data(self) -> AsyncSessionData:
         """The values stored with the session, such as a cart. They carry over at login and are deleted at logout."""
-        return AsyncSessionData(self._data_store)
+        return AsyncSessionData(self.data_store)
 
     @functools.cached_property
-    def _data_store(self) -> DataStore:
+    def data_store(self) -> DataStore:
+        """Internal."""
         return DataStore(self.web, self.state, self._nodes)
 
     @functools.cached_property
     def _refresh_tokens(self) -> RefreshTokens:
         return RefreshTokens(self.web.cookie, self.state)
-
-    @property
-    def _logout_cookie(self) -> LogoutCookie:
-        return LogoutCookie(self.web.cookie, self.web.identifier, self.state, self._nodes)
 
     @Noted
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
@@ -116,38 +109,35 @@ class AsyncSession(Visitor):
         self.state.require_checked_credentials()
         fields = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
-        has_other_user = self.user_id not in (None, user_id) or self.actor is not None
-        is_rejected = self.state.identity is None and self.state.refused is not None
-        marked = self._possibly_marked(None if is_rejected else previous_token) if previous_token else []
-        await self._data_store.leave_placeholder()
-        mark = replaced_id = None
-        if has_other_user and self._logout_cookie.is_tracked:
-            fields["attributes"][USER_CHANGE_ATTRIBUTE] = True
-        if not has_other_user and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
-            carried, mark = await self._data_store.carry_over(user_id, replaces_session=previous_token is not None)
-            fields |= carried
-            # A node can't replace a session by its JWT, so stop its writes now and revoke it afterward.
-            if previous_token is None and "inherit_data" in carried:
-                replaced_id = self.session_id
-                if (data := await self._data_store.seal()) is not None:
-                    fields["data"] = data
-        age_seconds = time.monotonic() - self.state.arrived_at
-        start = functools.partial(self._start, user_id, previous_token)
+        browser = self.web.browser_of(self.state)
+        replaced_id = None
+        if fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
+            if self.user_id == user_id and self.actor is None and previous_token is None:
+                replaced_id = self.session_id  # A node can't replace a session by its JWT.
+                fields |= await self.data_store.copy_for_login()
+            elif self.user_id is None and browser.is_usable and browser.legacy.anonymous_token:
+                fields["visitor_token"] = browser.legacy.anonymous_token
+        # A partitioned refresh cookie applies to one site, but the browser ID applies to all of them.
+        mode = options.get("rotation")
+        has_browser = mode is None or (mode == "cookie" and not self.state.request.is_third_party_script)
+        browser_id = browser.ensure() if has_browser and browser.is_expected else None
         async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
-            response = await start_with_data(self._nodes, user_id, fields, mark, start)
+            response = await self._start(user_id, fields, previous_token, browser_id)
         if replaced_id is not None:
             await self._nodes.client.revoke(session_id=replaced_id, reason=REPLACED)
         if previous_token is not None:
             for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
                 if token != previous_token:
                     await self._nodes.client.revoke(session_token=token, reason=REPLACED)
-                self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_over=False))
+                self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_replaced=True))
             self._refresh_tokens.clear()
-        await self._revoke_retired_tokens(REPLACED)
-        if has_other_user and "actor" not in fields and self.state.identity is not None:
-            await self._data_store.revoke_displaced(self.state.identity, REPLACED)
-        consumed_token = None if "inherit_data" in fields else fields.get("visitor_token")
-        await self._data_store.end_anonymous_session(REPLACED, consumed_token)
+        # These sessions would otherwise become usable again if `domain` were changed back.
+        while self.state.retired_tokens:
+            await self._nodes.client.revoke(session_token=self.state.retired_tokens.pop(), reason=REPLACED)
+        if browser_id is not None:
+            browser.legacy.clear()
+            if options.get("remember") is False:
+                browser.set(browser_id, None)
         if "refresh_token" in response:
             if self.state.tokens:
                 self.web.delete_cookie(self.state)
@@ -158,44 +148,13 @@ class AsyncSession(Visitor):
             self.state.by_cookie = True
             self.state.end = None
             self._set_cookie(response)
-        if options.get("rotation") != "body":
-            self._logout_cookie.record_login(response["session"], age_seconds)
-        if "refresh_token" not in response:
-            has_data = bool(fields.get("data") or fields.get("visitor_token"))
-            self._data_store.record_new_token(response["session_token"], response["session"], has_data=has_data)
-        await revoke_duplicates(self._nodes, marked, REPLACED, mark_of(response["session"]))
-
-    def _possibly_marked(self, *credentials: str | None) -> list[str]:
-        """Returns these credentials and the refresh cookies, except those known to have no login mark."""
-        candidates = dict.fromkeys(filter(None, (*credentials, *self._refresh_tokens.revocable)))
-        return [value for value in candidates if not self.web.identifier.cookie_ends.is_unmarked(key_of(value))]
 
     async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
         """Internal. Logs out the devices that the user has selected on the devices page."""
-        is_own_device = selection.get("session_id") == self.session_id
-        if not is_own_device:
-            await self._data_store.recover_displaced(self.state.logged_in())
         result = await self.ask("POST", "/v1/devices/end", selection, bearer=token)
-        if is_own_device:
+        if selection.get("session_id") == self.session_id:
             await self.logout()
         return result
-
-    async def _record_logout(self, refresh_token: str | None = None) -> None:
-        state = self.state
-        refresh_cookies = self._refresh_tokens.found
-        # A client that sends its own credential orders its logins itself, and may keep another user's refresh cookie.
-        has_credential = state.presented_jwt or state.bearer or refresh_token
-        uses_cookies = not has_credential or (state.tokens and not refresh_cookies)
-        self.forget()
-        if uses_cookies and not self.web.is_forged(state.request, is_login=False):
-            token = next(iter(state.tokens or refresh_cookies), None)
-            await self._logout_cookie.record(token, self.web.request_verifier.now())
-
-    async def _revoke_retired_tokens(self, reason: str) -> None:
-        """These sessions would otherwise become usable again if ``domain`` were changed back."""
-        for token in self.state.retired_tokens:
-            await self._nodes.client.revoke(session_token=token, reason=reason)
-        self.state.retired_tokens = []
 
     def _previous_token(self) -> str | None:
         identity = self.state.read()
@@ -206,22 +165,24 @@ class AsyncSession(Visitor):
         return next(iter(cookies), bearer if bearer and is_session_token(bearer) else None)
 
     async def _start(
-        self, user_id: str, previous_token: str | None, fields: Any, idempotency_key: str | None
+        self, user_id: str, fields: Any, previous_token: str | None, browser_id: str | None
     ) -> SessionAnswer:
         """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
         client = self._nodes.client
-        attempts = [fields]
-        if "inherit_data" in fields:  # Without it, the session starts with the copy in `data`.
-            fields = {name: value for name, value in fields.items() if name not in ("inherit_data", "visitor_token")}
-            attempts.append(fields)
-        for attempt in attempts if previous_token is not None else ():
+        replacing = {**fields, "replaces_token": previous_token} if previous_token else fields
+        attempts = [{**replacing, "browser_id": browser_id}] if browser_id else []
+        if previous_token is not None:
+            attempts.append(replacing if "data" in fields else {**replacing, "inherit_data": True})
+        for attempt in attempts:
             try:
-                return await client.start(user_id, **{**attempt, "replaces_token": previous_token})
+                return await client.start(user_id, **attempt)
             except RequestRefused as error:
-                if error.status != 400:  # Older nodes reject `inherit_data` or `replaces_token` with 400.
+                # Nodes from earlier releases reject these fields. The last call reports a wrong audience.
+                is_known = error.code == "unknown_field" or str(error).startswith("audience: ")
+                if error.status != 400 or ("browser_id" in attempt and not is_known):
                     raise
         try:
-            response: SessionAnswer = await self._nodes.send(_calls.start(user_id, fields, idempotency_key))
+            response = await client.start(user_id, **fields)
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"
@@ -250,17 +211,17 @@ class AsyncSession(Visitor):
     async def _refresh_from_cookie(self) -> Identity:
         """Never deletes a rejected cookie, because the browser may have received a newer one in the meantime."""
         rejection = LoginRequired("the request has no refresh token; log in first", code="token_missing", status=401)
+        legacy = self.web.browser_of(self.state).legacy
         for token, name in self._refresh_tokens.found.items():
             try:
                 identity, response = await self.web.identifier.refresh(self._nodes, token)
-                await self._logout_cookie.reject_late_login(token, identity)
+                await legacy.reject_late_login(token, identity, self.web.identifier, self._nodes)
             except LoginRequired as error:
                 rejection = error
                 continue
             if "refresh_token" in response:
                 # Keep the cookie's name, because a leftover token would later look like a stolen copy.
                 self._refresh_tokens.set_cookie(name, response["refresh_token"], response["session"])
-                self._record_resend(response["session"])
             return identity
         raise rejection
 
@@ -271,20 +232,6 @@ class AsyncSession(Visitor):
         state.end = None
         state.has_issued_tokens = True
 
-    async def _revoke_refresh_cookies(self) -> None:
-        jwt = self.state.presented_jwt
-        kept = []
-        for token in self._refresh_tokens.revocable:
-            if jwt is not None and await belongs_to_other_user(self._nodes, token, jwt):
-                kept.append(token)
-            else:
-                await self._nodes.client.revoke(session_token=token, reason="logout")
-        # The logout now depends on the JWT alone, and an invalid one revokes nothing.
-        rejection = self.state.refused if self.state.bearer is None else None
-        if kept and rejection is not None and rejection.code not in ("session_revoked", "session_expired"):
-            raise rejection
-        self._refresh_tokens.clear(kept)
-
     @Noted
     async def logout(self, *, refresh_token: str | None = None) -> None:
         """Revokes every session that the request presents, and deletes the cookies.
@@ -292,38 +239,59 @@ class AsyncSession(Visitor):
         If the request has a JWT, a different user's refresh cookie is left alone.
         In body mode, pass the client's ``refresh_token``.
         """
-        state = self.state
+        await self._log_out(None if refresh_token is None else read_refresh_token(refresh_token))
+
+    async def _log_out(self, refresh_token: str | None = None, user_id: str | None = None) -> None:
+        """Revokes all sessions of ``user_id``, if given, and then the request's sessions."""
+        state, browser = self.state, self.web.browser_of(self.state)
         state.require_checked_credentials()
-        client = self._nodes.client
         identity = state.read()
-        bearer = state.bearer
-        has_login_cookie = state.tokens or state.retired_tokens or self._refresh_tokens.revocable
-        if has_login_cookie or self._data_store.has_anonymous_cookie:
-            self.web.refuse_cross_site(state.request, is_login=False)
-        if refresh_token is not None:
-            await client.revoke(session_token=read_refresh_token(refresh_token), reason="logout")
-        marked = self._possibly_marked(identity.token if identity else None, *state.tokens, bearer, refresh_token)
-        await self._revoke_refresh_cookies()
-        if identity is not None:
-            await self._data_store.revoke_displaced(identity, "logout")
-            await client.revoke(session_id=identity.session.session_id, reason="logout")
-        revoked = (identity.token, identity.jwt) if identity else ()
-        for credential in [
-            candidate for candidate in (*state.tokens, bearer) if candidate is not None and candidate not in revoked
-        ]:
-            if is_session_token(credential):
-                await client.revoke(session_token=credential, reason="logout")
-                self.web.identifier.memory.forget(key_of(credential))
-            else:
-                await self._revoke_by_jwt(credential)
-        await self._revoke_retired_tokens("logout")
-        if state.rejected_bearer is not None and is_session_token(state.rejected_bearer):
-            # The session is still active if a step-up has replaced this token.
-            await client.revoke(session_token=state.rejected_bearer, reason="logout")
-        state.rejected_bearer = None
-        await self._data_store.end_anonymous_session("logout")
-        await revoke_duplicates(self._nodes, marked, "logout")
-        await self._record_logout(refresh_token)
+        refresh_cookies = self._refresh_tokens.revocable
+        cookies = [*state.tokens, *state.retired_tokens, *refresh_cookies, browser.legacy.anonymous_token]
+        bearers = [refresh_token, state.bearer, state.rejected_bearer]
+        is_cross_site = self.web.is_forged(state.request, is_login=False) or not browser.is_usable
+        # A client that sends only a bearer credential orders its logins itself.
+        is_for_browser = any(cookies) or not (any(bearers) or state.presented_jwt)
+        if is_cross_site and is_for_browser and (any(cookies) or browser.found):
+            raise cross_site_error()
+        jwt = state.presented_jwt
+        kept = [token for token in refresh_cookies if jwt and await belongs_to_other_user(self._nodes, token, jwt)]
+        is_for_browser = is_for_browser and not is_cross_site and not kept
+        # Even with an unused ID, a node finds the browser's other sessions through the presented one.
+        browser_id = (browser.id or (new_browser_id() if any(cookies) else None)) if is_for_browser else None
+        if user_id is not None:
+            await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
+        selections: list[Any] = [{"session_id": identity.session.session_id}] if identity else []
+        skipped = (jwt, identity and identity.token, *kept)
+        tokens = [token for token in dict.fromkeys((*cookies, *bearers)) if token and token not in skipped]
+        selections += [{"session_token": token} for token in tokens]
+        await self._revoke(selections, browser_id)
+        for token in tokens:
+            self.web.identifier.memory.forget(key_of(token))
+        if jwt is not None and jwt == state.bearer and identity is None:
+            await self._revoke_by_jwt(jwt)
+        # The logout now depends on the JWT alone, and an invalid one revokes nothing.
+        rejection = state.refused if kept and state.bearer is None else None
+        if rejection is not None and rejection.code not in ("session_revoked", "session_expired"):
+            raise rejection
+        state.retired_tokens, state.rejected_bearer = [], None
+        self._refresh_tokens.clear(kept)
+        self.forget()
+        if is_for_browser and browser.is_expected:
+            browser.legacy.clear()
+            browser.set(new_browser_id())
+
+    async def _revoke(self, selections: list[Any], browser_id: str | None) -> None:
+        if browser_id is not None:
+            first: Any = selections[0] if selections else {}
+            try:
+                await self._nodes.client.revoke(**first, browser_id=browser_id, reason="logout")
+                selections = selections[1:]
+            except RequestRefused as error:
+                if error.code != "unknown_field":  # Nodes before 0.6.0 don't know browser IDs.
+                    raise
+        for selection in selections:
+            await self._nodes.client.revoke(**selection, reason="logout")
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
         try:
@@ -345,14 +313,9 @@ class AsyncSession(Visitor):
         user_id = identity.session.user_id
         session_id = identity.session.session_id
         if keep_this:
-            await self._data_store.recover_displaced(identity)
             await self._nodes.client.revoke(user_id=user_id, except_session_id=session_id, reason="logout everywhere")
         else:
-            await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
-            await self._revoke_refresh_cookies()
-            await self._revoke_retired_tokens("logout")
-            await self._data_store.end_anonymous_session("logout")
-            await self._record_logout()
+            await self._log_out(user_id=user_id)
 
     def require(
         self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
@@ -394,7 +357,6 @@ class AsyncSession(Visitor):
         self.state.identity = self.web.identifier.fresh(token, response)
         if self.state.by_cookie:
             self._set_cookie({**response, "session_token": token})
-            self._record_resend(response["session"])
 
     @Noted
     async def add_factor(self, method: str) -> None:
@@ -423,9 +385,6 @@ class AsyncSession(Visitor):
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(response)
-                self._record_resend(response["session"])
-                has_data = self._data_store.has_data_cookie(identity.token, response["session"])
-                self._data_store.record_new_token(response["session_token"], response["session"], has_data=has_data)
         elif "session_token" in response:
             # With only a JWT, it wasn't known until now that the session has a token to replace.
             await self._nodes.client.change(identity.session.session_id, apply="now")
@@ -434,8 +393,6 @@ class AsyncSession(Visitor):
     async def _finish_step_up(self, changed: SessionAnswer) -> None:
         """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
         self._refresh_tokens.deliver(changed["refresh_token"], changed["session"])
-        if self.state.refresh_token is None:
-            self._record_resend(changed["session"])
         with contextlib.suppress(Unavailable):
             identity, response = await self.web.identifier.refresh(self._nodes, changed["refresh_token"])
             if "refresh_token" in response:
@@ -537,7 +494,7 @@ class AsyncSession(Visitor):
         if identity is not None:
             self.web.identifier.fallback.record_rejection(identity.jwt, identity.session.session_id, "session_revoked")
         if identity is not None and identity.token is not None:
-            self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_over=True))
+            self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_replaced=False))
         self.state.identity = None
         self.state.bearer = None
         if self.state.by_cookie or self.state.tokens:
@@ -552,10 +509,6 @@ class AsyncSession(Visitor):
         session = response["session"]
         self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
         self.web.set_cookie(self.state, token, cookie_max_age(session))
-
-    def _record_resend(self, session: Session) -> None:
-        now = self.web.request_verifier.now()
-        self._logout_cookie.record_resend(session["session_id"], cookie_max_age(session), now)
 
     def _login_fields(self, options: LoginOptions) -> Any:
         request = self.state.request

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from ..errors import CurfewError, LoginRequired, StepUpRequired
 from . import caching
+from ._other_logins import sets_remember_me, warn_about_remember_me
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from ._browser_cookie import BrowserCookie
     from .identity import Identity
     from .memory import JwtMemory
     from .request import WebRequest
@@ -31,27 +33,6 @@ class StepUpNeeded(StepUpRequired):
         super().__init__("verify another factor first", code="reauthentication_required", status=401)
         self.acr = acr
         self.max_age_seconds = max_age_seconds
-
-
-@dataclass(repr=False)
-class DataState:
-    """What a request knows about its session data and its anonymous session."""
-
-    anonymous_token: str | None
-    cookie_names: list[str]
-    """The names of the anonymous cookies, newest first."""
-    was_active: bool = False
-    """Whether a node has accepted the anonymous token during this request."""
-    has_merged: bool = False
-    is_merge_pending: bool = False
-    """Whether a displaced login still has data that could not be merged."""
-    login_token: str | None = None
-    """The token in the request's login cookie, until this request logs in or out."""
-    cookies: dict[str, str] = field(default_factory=dict)
-    """The pending ``Set-Cookie`` headers, by cookie name."""
-    cache: tuple[str | None, dict[str, str]] | None = None
-    """The session whose data was last read or written, and its entries."""
-    lock: threading.Lock = field(default_factory=threading.Lock)
 
 
 @dataclass
@@ -106,12 +87,10 @@ class LoginState:
     """Why the credentials couldn't be checked, if the request continued regardless."""
     rejected_bearer: str | None = field(default=None, repr=False)
     """The Curfew credential in ``Authorization``, if it was rejected."""
-    data: DataState | None = None
-    """Created on first use, because most requests don't need it."""
-    logout_cookies: dict[str, str] = field(default_factory=dict)
-    """The ``Set-Cookie`` headers for the login time and logout cookies, by cookie name."""
-    late_session_id: str | None = None
-    """The session that was rejected because its cookie arrived after a logout."""
+    browser: BrowserCookie | None = field(default=None, repr=False)
+    data_cache: tuple[str | None, dict[str, str]] | None = field(default=None, repr=False)
+    """The session or browser whose data was last read, and its entries."""
+    data_lock: threading.Lock = field(default_factory=threading.Lock)
 
     def require_checked_credentials(self) -> None:
         """Raises during an outage, in which the request may have a session that is not recorded here."""
@@ -164,10 +143,11 @@ class LoginState:
         if cookie is None and is_private and self.by_cookie and self.extended_cookie is not None:
             cookie = self.extended_cookie(self)
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
-        cookies = [*([] if cookie is None else [cookie, *self.deletions]), *self.refresh_cookies.values()]
-        if self.data is not None:
-            cookies += self.data.cookies.values()
-        cookies += self.logout_cookies.values()
+        if sets_remember_me(header("set-cookie") or ""):
+            warn_about_remember_me()
+        cookies = [*(self.browser.finish(header("location")) if self.browser else ()), *self.refresh_cookies.values()]
+        if cookie is not None:  # Some gateways keep only the last `Set-Cookie` header.
+            cookies += [*self.deletions, cookie]
         if not cookies and not self.has_issued_tokens:
             return changes, []
         return {**changes, **caching.NEVER_STORED}, cookies

@@ -10,6 +10,7 @@ import sys
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from ...errors import CurfewError
+from .._other_logins import warn_about_login_keys
 from ..answer import Answer, answer_to
 from ..asgi_routes import LAYERS_MAX as LAYERS_MAX
 from ..cut import SessionHasEnded, end_response
@@ -17,6 +18,7 @@ from ..cut import SessionHasEnded, end_response
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, MutableMapping
 
+    from ..data._session_object import SessionObject
     from ..session import AsyncSession
 
     Message = MutableMapping[str, Any]
@@ -68,7 +70,16 @@ class _AbortingMessage(dict[str, Any]):
 class Response:
     """Forwards an application's response, and stops it when the session ends."""
 
-    def __init__(self, session: AsyncSession, app: Any, scope: Any, receive: Any, send: Send) -> None:
+    def __init__(
+        self,
+        session: AsyncSession,
+        app: Any,
+        scope: Any,
+        receive: Any,
+        send: Send,
+        session_object: SessionObject | None = None,
+    ) -> None:
+        self._session_object = session_object
         self._session = session
         self._state = session.state
         self._app = app
@@ -80,7 +91,7 @@ class Response:
         self._task = asyncio.current_task()
         self._has_cancelled = False
         self._is_replaced = False
-        """Whether a Curfew error response replaced the application's 500 page."""
+        """Whether a Curfew error response replaced the application's response."""
 
     async def serve(self) -> None:
         """Runs the application."""
@@ -122,6 +133,9 @@ class Response:
             if message["status"] == 500 and await self._send_error(error, _headers(message)):
                 self._is_replaced = True
                 return
+            if not await self._save_session_object(message):
+                self._is_replaced = True
+                return
             if self._state.identity is not None:
                 self._timer = asyncio.get_running_loop().call_later(WATCH_AFTER_SECONDS, self._watch)
         else:
@@ -132,6 +146,22 @@ class Response:
             if not message.get("more_body"):
                 self._stop_watching()
         await self._send_with_session_headers(message)
+
+    async def _save_session_object(self, message: Message) -> bool:
+        """Returns false if the save has failed, and its error was sent instead of the response."""
+        values = self._scope.get("session")
+        if isinstance(values, dict) and (self._session_object is None or values is not self._session_object.values):
+            warn_about_login_keys(values)
+        try:
+            if self._session_object is not None:
+                await self._session_object.save()
+        except CurfewError as error:
+            if message["status"] >= 400:
+                return True
+            if await self._send_error(error, _headers(message)):
+                return False
+            raise
+        return True
 
     async def _send_error(
         self, error: BaseException | None, original_headers: list[tuple[str, str]] | None = None

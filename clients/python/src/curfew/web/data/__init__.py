@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ..calls import Noted
 from ..nodes import run
-from ._entries import decode_value, encode_value
+from ._entries import check_key, decode_value, encode_value
 from ._store import DataStore as DataStore
 
 if TYPE_CHECKING:
@@ -34,18 +34,17 @@ class AsyncSessionData:
 
     @Noted
     async def _get(self, key: str, default: Any) -> Any:
-        return decode_value(await self._store.read(key), default)
+        return decode_value((await self._store.read()).get(check_key(key)), default)
 
     @Noted
     async def set(self, key: str, value: object) -> None:
         """Stores a value. If the request has no session, this creates an anonymous one."""
-        text = encode_value(value)
-        await self._store.write(key, lambda _: text)
+        await self._store.write({check_key(key): encode_value(value)})
 
     @Noted
     async def remove(self, key: str) -> Any:
         """Removes a value and returns it, or ``None``. Of several concurrent requests, only one receives it."""
-        before, _ = await self._store.write(key, lambda _: None)
+        before, _ = await self._store.update(check_key(key), lambda _: None)
         return decode_value(before)
 
     @Noted
@@ -59,7 +58,7 @@ class AsyncSessionData:
                 raise TypeError("the function passed to update must return the new value")
             return encode_value(value)
 
-        _, after = await self._store.write(key, change_text)
+        _, after = await self._store.update(check_key(key), change_text)
         return decode_value(after)
 
 

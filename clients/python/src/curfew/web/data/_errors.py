@@ -1,35 +1,40 @@
-"""The ways in which a write of session data can fail."""
+"""The ways in which a data call can fail."""
 
 from __future__ import annotations
 
 import contextlib
 from typing import TYPE_CHECKING
 
-from ...errors import LoginRequired, RequestRefused, Unavailable
+from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
+from .._replaced_cookie import CookieReplaced
+from ._entries import invalid_data_error
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-CONFLICT_TIMEOUT_SECONDS = 10.0
+_OVERTAKEN_CODES = ("browser_logged_in", "browser_logged_out")
 
 
 @contextlib.contextmanager
-def report_oversized_data() -> Iterator[None]:
-    """Nodes report oversized data differently for new and existing sessions."""
+def report_data_errors() -> Iterator[None]:
+    """Converts a node's error to the one that a data method raises."""
     try:
         yield
-    except RequestRefused as error:
-        if error.code != "body_too_large" and "session_data_max_bytes" not in str(error):
-            raise
-        message = "the session's data is too large; store less, or raise session_data_max_bytes"
-        raise RequestRefused(message, code="session_data_too_large", status=500) from error
+    except CurfewError as error:
+        if error.code in (*_OVERTAKEN_CODES, "session_revoked", "session_expired", "session_not_found"):
+            kind = CookieReplaced if error.is_replaced or error.code in _OVERTAKEN_CODES else LoginRequired
+            message = "The data was not saved, because the session has ended or was replaced. Try again."
+            raise kind(message, code="session_revoked", status=401) from None
+        if error.code == "body_too_large" or "session_data_max_bytes" in str(error):
+            message = "the session's data is too large; store less, or raise session_data_max_bytes"
+            raise RequestRefused(message, code="session_data_too_large", status=500) from error
+        if error.code == "unknown_field" or error.status in (404, 405):
+            message = "session data requires version 0.6.0 on every node; upgrade the cluster first"
+            raise Unavailable(message, code="upgrade_required", status=503) from error
+        if error.code == "conflict":
+            raise invalid_data_error() from error
+        raise
 
 
 def conflict_error() -> Unavailable:
     return Unavailable("the session's data keeps changing; try again", code="session_data_conflict", status=503)
-
-
-def session_ended_error() -> LoginRequired:
-    return LoginRequired(
-        "the session token is no longer valid, so the data was not saved", code="session_revoked", status=401
-    )

@@ -1,0 +1,84 @@
+"""The random ID by which nodes order a browser's logins, logouts, and writes. It never authenticates a user."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import secrets
+from typing import TYPE_CHECKING
+
+from ._legacy_cookies import LegacyCookies
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from .cookie import SessionCookie
+    from .request import WebRequest
+
+MAX_AGE_SECONDS = 365 * 86400
+
+
+def new_browser_id() -> str:
+    return secrets.token_hex(16)
+
+
+@functools.lru_cache
+def _derive_cookie(session_cookie: SessionCookie, *, is_for_callback: bool) -> SessionCookie:
+    return dataclasses.replace(session_cookie, is_browser=True, is_for_callback=is_for_callback)
+
+
+class BrowserCookie:
+    """Reads a request's browser ID on first use, and records the changes for its response."""
+
+    def __init__(
+        self, cookie: SessionCookie, request: WebRequest, cross_site_paths: Collection[str], login_url: str | None
+    ) -> None:
+        self._cookie = _derive_cookie(cookie, is_for_callback=bool(cross_site_paths))
+        self._request = request
+        self._cross_site_paths = cross_site_paths
+        self._login_url = login_url
+        self._sent_id: str | None = None
+        self._header: str | None = None
+        self.legacy = LegacyCookies(cookie, request)
+
+    @functools.cached_property
+    def found(self) -> dict[str, str]:
+        """Maps each ID in the request to its cookie name, even if the request may not use it."""
+        return self._cookie.found(self._request)
+
+    @functools.cached_property
+    def is_usable(self) -> bool:
+        """If false, another site sent the request, so it must neither use nor overwrite the ID."""
+        request = self._request
+        if request.is_safe:
+            return not self._cookie.is_beyond_lax(request)
+        return not request.is_cross_site(self._cookie.trusted_origins) or request.bare_path in self._cross_site_paths
+
+    @property
+    def id(self) -> str | None:
+        return (self._sent_id or next(iter(self.found), self.legacy.browser_id)) if self.is_usable else None
+
+    @property
+    def is_expected(self) -> bool:
+        """Whether logins and logouts set the cookie. Other clients often expect only the session cookie."""
+        header = self._request.header
+        has_sign = any(map(header, ("origin", "sec-fetch-site", "sec-fetch-dest")))
+        return self.id is not None or has_sign or (header("user-agent") or "").startswith("Mozilla/")
+
+    def ensure(self) -> str | None:
+        """Sets the cookie if the browser lacks it. Returns the ID, unless the request may not use one."""
+        if self._sent_id is None and not self.found:
+            self.set(self.id or new_browser_id())
+        return self.id
+
+    def set(self, browser_id: str, max_age_seconds: int | None = MAX_AGE_SECONDS) -> None:
+        if self.is_usable:
+            name = next(iter(self.found.values()), None)
+            self._header = self._cookie.set(self._request, browser_id, max_age_seconds, name)
+            self._sent_id = browser_id
+
+    def finish(self, location: str | None) -> list[str]:
+        """Returns the ``Set-Cookie`` values for a response that has this ``Location``."""
+        if location and self._login_url and location.partition("?")[0] == self._login_url.partition("?")[0]:
+            self.ensure()
+        return [*self.legacy.deletions, *([self._header] if self._header else [])]
