@@ -87,6 +87,9 @@ where
             is_safe: request.method().is_safe(),
             is_http_10: request.version() == Version::HTTP_10,
             is_callback: cookies.is_callback(request.path()),
+            is_passive: site
+                .as_ref()
+                .is_some_and(|site| site.is_passive(request.path())),
             page: request
                 .uri()
                 .path_and_query()

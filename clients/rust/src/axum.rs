@@ -78,6 +78,9 @@ where
             is_safe: request.method().is_safe(),
             is_http_10: request.version() == Version::HTTP_10,
             is_callback: cookies.is_callback(uri.path()),
+            is_passive: site
+                .as_ref()
+                .is_some_and(|site| site.is_passive(uri.path())),
             page: request
                 .uri()
                 .path_and_query()

@@ -57,6 +57,25 @@ impl Curfew {
         Ok(self)
     }
 
+    /// Keeps requests for these paths, such as `/poll` or `/poll/*`, from resetting the idle timeout.
+    pub fn with_passive_paths(
+        mut self,
+        paths: impl IntoIterator<Item: Into<String>>,
+    ) -> Result<Self, Error> {
+        let paths: Vec<String> = paths.into_iter().map(Into::into).collect();
+        let is_valid = |path: &String| {
+            let prefix = path.strip_suffix('*').unwrap_or(path);
+            prefix.starts_with('/') && !prefix.contains(['?', '#', '*'])
+        };
+        if !paths.iter().all(is_valid) {
+            return Err(Error::settings(
+                "a passive path must have the form /poll or /poll/*",
+            ));
+        }
+        Arc::make_mut(self.site.get_or_insert_default()).passive_paths = paths;
+        Ok(self)
+    }
+
     /// Returns the client, for operations such as revoking another user's sessions.
     #[must_use]
     pub fn client(&self) -> &Client {

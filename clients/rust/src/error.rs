@@ -14,6 +14,7 @@ const MISCONFIGURATIONS: [&str; 4] = [
 
 const LOGIN_PAGE_DELAY_SECONDS: u32 = 10;
 const DATA_TOO_LARGE: &str = "session_data_too_large";
+const UPGRADE_REQUIRED: &str = "upgrade_required";
 
 /// The category of an [`Error`], which determines how to handle it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +51,8 @@ pub struct Error {
     pub(crate) location: Option<Box<str>>,
     /// Whether the browser shows this error before it goes to `location`.
     delays_redirect: bool,
+    /// Whether a newer login or a step-up replaced the rejected token, if a node has said so.
+    pub(crate) is_replaced: Option<bool>,
 }
 
 impl Error {
@@ -87,6 +90,7 @@ impl Error {
             challenge: String::new(),
             location: None,
             delays_redirect: false,
+            is_replaced: None,
         }
     }
 
@@ -102,14 +106,35 @@ impl Error {
         Self::new(ErrorKind::Invalid, "session_data_invalid", message)
     }
 
-    /// Nodes report oversized data differently for new and existing sessions.
-    pub(crate) fn into_save_error(self) -> Self {
-        if self.code != "body_too_large" && !self.message.contains("session_data_max_bytes") {
-            return self;
+    pub(crate) fn foreign_data() -> Self {
+        Self::invalid_data("the session's data was not written by a Curfew SDK")
+    }
+
+    /// Converts a node's error to the one that a data method returns.
+    pub(crate) fn into_data_error(self) -> Self {
+        let is_overtaken = matches!(self.code(), "browser_logged_in" | "browser_logged_out");
+        if is_overtaken || self.has_session_ended() || self.code == "session_not_found" {
+            let message =
+                "The data was not saved, because the session has ended or was replaced. Try again.";
+            return Self {
+                is_replaced: Some(is_overtaken || self.is_replaced == Some(true)),
+                ..Self::new(ErrorKind::LoginRequired, "session_revoked", message)
+            };
         }
-        let message =
-            "the session's data is too large; store less, or raise session_data_max_bytes";
-        Self::new(ErrorKind::Invalid, DATA_TOO_LARGE, message)
+        if self.code == "body_too_large" || self.message.contains("session_data_max_bytes") {
+            let message =
+                "the session's data is too large; store less, or raise session_data_max_bytes";
+            return Self::new(ErrorKind::Invalid, DATA_TOO_LARGE, message);
+        }
+        match self.code() {
+            "unknown_field" | "not_found" | "method_not_allowed" => {
+                let message =
+                    "session data requires version 0.6.0 on every node; upgrade the cluster first";
+                Self::new(ErrorKind::Unavailable, UPGRADE_REQUIRED, message)
+            }
+            "conflict" => Self::foreign_data(),
+            _ => self,
+        }
     }
 
     /// A node's message suggests that the session is gone, but it stays active after a step-up.
@@ -142,12 +167,6 @@ impl Error {
 
     pub(crate) fn missing_token() -> Self {
         Self::new(ErrorKind::LoginRequired, "token_missing", "log in first")
-    }
-
-    pub(crate) fn cookie_replaced() -> Self {
-        let message = "This request failed, and you are not logged out. Your session is active, but \
-            its cookie was replaced. Try again, or log in again to end that session.";
-        Self::new(ErrorKind::LoginRequired, "session_not_found", message)
     }
 
     /// Shows the message as plain text before the browser goes to the login page, if there is one.
@@ -198,7 +217,7 @@ impl Error {
                 headers.push(("www-authenticate", self.www_authenticate()));
                 (self.code(), self.message.as_str())
             }
-            500 if self.code == DATA_TOO_LARGE => {
+            500 | 503 if [DATA_TOO_LARGE, UPGRADE_REQUIRED].contains(&self.code()) => {
                 warn(self);
                 (self.code(), self.message.as_str())
             }

@@ -30,7 +30,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let settings = CookieSettings::new()
         .trusted_origins([FRIEND])
         .cross_site_paths(["/callback"]);
-    let curfew = curfew.with_cookies(settings)?;
+    let curfew = curfew
+        .with_cookies(settings)?
+        .with_passive_paths(["/poll*"])?;
     let address = format!("127.0.0.1:{}", env::var("PORT")?);
     match env::args().nth(1).as_deref() {
         Some("axum") => Ok(serve_axum(&address, curfew).await?),

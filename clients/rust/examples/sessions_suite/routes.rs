@@ -119,6 +119,13 @@ pub(crate) async fn open(
                 session.user().await?.as_ref().map_or("", User::jwt),
             ));
         }
+        "/poll" => {
+            let user = session.user().await?;
+            let cart: Option<String> = session.data().get("cart").await?;
+            let user_id = user.as_ref().map_or("null", User::id);
+            let body = format!("{user_id} {}", cart.unwrap_or_default());
+            return Ok(text(&[], body));
+        }
         "/data" => {
             let results = crate::data::run(curfew, &session, &parameters.steps).await?;
             return Ok(text(&[JSON], json!({"results": results})));

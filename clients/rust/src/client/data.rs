@@ -5,21 +5,30 @@ use super::{AUTHENTICATE_PATH, Client, SessionInfo, new_request};
 use crate::{Error, ErrorKind};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_verifier::Refused;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+
+/// Version 0.5.0 kept its own records under these keys.
+const LEGACY_KEYS: [&str; 2] = ["curfew:changes", "curfew:sealed"];
 
 /// Each value is JSON text, so that no SDK alters a value that it didn't write.
 pub(crate) type Entries = BTreeMap<String, String>;
 
+#[derive(Default)]
+pub(crate) struct KeyChanges {
+    pub(crate) set: Entries,
+    pub(crate) remove: Vec<String>,
+    /// The text that each key must have, or null if it must be missing.
+    pub(crate) expect: Map<String, Value>,
+}
+
 /// A session and its data.
 #[derive(Deserialize)]
 pub(crate) struct Snapshot {
-    pub(crate) session: SessionInfo,
+    session: SessionInfo,
     /// In Base64.
-    pub(crate) data: Option<String>,
-    data_version: Option<u64>,
+    data: Option<String>,
 }
 
 impl Snapshot {
@@ -28,11 +37,16 @@ impl Snapshot {
             return Ok(Entries::new());
         };
         let bytes = STANDARD.decode(data).ok();
-        bytes
+        let mut entries: Entries = bytes
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .ok_or_else(|| {
-                Error::invalid_data("the session's data was not written by a Curfew SDK")
-            })
+            .ok_or_else(Error::foreign_data)?;
+        entries.retain(|key, _| !LEGACY_KEYS.contains(&key.as_str()));
+        Ok(entries)
+    }
+
+    pub(crate) fn is_anonymous_in(&self, audience: Option<&str>) -> bool {
+        let has_audience = |name| self.session.audience.iter().any(|own| own == name);
+        self.session.user_id.is_none() && audience.is_none_or(has_audience)
     }
 }
 
@@ -41,33 +55,40 @@ pub(crate) fn encode(entries: &Entries) -> String {
 }
 
 impl Client {
-    /// `field` is `session_token` or `session_jwt`.
-    pub(crate) async fn read_data(&self, field: &str, credential: &str) -> Result<Snapshot, Error> {
-        let body = json!({field: credential, "with_data": true, "consistency": "strict"});
-        self.send(new_request("POST", AUTHENTICATE_PATH, body), Access::Read)
-            .await
+    /// Returns `None` if the credential or browser ID in `body` has no active session.
+    pub(crate) async fn read_data(&self, mut body: Value) -> Result<Option<Snapshot>, Error> {
+        body["with_data"] = true.into();
+        body["consistency"] = "strict".into();
+        let request = new_request("POST", AUTHENTICATE_PATH, body);
+        match self.send(request, Access::Read).await {
+            Ok(snapshot) => Ok(Some(snapshot)),
+            // A step-up replaces the token but keeps the data, so that rejection is reported.
+            Err(error) if error.has_session_ended() => Ok(None),
+            Err(error)
+                if error.code() == "session_not_found" && error.is_replaced != Some(true) =>
+            {
+                Ok(None)
+            }
+            Err(error) if error.requires_login() => Err(error),
+            Err(error) => Err(error.into_data_error()),
+        }
     }
 
-    /// Returns `false` if the data has changed since `previous` was read.
-    pub(crate) async fn replace_data(
+    /// Returns `false` if a key doesn't have its expected text.
+    pub(crate) async fn change_keys(
         &self,
-        previous: &Snapshot,
-        entries: &Entries,
+        mut owner: Value,
+        changes: &KeyChanges,
     ) -> Result<bool, Error> {
-        let path = format!("/v1/sessions/{}/data", previous.session.session_id);
-        let mut request = new_request("PUT", &path, json!(entries));
-        request.if_match = previous.data_version;
-        request.if_absent = previous.data_version.is_none();
+        owner["set"] = json!(changes.set);
+        owner["remove"] = json!(changes.remove);
+        owner["expect"] = json!(changes.expect);
+        let request = new_request("POST", "/v1/sessions/data", owner);
         match self.send::<Value>(request, Access::Write).await {
             Ok(_) => Ok(true),
-            Err(error) if error.is_session_gone() => Err(Refused::Revoked.into()),
-            Err(error)
-                if error.code() == "version_mismatch"
-                    && error.kind != ErrorKind::OutcomeUnknown =>
-            {
-                Ok(false)
-            }
-            Err(error) => Err(error.into_save_error()),
+            Err(error) if error.kind == ErrorKind::OutcomeUnknown => Err(error),
+            Err(error) if error.code() == "version_mismatch" => Ok(false),
+            Err(error) => Err(error.into_data_error()),
         }
     }
 }

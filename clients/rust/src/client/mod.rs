@@ -3,7 +3,6 @@
 mod breaker;
 mod change;
 pub(crate) mod data;
-pub(crate) mod repeated_login;
 mod requests;
 mod responses;
 mod runtime;

@@ -166,7 +166,13 @@ impl Revoke {
         self
     }
 
-    fn new(fields: Value) -> Self {
+    /// Also logs out the browser that has this ID.
+    pub(crate) fn and_browser(mut self, browser_id: &str) -> Self {
+        self.0.fields["browser_id"] = browser_id.into();
+        self
+    }
+
+    pub(crate) fn new(fields: Value) -> Self {
         Self(Body {
             fields,
             repeated_method: None,

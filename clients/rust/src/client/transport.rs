@@ -35,14 +35,10 @@ pub(crate) trait Transport: Send + Sync {
 
     /// Returns the runtime for background calls.
     fn runtime(&self) -> Handle;
-
-    /// Returns the 256-bit key that encrypts the data cookie.
-    fn cookie_key(&self) -> &[u8];
 }
 
 pub(super) struct Failover {
     http: NodeClient,
-    cookie_key: Vec<u8>,
     runtime: Handle,
     /// The index of the node to try first.
     preferred: AtomicUsize,
@@ -66,10 +62,6 @@ struct Call<'a> {
 }
 
 impl Transport for Failover {
-    fn cookie_key(&self) -> &[u8] {
-        &self.cookie_key
-    }
-
     fn runtime(&self) -> Handle {
         self.runtime.clone()
     }
@@ -80,9 +72,7 @@ impl Transport for Failover {
         access: Access,
     ) -> BoxFuture<'a, Result<Value, Error>> {
         request.header = match access {
-            Access::Write => request
-                .header
-                .or_else(|| Some(("idempotency-key", nonce()))),
+            Access::Write => Some(("idempotency-key", nonce())),
             Access::Read => lock(&self.position)
                 .as_ref()
                 .map(|position| ("curfew-position", position.to_string())),
@@ -110,7 +100,6 @@ impl Failover {
     pub(super) fn new(settings: &Builder) -> Result<Self, Error> {
         Ok(Self {
             http: settings.node_client()?,
-            cookie_key: settings.derive_key("curfew data cookie")?,
             runtime: runtime::shared()?,
             preferred: AtomicUsize::new(0),
             position: Mutex::default(),
@@ -247,14 +236,16 @@ pub(crate) fn parse_problem(status: u16, problem: &Value) -> Error {
         (409, _) => ErrorKind::Conflict,
         _ => ErrorKind::Invalid,
     };
-    match problem["detail"].as_str() {
+    let mut error = match problem["detail"].as_str() {
         Some(detail) => Error::new(kind, code, detail),
         None => Error::new(
             kind,
             code,
             format!("received status {status}, but not from Curfew; check CURFEW_URL"),
         ),
-    }
+    };
+    error.is_replaced = problem["replaced"].as_bool();
+    error
 }
 
 fn now() -> Duration {

@@ -73,9 +73,18 @@ impl Checker {
         }
     }
 
-    /// Checks a request's session token or JWT.
-    pub(crate) fn check(self: &Arc<Self>, credential: &str) -> impl Future<Output = CheckResult> {
-        self.check_for(credential, Trigger::Request)
+    /// Checks a request's session token or JWT. Like a stream, a passive request is not activity.
+    pub(crate) fn check(
+        self: &Arc<Self>,
+        credential: &str,
+        is_passive: bool,
+    ) -> impl Future<Output = CheckResult> {
+        let trigger = if is_passive {
+            Trigger::Stream
+        } else {
+            Trigger::Request
+        };
+        self.check_for(credential, trigger)
     }
 
     pub(super) async fn check_for(
@@ -144,12 +153,6 @@ impl Checker {
         let core = self.verifier.core();
         // If the memory is full, the feed's copy of this revocation makes the verifier stale.
         let _ = core.remember(&[revocation], core.reading());
-    }
-
-    /// Whether the session is known to have no login mark.
-    pub(crate) fn is_unmarked(&self, token: &str) -> bool {
-        self.cached_jwt(&hash(token))
-            .is_some_and(|jwt| jwt.is_marked.get() == Some(&false))
     }
 
     /// Makes the next check of this token ask a node.
@@ -335,9 +338,11 @@ impl Checker {
                     REJECTION_TTL_MS
                 };
                 caches.jwts.remove(&key);
-                caches
-                    .rejections
-                    .insert(key, (error.clone(), self.boot_ms() + ttl_ms), 1);
+                // After a step-up, the session is still active, so this rejection can change.
+                if error.has_session_ended() || error.is_replaced != Some(true) {
+                    let entry = (error.clone(), self.boot_ms() + ttl_ms);
+                    caches.rejections.insert(key, entry, 1);
+                }
             }
             _ => {}
         }
@@ -425,10 +430,7 @@ impl Checker {
     }
 
     fn decode(&self, response: &SessionResponse) -> Option<Arc<Jwt>> {
-        let jwt = Jwt::decode_unverified(response.session_jwt.as_ref()?.expose(), self.audience())?;
-        jwt.is_marked
-            .get_or_init(|| response.session.login_mark().is_some());
-        Some(jwt)
+        Jwt::decode_unverified(response.session_jwt.as_ref()?.expose(), self.audience())
     }
 }
 

@@ -11,8 +11,6 @@ pub(crate) struct Jwt {
     pub(crate) claims: Claims,
     /// When each [`Trigger`] next renews this JWT, if it is cached for a session token.
     due: [DueTime; 3],
-    /// Whether the session has a login mark, if a node returned it with this JWT.
-    pub(super) is_marked: OnceLock<bool>,
 }
 
 /// The JWTs that have replaced a user's expired one. The list only grows, because callers may still
@@ -26,7 +24,6 @@ impl Jwt {
             encoded: encoded.to_owned(),
             claims,
             due: Default::default(),
-            is_marked: OnceLock::new(),
         })
     }
 

@@ -41,7 +41,7 @@ impl DueTime {
 }
 
 /// Converts a node's timestamp to milliseconds since the Unix epoch.
-pub(crate) fn epoch_ms(text: &str) -> Option<u64> {
+fn epoch_ms(text: &str) -> Option<u64> {
     u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok()
 }
 

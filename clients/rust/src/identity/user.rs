@@ -3,7 +3,6 @@
 use super::checker::{Checker, is_session_token};
 use super::jwt::{Jwt, Successors};
 use super::schedule::Trigger;
-use crate::client::data::Snapshot;
 use crate::{Error, ErrorKind};
 use curfew_verifier::jwt::Claims;
 use curfew_verifier::{SessionId, jitter, sleep};
@@ -195,13 +194,6 @@ impl User {
             drop(permit);
             sleep(jitter(STREAM_CHECK_INTERVAL)).await;
         }
-    }
-
-    pub(crate) async fn read_data(&self) -> Result<Snapshot, Error> {
-        let field = self
-            .session_token()
-            .map_or("session_jwt", |_| "session_token");
-        self.checker.client.read_data(field, &self.credential).await
     }
 
     /// Rejects impersonations, which must not affect the user's other sessions.

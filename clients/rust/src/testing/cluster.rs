@@ -1,5 +1,6 @@
 //! The routes of the application API that the fake implements.
 
+use super::browsers::has_credential;
 use super::issuer::Issuer;
 use super::record::{JWT_TTL_SECONDS, Record, merge};
 use super::validation::{
@@ -7,14 +8,14 @@ use super::validation::{
     check_data, check_field, problem,
 };
 use crate::Error;
-use crate::client::repeated_login::EVICTION_REASON;
 use crate::web::session::NEW_LOGIN_REASON;
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use curfew_verifier::memory::{Change, Revocation, Scope};
 use curfew_verifier::{NodeRequest, SessionId, nonce};
 use serde_json::{Value, json};
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 const ANONYMOUS_TTL_SECONDS: u64 = 14 * 86_400;
 const SESSION_TTL_SECONDS: u64 = 30 * 86_400;
@@ -25,9 +26,9 @@ pub(super) struct Cluster {
     pub(super) calls: u64,
     pub(super) ttl_max_seconds: u64,
     audience: String,
-    sessions: Vec<Record>,
-    /// The idempotency keys of successful logins.
-    login_keys: HashSet<String>,
+    pub(super) sessions: Vec<Record>,
+    /// When each browser ID was retired.
+    pub(super) logouts: HashMap<String, u64>,
 }
 
 impl Cluster {
@@ -38,7 +39,7 @@ impl Cluster {
             ttl_max_seconds: SESSION_TTL_SECONDS,
             audience: audience.to_owned(),
             sessions: Vec::new(),
-            login_keys: HashSet::new(),
+            logouts: HashMap::new(),
         }
     }
 
@@ -51,11 +52,13 @@ impl Cluster {
         let bearer = json!({"session_token": request.bearer});
         let path: Vec<_> = request.path.split('/').skip(2).collect();
         Ok(match (request.method, &path[..]) {
-            ("POST", ["sessions"]) => self.start_once(request)?,
+            ("POST", ["sessions"]) => self.start(body)?,
+            ("POST", ["sessions", "data"]) => self.change_keys(body)?,
             ("POST", ["sessions", "authenticate"]) => {
                 check_body(body, AUTHENTICATE_FIELDS, self.ttl_max_seconds)?;
                 check_credential(body)?;
-                self.authenticate(self.find_active(body)?, body)
+                let anonymous = self.anonymous_of(body).filter(|_| !has_credential(body));
+                self.authenticate(anonymous.map_or_else(|| self.find_active(body), Ok)?, body)
             }
             ("POST", ["sessions", "revoke"]) => {
                 check_body(body, REVOKE_FIELDS, self.ttl_max_seconds)?;
@@ -77,7 +80,8 @@ impl Cluster {
             ("PATCH", ["sessions", id]) => self.change(self.find_writable(id)?, request)?,
             ("GET", ["sessions", id, "data"]) => self.read_data(id)?,
             ("PUT", ["sessions", id, "data"]) => {
-                self.store_data(self.find_writable(id)?, request)?
+                self.store_data(self.find_writable(id)?, body)?;
+                Value::Null
             }
             ("GET", ["users", "sessions"]) => {
                 let user_id = request.query.iter().find(|pair| pair.0 == "user_id");
@@ -106,9 +110,12 @@ impl Cluster {
 
     pub(super) fn start(&mut self, body: &Value) -> Result<Value, Error> {
         check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
-        let data = self.initial_data(body)?;
+        let presented = json!({"session_token": body["replaces_token"]});
+        let presented = self.find_active(&presented).ok();
+        let (replaced, source) = self.enter_browser(body, presented.is_some())?;
+        let data = self.initial_data(body, presented, source)?;
         let token = self.choose_token(body)?;
-        self.revoke_predecessors(body);
+        self.revoke_predecessors(body, replaced);
         let now = self.issuer.now_seconds();
         let index = self.sessions.len();
         let mut ttl = body["ttl_seconds"]
@@ -121,6 +128,7 @@ impl Cluster {
         let mut record = Record {
             id: SessionId((index as u128).to_be_bytes()),
             token,
+            browser_id: body["browser_id"].as_str().map(str::to_owned),
             replaced_tokens: Vec::new(),
             fields: json!({
                 "user_id": body["user_id"], "claims": object("claims"), "attributes": object("attributes"),
@@ -147,7 +155,7 @@ impl Cluster {
 
     /// Only an anonymous session can have a custom token here.
     fn choose_token(&mut self, body: &Value) -> Result<String, Error> {
-        let generated = format!("cft_{}", nonce());
+        let generated = new_token();
         let (Some(custom), None) = (body["session_token"].as_str(), body["user_id"].as_str())
         else {
             return Ok(generated);
@@ -161,20 +169,6 @@ impl Cluster {
         Ok(custom.to_owned())
     }
 
-    fn start_once(&mut self, request: &NodeRequest<'_>) -> Result<Value, Error> {
-        let key = request.header.as_ref().map(|(_, key)| key);
-        if key.is_some_and(|key| self.login_keys.contains(key)) {
-            return Err(problem(
-                422,
-                "idempotency_key_reused",
-                "the key was already used",
-            ));
-        }
-        let response = self.start(&request.body)?;
-        self.login_keys.extend(key.cloned());
-        Ok(response)
-    }
-
     fn read_data(&self, id: &str) -> Result<Value, Error> {
         let index = self.find(&json!({"session_id": id}))?;
         let stored = self.sessions[index]
@@ -186,21 +180,34 @@ impl Cluster {
             .ok_or_else(|| problem(404, "data_not_found", "the session has no data"))
     }
 
-    fn initial_data(&self, body: &Value) -> Result<Option<Vec<u8>>, Error> {
+    fn initial_data(
+        &self,
+        body: &Value,
+        presented: Option<usize>,
+        in_browser: Option<usize>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let has_browser = body["browser_id"].is_string();
         let inherits = body["inherit_data"] == true;
         if inherits && body["replaces_token"].is_null() {
             return Err(Error::invalid_field("inherit_data requires replaces_token"));
         }
-        if body["visitor_token"].is_string() && body["replaces_token"].is_string() && !inherits {
+        if body["visitor_token"].is_string()
+            && body["replaces_token"].is_string()
+            && !(inherits || has_browser)
+        {
             return Err(Error::invalid_field(
                 "replaces_token and visitor_token can be combined only with inherit_data",
             ));
         }
-        let replaced = self
-            .find_active(&json!({"session_token": body["replaces_token"]}))
-            .ok()
-            .filter(|&index| inherits && self.sessions[index].fields["user_id"] == body["user_id"]);
-        let previous = self.find_anonymous(body).or(replaced);
+        let previous = if has_browser {
+            presented.or(self.find_anonymous(body)).or(in_browser)
+        } else {
+            self.find_anonymous(body).or(presented.filter(|_| inherits))
+        };
+        let previous = previous.filter(|&index| {
+            let record = &self.sessions[index];
+            record.is_anonymous() || record.fields["user_id"] == body["user_id"]
+        });
         let Some(encoded) = body["data"]
             .as_str()
             .filter(|_| !inherits || previous.is_none())
@@ -215,16 +222,19 @@ impl Cluster {
     }
 
     /// Revokes the sessions that a login replaces or evicts.
-    fn revoke_predecessors(&mut self, body: &Value) {
+    fn revoke_predecessors(&mut self, body: &Value, replaced: Vec<usize>) {
         self.revoke(&json!({"session_token": body["replaces_token"], "reason": NEW_LOGIN_REASON}));
-        if let Some(index) = self.find_anonymous(body) {
-            self.sessions[index].is_deleted = true;
+        for index in replaced.into_iter().chain(self.find_anonymous(body)) {
+            let record = &mut self.sessions[index];
+            record.is_deleted = record.is_anonymous();
+            let selector = json!({"session_token": record.token, "reason": NEW_LOGIN_REASON});
+            self.revoke(&selector);
         }
         if let Some(limit) = body["sessions_per_user_max"].as_u64() {
             let active = Vec::from_iter(self.select_active(&json!({"user_id": body["user_id"]})));
             for index in active.into_iter().rev().skip(limit as usize - 1) {
                 let token = &self.sessions[index].token;
-                self.revoke(&json!({"session_token": token, "reason": EVICTION_REASON}));
+                self.revoke(&json!({"session_token": token, "reason": "session limit"}));
             }
         }
     }
@@ -248,21 +258,24 @@ impl Cluster {
         response
     }
 
-    fn store_data(&mut self, index: usize, request: &NodeRequest<'_>) -> Result<Value, Error> {
-        let data = request.body.to_string().into_bytes();
+    pub(super) fn store_data(&mut self, index: usize, body: &Value) -> Result<(), Error> {
+        let data = body.to_string().into_bytes();
         check_data(&data)?;
         let stored = &mut self.sessions[index].data;
-        let version = stored.as_ref().map(|(_, version)| *version);
-        check_version(request, version)?;
-        *stored = Some((data, version.unwrap_or(0) + 1));
-        Ok(Value::Null)
+        *stored = Some((data, stored.as_ref().map_or(1, |old| old.1 + 1)));
+        Ok(())
     }
 
     fn change(&mut self, index: usize, request: &NodeRequest<'_>) -> Result<Value, Error> {
         let (body, now) = (&request.body, self.issuer.now_seconds());
         check_body(body, CHANGE_FIELDS, self.ttl_max_seconds)?;
         let record = &mut self.sessions[index];
-        check_version(request, Some(record.version))?;
+        if request
+            .if_match
+            .is_some_and(|version| version != record.version)
+        {
+            return Err(problem(412, "version_mismatch", "the version has changed"));
+        }
         let mut fields = record.fields.clone();
         for name in ["claims", "attributes"] {
             if body[name].is_object() {
@@ -287,7 +300,7 @@ impl Cluster {
             record.add_factor(factor, now);
             record.last_seen_at = now;
             record.replaced_tokens.push(record.token.clone());
-            record.token = format!("cft_{}", nonce());
+            record.token = new_token();
             record.token.clone()
         });
         Ok(json!({"session": record.describe(now), "session_token": new_token}))
@@ -306,10 +319,11 @@ impl Cluster {
     }
 
     fn revoke(&mut self, body: &Value) -> Value {
-        let selected: Vec<_> = self.select_active(body).collect();
+        let mut selected: Vec<_> = self.select_active(body).collect();
         if body["dry_run"] == true {
             return json!({"revoked": selected.len(), "dry_run": true});
         }
+        self.log_out_browser(body, &mut selected);
         let core = self.issuer.verifier.core();
         for &index in &selected {
             let record = &mut self.sessions[index];
@@ -338,7 +352,7 @@ impl Cluster {
         self.sessions[index].describe(self.issuer.now_seconds())
     }
 
-    fn status(&self, index: usize) -> &'static str {
+    pub(super) fn status(&self, index: usize) -> &'static str {
         self.sessions[index].status(self.issuer.now_seconds())
     }
 
@@ -370,23 +384,27 @@ impl Cluster {
         }
     }
 
-    fn find_active(&self, selector: &Value) -> Result<usize, Error> {
+    pub(super) fn find_active(&self, selector: &Value) -> Result<usize, Error> {
         self.select_active(selector).next().ok_or_else(|| {
-            let status = self
-                .find(selector)
-                .map_or("not_found", |index| self.status(index));
-            problem(
-                401,
-                &format!("session_{status}"),
-                "the session is not active",
-            )
+            let ended = self.find(selector).ok();
+            let status = ended.map_or("not_found", |index| self.status(index));
+            let is_replaced = match ended {
+                Some(index) => self.sessions[index].fields["revoked"]["reason"] == NEW_LOGIN_REASON,
+                None => (self
+                    .select_active(&self.with_current_token(selector))
+                    .next())
+                .is_some(),
+            };
+            let code = format!("session_{status}");
+            let mut error = problem(401, &code, "the session is not active");
+            error.is_replaced = Some(is_replaced);
+            error
         })
     }
 }
 
-fn check_version(request: &NodeRequest<'_>, current: Option<u64>) -> Result<(), Error> {
-    if (request.if_absent || request.if_match.is_some()) && request.if_match != current {
-        return Err(problem(412, "version_mismatch", "the version has changed"));
-    }
-    Ok(())
+/// Returns a token of the same length as a node's.
+fn new_token() -> String {
+    let bytes = digest(&SHA256, nonce().as_bytes());
+    format!("cft_{}", URL_SAFE_NO_PAD.encode(bytes))
 }

@@ -1,5 +1,6 @@
 //! An in-memory cluster for testing handlers without a node.
 
+mod browsers;
 mod cluster;
 mod issuer;
 mod record;
@@ -106,10 +107,6 @@ impl Default for Fake {
 }
 
 impl Transport for Mutex<Cluster> {
-    fn cookie_key(&self) -> &[u8] {
-        &[0; 32]
-    }
-
     fn runtime(&self) -> Handle {
         Handle::current()
     }

@@ -14,6 +14,7 @@ const LEVELS: [(&str, &str); 2] = [
 pub(super) struct Record {
     pub(super) id: SessionId,
     pub(super) token: String,
+    pub(super) browser_id: Option<String>,
     /// Tokens that a step-up has replaced. They can only revoke the session.
     pub(super) replaced_tokens: Vec<String>,
     /// The fields that the API returns unchanged.

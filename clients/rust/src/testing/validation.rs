@@ -5,12 +5,14 @@ use crate::client::transport::parse_problem;
 use serde_json::{Value, json};
 
 pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
-    factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max";
+    factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max \
+    browser_id";
 pub(super) const AUTHENTICATE_FIELDS: &str =
-    "session_token session_jwt extend_seconds with_data consistency touch";
+    "session_token session_jwt extend_seconds with_data consistency touch browser_id";
+pub(super) const DATA_FIELDS: &str = "session_token session_jwt browser_id expect clear remove set";
 pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm";
-pub(super) const REVOKE_FIELDS: &str =
-    "session_id session_token session_jwt user_id except_session_id reason confirm dry_run";
+pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt user_id except_session_id \
+    reason confirm dry_run browser_id";
 /// Nodes accept these fields, but the fake ignores them.
 const IGNORED_FIELDS: &str =
     "actor rotation required_acr max_factor_age_seconds application issued_before session_token";

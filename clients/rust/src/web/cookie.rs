@@ -5,21 +5,14 @@ use crate::Error;
 use crate::client::{BROWSER_COOKIE, SessionInfo};
 use crate::identity::checker::is_session_token;
 use curfew_verifier::middleware::{Carrier, CrossSite};
-use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Limits how many calls to a node one request can cause.
 const COOKIES_MAX: usize = 4;
 const HOST_NAME: &str = "__Host-session";
 const DOMAIN_NAME: &str = "__Secure-session";
-const ANONYMOUS_SUFFIX: &str = "-anonymous";
-
-#[derive(Clone, Copy)]
-pub(super) enum CookieKind {
-    Login,
-    /// Unless it is 0, the number becomes part of the cookie's name.
-    Anonymous(u64),
-}
+const BROWSER_SUFFIX: &str = "-browser";
+const CROSS_SITE: &str = "Secure; SameSite=None";
 
 /// Settings for the session cookie and for cross-site request protection.
 ///
@@ -75,7 +68,7 @@ impl CookieSettings {
     }
 
     /// Selects `SameSite=Strict`. A browser that arrives from another site, including your identity
-    /// provider, then has no login and no session data on its first page.
+    /// provider, then has no login on its first page.
     pub fn same_site_strict(mut self, is_strict: bool) -> Self {
         self.same_site_strict = is_strict;
         self
@@ -158,25 +151,15 @@ impl CookiePolicy {
         find_tokens(request, |name| self.is_own_name(request, name))
     }
 
-    pub(super) fn find_anonymous<'a>(&self, request: &'a Request) -> Option<(&'a str, &'a str)> {
-        self.find_all_anonymous(request).first().copied()
-    }
-
-    /// The newest cookie comes first.
-    fn find_all_anonymous<'a>(&self, request: &'a Request) -> Vec<(&'a str, &'a str)> {
-        let is_own = |name| {
-            split_generation(name)
-                .0
-                .strip_suffix(ANONYMOUS_SUFFIX)
+    /// Returns the name and value of the browser ID's cookie.
+    pub(super) fn find_browser<'a>(&self, request: &'a Request) -> Option<(&'a str, &'a str)> {
+        let is_id_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        request.cookies().find(|(name, id)| {
+            name.strip_suffix(BROWSER_SUFFIX)
                 .is_some_and(|name| self.is_own_name(request, name))
-        };
-        let mut found: Vec<_> = request
-            .cookies()
-            .filter(|&(name, value)| is_own(name) && is_session_token(value))
-            .collect();
-        found.sort_by_key(|(name, _)| Reverse(split_generation(name).1));
-        found.truncate(COOKIES_MAX);
-        found
+                && (20..=256).contains(&id.len())
+                && id.bytes().all(is_id_byte)
+        })
     }
 
     /// Also returns the cookies from before `domain` was set or removed, whose sessions would
@@ -199,40 +182,53 @@ impl CookiePolicy {
     pub(super) fn issue(
         &self,
         request: &Request,
-        kind: CookieKind,
         token: &str,
         session: &SessionInfo,
     ) -> Result<String, Error> {
         if !is_session_token(token) {
             return Err(Error::settings("the node returned no session token"));
         }
-        let mut name = self
-            .name(self.environment(request) == Environment::Development)
-            .to_owned();
-        match kind {
-            CookieKind::Login => {
-                self.issued.fetch_add(1, Ordering::Relaxed);
-            }
-            CookieKind::Anonymous(0) => name.push_str(ANONYMOUS_SUFFIX),
-            CookieKind::Anonymous(number) => name = format!("{name}{ANONYMOUS_SUFFIX}-{number}"),
+        self.issued.fetch_add(1, Ordering::Relaxed);
+        Ok(self.format(request, self.new_name(request), token, max_age(session)?))
+    }
+
+    /// The cookie is never `Strict`, because a request without it would replace the browser's ID.
+    pub(super) fn issue_browser(
+        &self,
+        request: &Request,
+        id: &str,
+        max_age: Option<i64>,
+    ) -> String {
+        let name = match self.find_browser(request) {
+            Some((name, _)) => name.to_owned(),
+            None => format!("{}{BROWSER_SUFFIX}", self.new_name(request)),
+        };
+        let may_be_secure = self.settings.secure.unwrap_or_else(|| {
+            self.environment(request) != Environment::Development || request.trusts_localhost()
+        });
+        // An identity provider's posted callback needs the ID, even in development.
+        let attributes = if may_be_secure && !self.settings.cross_site_paths.is_empty() {
+            CROSS_SITE
+        } else {
+            self.attributes(request, &name, false)
+        };
+        self.format_with(request, &name, id, max_age, attributes)
+    }
+
+    fn new_name(&self, request: &Request) -> &str {
+        self.name(self.environment(request) == Environment::Development)
+    }
+
+    /// Whether the request may use or set the browser ID, which other sites can send if there are
+    /// cross-site paths.
+    pub(super) fn may_act_for_browser(&self, request: &Request) -> bool {
+        if self.is_forged(request) {
+            request.is_callback
+        } else if self.settings.cross_site_paths.is_empty() {
+            !self.violates_lax(request)
+        } else {
+            !self.is_embedded(request)
         }
-        Ok(self.format(request, &name, token, max_age(session)?))
-    }
-
-    /// Returns a `Set-Cookie` value that lets the browser retry a rejected data write.
-    pub(super) fn issue_retry(&self, request: &Request, marker: &str) -> String {
-        const MAX_AGE_SECONDS: i64 = 3600;
-        let name = self.name_with_suffix(request, ANONYMOUS_SUFFIX) + "-retry";
-        self.format(request, &name, marker, Some(MAX_AGE_SECONDS))
-    }
-
-    pub(super) fn name_with_suffix(&self, request: &Request, suffix: &str) -> String {
-        let name = self.name(self.environment(request) == Environment::Development);
-        format!("{name}{suffix}")
-    }
-
-    pub(super) fn allows_plain_http(&self) -> bool {
-        self.settings.secure == Some(false)
     }
 
     /// Whether `SameSite` may have kept the browser from sending its cookies.
@@ -251,36 +247,6 @@ impl CookiePolicy {
         Some(self.format(request, self.find(request).first()?.0, "", Some(0)))
     }
 
-    pub(super) fn delete_anonymous(&self, request: &Request) -> Vec<String> {
-        self.find_all_anonymous(request)
-            .iter()
-            .map(|(name, _)| self.format(request, name, "", Some(0)))
-            .collect()
-    }
-
-    /// Another site's request may lack a cookie that the browser does have.
-    pub(super) fn is_from_own_page(&self, request: &Request) -> bool {
-        let site = request.header("sec-fetch-site");
-        // Over plain HTTP, only `Referer` shows where a link was.
-        let referrer = request
-            .header("referer")
-            .map(|url| Vec::from_iter(url.split('/').take(3)).join("/"));
-        let origin = request.header("origin").or(referrer.as_deref());
-        if site.or(origin).is_none() {
-            // A link carries `SameSite=Lax` cookies even if it hides its source.
-            return request.is_safe && !self.settings.same_site_strict;
-        }
-        site != Some("cross-site")
-            && !self.cross_site.is_forged("POST", None, |name| {
-                let value = if name == "origin" {
-                    origin
-                } else {
-                    request.header(name)
-                };
-                value.map(str::as_bytes)
-            })
-    }
-
     /// Whether this is a state-changing request or a WebSocket handshake from an untrusted origin.
     pub(super) fn is_forged(&self, request: &Request) -> bool {
         let method = if request.is_safe { "GET" } else { "POST" };
@@ -292,9 +258,11 @@ impl CookiePolicy {
     /// `SameSite=None`.
     pub(super) fn violates_lax(&self, request: &Request) -> bool {
         let trusted = self.cross_site.trusted_origins();
-        if !self.settings.same_site_none.unwrap_or(!trusted.is_empty()) {
-            return false;
-        }
+        self.settings.same_site_none.unwrap_or(!trusted.is_empty()) && self.is_embedded(request)
+    }
+
+    fn is_embedded(&self, request: &Request) -> bool {
+        let trusted = self.cross_site.trusted_origins();
         let origin = request.header("origin");
         let is_cross_site = match request.header("sec-fetch-site") {
             Some(site) => site == "cross-site",
@@ -338,8 +306,12 @@ impl CookiePolicy {
         value: &str,
         max_age: Option<i64>,
     ) -> String {
-        let environment = self.environment(request);
-        let may_be_production = environment != Environment::Development;
+        let attributes = self.attributes(request, name, self.settings.same_site_strict);
+        self.format_with(request, name, value, max_age, attributes)
+    }
+
+    fn attributes(&self, request: &Request, name: &str, is_strict: bool) -> &'static str {
+        let may_be_production = self.environment(request) != Environment::Development;
         let is_secure = self
             .settings
             .secure
@@ -351,19 +323,29 @@ impl CookiePolicy {
             .any(|origin| !request.is_same_site(origin));
         let is_cross_site =
             may_be_production && self.settings.same_site_none.unwrap_or(trusts_other_site);
-        let attributes = match (is_secure, is_cross_site) {
-            (true, _) if self.settings.same_site_strict => "Secure; SameSite=Strict",
-            (false, _) if self.settings.same_site_strict => "SameSite=Strict",
-            (true, true) => "Secure; SameSite=None",
+        match (is_secure, is_cross_site) {
+            (true, _) if is_strict => "Secure; SameSite=Strict",
+            (false, _) if is_strict => "SameSite=Strict",
+            (true, true) => CROSS_SITE,
             (true, false) => "Secure; SameSite=Lax",
             (false, _) => "SameSite=Lax",
-        };
+        }
+    }
+
+    fn format_with(
+        &self,
+        request: &Request,
+        name: &str,
+        value: &str,
+        max_age: Option<i64>,
+        attributes: &str,
+    ) -> String {
         let lifetime = max_age
             .map(|seconds| format!("; Max-Age={seconds}"))
             .unwrap_or_default();
         let cookie = format!("{name}={value}; Path=/{lifetime}; HttpOnly; {attributes}");
         match &self.settings.domain {
-            Some(domain) if environment == Environment::Production => {
+            Some(domain) if self.environment(request) == Environment::Production => {
                 format!("{cookie}; Domain={domain}")
             }
             _ => cookie,
@@ -382,18 +364,6 @@ pub(super) fn max_age(session: &SessionInfo) -> Result<Option<i64>, Error> {
     let lifetime = session.attributes.get(BROWSER_COOKIE.0);
     let is_persistent = lifetime.is_none_or(|value| value != BROWSER_COOKIE.1);
     Ok(is_persistent.then_some(max_age.max(1)))
-}
-
-/// Splits off the number at the end of an anonymous cookie's name. It is 0 if there is none.
-pub(super) fn split_generation(name: &str) -> (&str, u64) {
-    name.rsplit_once('-')
-        .and_then(|(base, number)| Some((base, parse_number(number)?)))
-        .unwrap_or((name, 0))
-}
-
-pub(super) fn parse_number(text: &str) -> Option<u64> {
-    const DIGITS_MAX: usize = 15;
-    text.parse().ok().filter(|_| text.len() <= DIGITS_MAX)
 }
 
 fn find_tokens(request: &Request, has_name: impl Fn(&str) -> bool) -> Vec<(&str, &str)> {

@@ -1,19 +1,15 @@
 //! Values that an application stores in the session, such as a cart.
 
-use super::changes::{add_changes, short_hash};
-use super::data_cookie::uses_data_cookie;
-use super::merge::SEAL_KEY;
 use super::session::{DataState, Session};
-use crate::client::data::{Entries, Snapshot};
+use crate::client::data::{Entries, KeyChanges};
 use crate::{Error, ErrorKind, User, lock};
-use curfew_verifier::{Refused, jitter, sleep};
+use curfew_verifier::{jitter, sleep};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use std::time::Duration;
 
-pub(super) const CONFLICT_TIMEOUT_MS: u64 = 10_000;
-/// If a sealed login is still active after this time, the login that was replacing it has failed.
-const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFLICT_TIMEOUT_MS: u64 = 10_000;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
@@ -33,13 +29,6 @@ const BACKOFF_MAX: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug)]
 pub struct SessionData<'a>(&'a Session);
 
-enum Owner {
-    User(User),
-    Anonymous,
-    /// Another site sent the request, so it may not use the anonymous cookie.
-    CrossSite,
-}
-
 impl Session {
     /// Returns the session's data. A request that doesn't use it makes no call for it.
     #[must_use]
@@ -52,155 +41,159 @@ impl SessionData<'_> {
     /// Returns a value, or fails if it is not a `T`. Only a request's first read calls a node.
     pub async fn get<T: DeserializeOwned>(self, key: &str) -> Result<Option<T>, Error> {
         let mut state = self.0.0.lock_data().await;
-        if state.entries.is_none() {
-            let owner = self.find_owner(&state).await?;
-            state.entries = Some(match self.read(&owner, &mut state).await {
-                Ok(Some(snapshot)) => {
-                    let entries = snapshot.entries()?;
-                    if let Owner::User(user) = &owner {
-                        self.0
-                            .0
-                            .record_location(user, &state, &snapshot, &entries)?;
-                    }
-                    entries
-                }
-                Err(error) if !error.has_session_ended() => return Err(error),
-                _ => Entries::new(),
-            });
-        }
-        parse(
-            key,
-            state.entries.as_ref().and_then(|entries| entries.get(key)),
-        )
+        let user = self.find_owner(&state).await?;
+        parse(key, self.load(user.as_ref(), &mut state).await?.get(key))
     }
 
     /// Stores a value. Concurrent changes to other keys are preserved.
     pub async fn set(self, key: &str, value: impl Serialize) -> Result<(), Error> {
-        let text = serialize(key, &value)?;
-        self.write(key, |entries| {
-            Ok(entries.insert(key.to_owned(), text.clone()))
-        })
-        .await
-        .map(drop)
+        let mut changes = KeyChanges::default();
+        changes.set.insert(key.to_owned(), serialize(key, &value)?);
+        let mut state = self.0.0.lock_data().await;
+        let user = self.find_owner(&state).await?;
+        self.save(user.as_ref(), &mut state, changes)
+            .await
+            .map(drop)
     }
 
     /// Removes a value and returns it. Of several concurrent requests, only one receives it. A
     /// value that is not a `T` is also removed, but results in an error.
     pub async fn remove<T: DeserializeOwned>(self, key: &str) -> Result<Option<T>, Error> {
-        let removed = self.write(key, |entries| Ok(entries.remove(key))).await?;
+        let removed = self.change(key, |text| Ok((None, text.cloned()))).await?;
         parse(key, removed.as_ref())
     }
 
     /// Changes a value atomically, starting from its default if it is missing, and returns the
-    /// result. `change` runs again if another request writes first.
+    /// result. `change` runs again if another request changes the same key first.
     pub async fn update<T>(self, key: &str, mut change: impl FnMut(&mut T)) -> Result<T, Error>
     where
         T: Default + Serialize + DeserializeOwned,
     {
-        self.write(key, |entries| {
-            let mut value = parse(key, entries.get(key))?.unwrap_or_default();
+        self.change(key, |text| {
+            let mut value = parse(key, text)?.unwrap_or_default();
             change(&mut value);
-            entries.insert(key.to_owned(), serialize(key, &value)?);
-            Ok(value)
+            Ok((Some(serialize(key, &value)?), value))
         })
         .await
     }
 
-    async fn write<T>(
+    /// `change` returns the key's new text and the result.
+    async fn change<T>(
         self,
         key: &str,
-        mut change: impl FnMut(&mut Entries) -> Result<T, Error>,
+        mut change: impl FnMut(Option<&String>) -> Result<(Option<String>, T), Error>,
     ) -> Result<T, Error> {
         let context = &self.0.0;
         let mut state = context.lock_data().await;
-        let owner = self.find_owner(&state).await?;
-        let started_ms = context.checker.boot_ms();
-        let deadline_ms = started_ms + CONFLICT_TIMEOUT_MS;
-        // The fake's clock doesn't advance while this call waits.
-        let mut slept = Duration::ZERO;
+        let user = self.find_owner(&state).await?;
+        let deadline_ms = context.checker.boot_ms() + CONFLICT_TIMEOUT_MS;
         let mut backoff = BACKOFF_MIN;
-        // A write that fails may still have been applied.
-        state.entries = None;
         while context.checker.boot_ms() < deadline_ms {
-            let snapshot = self.read(&owner, &mut state).await?;
-            let mut previous = snapshot
-                .as_ref()
-                .map(Snapshot::entries)
-                .transpose()?
-                .unwrap_or_default();
-            let elapsed =
-                Duration::from_millis(context.checker.boot_ms().saturating_sub(started_ms));
-            let must_wait =
-                previous.remove(SEAL_KEY).is_some() && elapsed.max(slept) < SEAL_TIMEOUT;
-            let mut entries = previous.clone();
-            let result = change(&mut entries)?;
-            let is_saved = match &snapshot {
-                _ if entries == previous => true,
-                _ if must_wait => false,
-                Some(snapshot) => {
-                    if matches!(&owner, Owner::User(user) if uses_data_cookie(user, &state))
-                        && context.tracks_logouts()
-                    {
-                        add_changes(&snapshot.session, &mut entries, vec![short_hash(key)]);
-                    }
-                    context
-                        .checker
-                        .client
-                        .replace_data(snapshot, &entries)
-                        .await?
-                }
-                None if matches!(owner, Owner::CrossSite) => return Err(Error::cross_site()),
-                // A new session would outlive the login or logout that ended the previous one.
-                None if state.anonymous_token.is_some() => return Err(Refused::Revoked.into()),
-                None => {
-                    context.start_anonymous(&mut state, &entries).await?;
-                    true
-                }
-            };
-            if is_saved {
-                if let (Owner::User(user), Some(snapshot)) = (&owner, &snapshot) {
-                    context.record_location(user, &state, snapshot, &entries)?;
-                }
-                state.entries = Some(entries);
+            let is_cached = state.entries.is_some();
+            let before = self
+                .load(user.as_ref(), &mut state)
+                .await?
+                .get(key)
+                .cloned();
+            let (after, result) = change(before.as_ref())?;
+            if after == before && !is_cached {
                 return Ok(result);
             }
-            let pause = jitter(backoff);
-            sleep(pause).await;
-            slept += pause;
+            let mut changes = KeyChanges::default();
+            changes.expect.insert(key.to_owned(), before.into());
+            match after {
+                Some(text) => drop(changes.set.insert(key.to_owned(), text)),
+                None => changes.remove.push(key.to_owned()),
+            }
+            if self.save(user.as_ref(), &mut state, changes).await? {
+                return Ok(result);
+            }
+            sleep(jitter(backoff)).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
-        Err(conflict_error())
+        let message = "other requests keep changing the session's data; try again";
+        Err(Error::new(
+            ErrorKind::Unavailable,
+            "session_data_conflict",
+            message,
+        ))
     }
 
-    async fn find_owner(self, state: &DataState) -> Result<Owner, Error> {
-        if let Some(user) = self.0.user().await? {
-            return Ok(Owner::User(user));
-        }
+    /// Returns the user, or `None` if the data belongs to the browser.
+    async fn find_owner(self, state: &DataState) -> Result<Option<User>, Error> {
         let context = &self.0.0;
-        let (cookies, request) = (&context.cookies, &context.request);
+        let user = self.0.user().await?;
         // A client with an expired JWT must renew it, instead of writing to a different session.
-        if let Some(bearer) = request.bearer().filter(|_| !state.ignores_request) {
-            context.checker.check(bearer).await?;
+        if let Some(bearer) = context.request.bearer()
+            && user.is_none()
+            && !state.ignores_request
+        {
+            context.check(bearer).await?;
         }
-        if (cookies.is_forged(request) && !request.is_callback) || cookies.violates_lax(request) {
-            return Ok(Owner::CrossSite);
+        Box::pin(context.migrate_legacy_cookies(user.is_some())).await?;
+        if user.is_none() && context.browser_id().is_some() {
+            lock(&context.state).has_anonymous_data = true;
         }
-        lock(&context.state).has_anonymous_data |= cookies.find_anonymous(request).is_some();
-        Ok(Owner::Anonymous)
+        Ok(user)
     }
 
-    async fn read(self, owner: &Owner, state: &mut DataState) -> Result<Option<Snapshot>, Error> {
-        match owner {
-            Owner::User(user) => self.0.0.read_login(user, state).await.map(Some),
-            Owner::Anonymous => self.0.0.read_anonymous(state).await,
-            Owner::CrossSite => Ok(None),
+    async fn load<'a>(
+        self,
+        user: Option<&User>,
+        state: &'a mut DataState,
+    ) -> Result<&'a Entries, Error> {
+        let context = &self.0.0;
+        let browser = || Some(json!({"browser_id": context.browser_id()?}));
+        if state.entries.is_none()
+            && let Some(mut body) = user.map(credential_field).or_else(browser)
+        {
+            if context.request.is_passive {
+                body["touch"] = false.into();
+            }
+            let snapshot = context.checker.client.read_data(body).await?;
+            state.entries = snapshot.map(|stored| stored.entries()).transpose()?;
         }
+        Ok(state.entries.get_or_insert_default())
+    }
+
+    /// Returns `false` if a key doesn't have its expected text.
+    async fn save(
+        self,
+        user: Option<&User>,
+        state: &mut DataState,
+        mut changes: KeyChanges,
+    ) -> Result<bool, Error> {
+        let context = &self.0.0;
+        if user.is_none() && context.browser_id().is_none() {
+            if changes.set.is_empty() {
+                return Ok(true);
+            }
+            context.ensure_cookie_is_writable()?;
+            context.ensure_browser_id().ok_or_else(Error::cross_site)?;
+        }
+        let mut owner = user.map(credential_field).unwrap_or_default();
+        owner["browser_id"] = context.browser_id().into();
+        // A write that fails may still have been applied.
+        let cached = state.entries.take();
+        let result = context.checker.client.change_keys(owner, &changes).await;
+        let is_saved = result.map_err(|error| match error.is_replaced {
+            Some(true) => error.with_delayed_redirect(context.login_location()),
+            _ => error,
+        })?;
+        if let Some(mut entries) = cached.filter(|_| is_saved) {
+            entries.retain(|key, _| !changes.remove.contains(key));
+            entries.append(&mut changes.set);
+            state.entries = Some(entries);
+        }
+        Ok(is_saved)
     }
 }
 
-pub(super) fn conflict_error() -> Error {
-    let message = "other requests keep changing the session's data; try again";
-    Error::new(ErrorKind::Unavailable, "session_data_conflict", message)
+pub(super) fn credential_field(user: &User) -> Value {
+    match user.session_token() {
+        Some(token) => json!({"session_token": token}),
+        None => json!({"session_jwt": &*user.credential}),
+    }
 }
 
 /// The parser's message is discarded, because it can quote the value.

@@ -38,7 +38,6 @@ impl Session {
         if id == user.session_id() {
             return self.logout().await;
         }
-        self.0.recover_displaced(&user).await;
         let mut request = new_request("POST", "/v1/devices/end", json!({"session_id": session_id}));
         request.bearer = user.session_token();
         self.0

@@ -1,14 +1,13 @@
 //! Logins, logouts, and changes to the current session.
 
-use super::cookie::CookieKind;
-use super::merge::USER_CHANGE_ATTRIBUTE;
+use super::data::credential_field;
 use super::session::{Context, DataState, NEW_LOGIN_REASON, Session};
-use crate::client::{Secret, SessionResponse};
+use crate::client::data::encode;
+use crate::client::{BROWSER_COOKIE, Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
 use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
-use curfew_verifier::SessionId;
-use serde_json::json;
-use std::collections::BTreeSet;
+use curfew_verifier::{SessionId, nonce};
+use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -19,6 +18,16 @@ struct Presented {
     credential: String,
     /// `None` if the credential was rejected, for example because it is an expired JWT.
     session_id: Option<SessionId>,
+}
+
+impl Presented {
+    fn selection(&self) -> Revoke {
+        match self.session_id {
+            Some(id) => Revoke::session(id),
+            None if is_session_token(&self.credential) => Revoke::token(&self.credential),
+            None => Revoke::jwt(&self.credential),
+        }
+    }
 }
 
 impl Session {
@@ -42,7 +51,6 @@ impl Session {
                     .filter(|bearer| bearer.session_id.is_some()),
             );
         }
-        let marked = context.possibly_marked(&previous, &[]);
         let has_login = previous.iter().any(|old| old.session_id.is_some());
         let current = if has_login { self.user().await? } else { None };
         // The node replaces one session atomically, so a login succeeds at the session limit.
@@ -53,41 +61,34 @@ impl Session {
         if let Some(old) = &replaced {
             login.0["replaces_token"] = json!(old.credential);
         }
-        let other_user = current
-            .clone()
-            .filter(|user| login.0["user_id"] != user.id());
-        context.leave_placeholder().await;
-        let mark = context.inherit_data(&mut login, current, &mut data).await?;
-        let ends_anonymous = login.0.get("visitor_token").is_some();
-        let has_data = ends_anonymous || login.0.get("data").is_some();
-        let age_ms = context.checker.boot_ms().saturating_sub(context.started_ms);
-        let response = context.checker.client.start_with_data(login, mark).await?;
-        if ends_anonymous {
-            data.anonymous_token = None;
-        }
+        context.add_carried_data(&mut login, current).await?;
+        let browser_id = context
+            .expects_browser_id()
+            .then(|| context.ensure_browser_id())
+            .flatten();
+        let is_persistent = login.0["attributes"][BROWSER_COOKIE.0] != BROWSER_COOKIE.1;
+        let response = context.start(login, browser_id.as_deref()).await?;
+        *data = DataState::superseded();
         if let Some(old) = replaced
             && let Some(id) = old.session_id
         {
             // The node has revoked nothing if another process had already replaced that token.
             context.checker.forget(&old.credential);
-            let checked = context.checker.check(&old.credential).await;
+            let checked = context.check(&old.credential).await;
             if checked.is_err_and(|error| error.has_session_ended()) {
                 context.checker.record_revocation(id);
             }
         }
-        context.revoke(&previous, NEW_LOGIN_REASON).await?;
-        if let Some(user) = other_user {
-            context.revoke_displaced(&user, NEW_LOGIN_REASON).await?;
+        context.revoke(&previous, NEW_LOGIN_REASON, None).await?;
+        if let Some(id) = browser_id {
+            context.clear_legacy_cookies();
+            if !is_persistent {
+                context.set_browser_id(id, false);
+            }
         }
-        context.end_anonymous(&mut data, NEW_LOGIN_REASON).await?;
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
         context.set_cookie(token, &response)?;
-        context.record_login(&response.session, age_ms)?;
-        context.record_new_token(&user, token, &response.session, has_data)?;
-        context
-            .revoke_duplicates(marked, NEW_LOGIN_REASON, response.session.login_mark())
-            .await?;
         Ok(user)
     }
 
@@ -98,15 +99,7 @@ impl Session {
     /// because nodes before 0.4.0 forget a token that [`add_factor`](Self::add_factor) replaced.
     pub async fn logout(&self) -> Result<(), Error> {
         let presented = self.presented_at_logout().await?;
-        // Including ended cookies lets a retry finish a failed logout.
-        let cookies = self.0.cookies.find_revocable(&self.0.request);
-        let tokens: Vec<&str> = cookies.iter().map(|&(_, token)| token).collect();
-        let marked = self.0.possibly_marked(&presented, &tokens);
-        if let Ok(Some(user)) = self.user().await {
-            self.0.revoke_displaced(&user, "logout").await?;
-        }
         let revoked = self.0.revoke_at_logout(&presented).await?;
-        self.0.revoke_duplicates(marked, "logout", None).await?;
         let is_unknown =
             |old: &Presented| old.session_id.is_none() && is_session_token(&old.credential);
         if revoked == 0 && !presented.is_empty() && presented.iter().all(is_unknown) {
@@ -120,7 +113,6 @@ impl Session {
             ));
         }
         self.0.clear_user();
-        self.0.record_logout().await;
         Ok(())
     }
 
@@ -128,17 +120,15 @@ impl Session {
         let Context {
             cookies, request, ..
         } = &*self.0;
-        if (!cookies.find_revocable(request).is_empty()
-            || cookies.find_anonymous(request).is_some())
-            && (cookies.is_forged(request) || cookies.violates_lax(request))
-        {
+        let has_browser_id = cookies.find_browser(request).is_some() && request.bearer().is_none();
+        if self.0.is_cross_site_logout() && (self.0.has_token_cookie() || has_browser_id) {
             return Err(Error::cross_site());
         }
         let mut presented = self.0.presented_cookies().await?;
         if let Some(bearer) = request.bearer() {
             // An invalid JWT revokes nothing, but its session may be active if its key was withdrawn.
             if presented.is_empty()
-                && let Err(error) = self.0.checker.check(bearer).await
+                && let Err(error) = self.0.check(bearer).await
                 && error.code() == "token_invalid"
             {
                 return Err(error);
@@ -161,7 +151,6 @@ impl Session {
         let presented = self.presented_at_logout().await?;
         self.0.revoke_at_logout(&presented).await?;
         self.0.clear_user();
-        self.0.record_logout().await;
         Ok(())
     }
 
@@ -169,7 +158,6 @@ impl Session {
     pub async fn logout_others(&self) -> Result<(), Error> {
         let user = self.require_user().await?.require_owner()?;
         let user = user.confirm().await?;
-        self.0.recover_displaced(&user).await;
         let revoke = Revoke::user(user.id()).except(user.session_id());
         self.0
             .checker
@@ -200,12 +188,6 @@ impl Session {
         // The old token is now invalid, so set the cookie before the next call, which can fail.
         if user.uses_cookie && changed.session_token.is_some() {
             self.0.set_cookie(token, &changed)?;
-            self.0.record_resend(&changed.session)?;
-            // Wait for a concurrent data call, which may add the cookie.
-            let _data = self.0.lock_data().await;
-            let had_data = self.0.has_data_cookie(&user);
-            self.0
-                .record_new_token(&user, token, &changed.session, had_data)?;
         }
         self.0
             .set_user(token, &checker.read_latest(token).await?, user.uses_cookie)
@@ -218,7 +200,6 @@ impl Session {
         let response = self.0.checker.client.extend(&user.credential, ttl).await?;
         if user.uses_cookie {
             self.0.set_cookie(&user.credential, &response)?;
-            self.0.record_resend(&response.session)?;
         }
         Ok(())
     }
@@ -253,62 +234,89 @@ impl Context {
         self.add_audience(body);
     }
 
-    /// Passes the browser's data on to a new session, unless it belongs to someone else. Returns
-    /// the login's mark if there is data, or if an earlier submission may have taken it.
-    async fn inherit_data(
+    /// Adds the data that a node can't find by a token or by the browser ID.
+    async fn add_carried_data(
         &self,
         Login(body): &mut Login,
         current: Option<User>,
-        data: &mut DataState,
-    ) -> Result<Option<String>, Error> {
-        let mark = self.login_mark(data, body["user_id"].as_str().unwrap_or_default());
-        let anonymous = self.read_anonymous(data).await?;
-        let source = match current {
-            Some(user) if body["user_id"] != user.id() || user.actor().is_some() => {
-                if self.tracks_logouts() {
-                    body["attributes"][USER_CHANGE_ATTRIBUTE] = true.into();
-                }
-                return Ok(None);
+    ) -> Result<(), Error> {
+        let Some(user) = current else {
+            if let Some(token) = self.legacy_anonymous_token()
+                && self.may_use_browser_id()
+            {
+                body["visitor_token"] = token.into();
             }
-            Some(user) => {
-                let result = if body.get("replaces_token").is_some() {
-                    // The node prefers its latest data to this copy, which a concurrent write can
-                    // outdate.
-                    body["inherit_data"] = true.into();
-                    self.read_login(&user, data).await
-                } else {
-                    self.seal_and_read(&user).await
-                };
-                match result {
-                    Err(error)
-                        if error.requires_login() || error.code() == "insufficient_scope" =>
-                    {
-                        None
-                    }
-                    result => Some(result?),
-                }
-            }
-            None if anonymous.is_some() && body.get("replaces_token").is_none() => {
-                body["visitor_token"] = json!(data.anonymous_token);
-                None
-            }
-            None => anonymous,
+            return Ok(());
         };
-        if let Some(snapshot) = source {
-            let Some(encoded) = snapshot.data else {
-                return Ok(None);
-            };
-            body["data"] = encoded.into();
+        if body["replaces_token"].is_null()
+            && body["user_id"] == user.id()
+            && user.actor().is_none()
+        {
+            match self.checker.client.read_data(credential_field(&user)).await {
+                Err(error) if error.kind == ErrorKind::Unavailable => return Err(error),
+                // A login requires neither a valid earlier session nor readable data.
+                result => {
+                    if let Ok(Some(Ok(entries))) = result.map(|stored| Some(stored?.entries())) {
+                        body["data"] = encode(&entries).into();
+                    }
+                }
+            }
         }
-        Ok(mark)
+        Ok(())
     }
 
-    /// Also ends the anonymous session, but returns only the number of logins that were revoked.
+    /// Nodes from earlier releases reject `browser_id` or `inherit_data`.
+    async fn start(
+        &self,
+        login: Login,
+        browser_id: Option<&str>,
+    ) -> Result<SessionResponse, Error> {
+        let inherits = login.0["replaces_token"].is_string();
+        let attempts = [
+            browser_id.map(|id| ("browser_id", Value::from(id))),
+            inherits.then_some(("inherit_data", Value::from(true))),
+        ];
+        for (name, value) in attempts.into_iter().flatten() {
+            let mut attempt = login.clone();
+            attempt.0[name] = value;
+            match self.checker.client.start(attempt).await {
+                Err(error) if error.code() == "unknown_field" => {}
+                Err(error) if error.code() == "invalid_field" && name == "inherit_data" => {}
+                result => return result,
+            }
+        }
+        self.checker.client.start(login).await
+    }
+
+    fn has_token_cookie(&self) -> bool {
+        !self.cookies.find_revocable(&self.request).is_empty()
+            || self.legacy_anonymous_token().is_some()
+    }
+
+    fn is_cross_site_logout(&self) -> bool {
+        self.cookies.may_be_withheld(&self.request) || !self.may_use_browser_id()
+    }
+
+    /// Also logs the browser out. Returns the number of sessions that were revoked.
     async fn revoke_at_logout(&self, presented: &[Presented]) -> Result<u64, Error> {
         let mut data = self.lock_data().await;
-        let revoked = self.revoke(presented, "logout").await?;
-        self.read_anonymous(&mut data).await?;
-        self.end_anonymous(&mut data, "logout").await?;
+        let has_token = self.has_token_cookie();
+        // A client that sends only a bearer credential orders its logins itself.
+        let is_for_browser =
+            !self.is_cross_site_logout() && (has_token || self.request.bearer().is_none());
+        // Even with an unused ID, a node finds the browser's other sessions through the presented one.
+        let browser_id = self.browser_id().or_else(|| has_token.then(nonce));
+        let browser_id = browser_id.filter(|_| is_for_browser);
+        let revoked = self.revoke(presented, "logout", browser_id).await?;
+        if let Some(token) = self.legacy_anonymous_token() {
+            let revoke = Revoke::token(token).reason("logout");
+            self.checker.client.revoke(revoke).await?;
+        }
+        if is_for_browser && self.expects_browser_id() {
+            self.clear_legacy_cookies();
+            self.set_browser_id(nonce(), true);
+        }
+        *data = DataState::superseded();
         Ok(revoked)
     }
 
@@ -332,7 +340,7 @@ impl Context {
 
     /// Returns `None` if the session has ended or belongs to another application.
     async fn classify(&self, credential: &str) -> Result<Option<Presented>, Error> {
-        let session_id = match self.checker.check(credential).await {
+        let session_id = match self.check(credential).await {
             Ok(Some(jwt)) => Some(jwt.claims.session_id),
             Ok(None) => return Ok(None),
             Err(error) if error.has_session_ended() => return Ok(None),
@@ -346,60 +354,34 @@ impl Context {
     }
 
     /// Returns the number of sessions that were revoked.
-    async fn revoke(&self, presented: &[Presented], reason: &str) -> Result<u64, Error> {
+    async fn revoke(
+        &self,
+        presented: &[Presented],
+        reason: &str,
+        browser_id: Option<String>,
+    ) -> Result<u64, Error> {
+        let client = &self.checker.client;
         let mut revoked = 0;
-        for Presented {
-            credential,
-            session_id,
-        } in presented
-        {
-            let revoke = match session_id {
-                Some(id) => Revoke::session(*id),
-                None if is_session_token(credential) => Revoke::token(credential),
-                None => Revoke::jwt(credential),
-            };
-            let result = self.checker.client.revoke(revoke.reason(reason)).await?;
-            revoked += result.revoked;
-            if let Some(id) = session_id {
-                self.checker.record_revocation(*id);
+        let mut remaining = presented;
+        if let Some(id) = browser_id {
+            let first = presented.first().map(Presented::selection);
+            let revoke = first.unwrap_or_else(|| Revoke::new(json!({})));
+            match client.revoke(revoke.and_browser(&id).reason(reason)).await {
+                // Nodes before 0.6.0 don't know browser IDs.
+                Err(error) if error.code() == "unknown_field" => {}
+                result => {
+                    revoked += result?.revoked;
+                    remaining = presented.get(1..).unwrap_or_default();
+                }
             }
+        }
+        for old in remaining {
+            revoked += client.revoke(old.selection().reason(reason)).await?.revoked;
+        }
+        for id in presented.iter().filter_map(|old| old.session_id) {
+            self.checker.record_revocation(id);
         }
         Ok(revoked)
-    }
-
-    fn possibly_marked(&self, presented: &[Presented], tokens: &[&str]) -> BTreeSet<String> {
-        presented
-            .iter()
-            .map(|old| old.credential.as_str())
-            .chain(tokens.iter().copied())
-            .filter(|credential| !self.checker.is_unmarked(credential))
-            .map(str::to_owned)
-            .collect()
-    }
-
-    async fn revoke_duplicates(
-        &self,
-        credentials: BTreeSet<String>,
-        reason: &str,
-        kept_mark: Option<&str>,
-    ) -> Result<(), Error> {
-        let client = &self.checker.client;
-        for credential in credentials {
-            let body = if is_session_token(&credential) {
-                json!({"session_token": credential})
-            } else {
-                json!({"session_jwt": credential})
-            };
-            match client.revoke_duplicates(body, reason, kept_mark).await {
-                Err(error)
-                    if matches!(
-                        error.code(),
-                        "insufficient_scope" | "session_not_found" | "invalid_field"
-                    ) => {}
-                result => result?,
-            }
-        }
-        Ok(())
     }
 
     fn clear_user(&self) {
@@ -410,11 +392,11 @@ impl Context {
 
     fn set_cookie(&self, token: &str, response: &SessionResponse) -> Result<(), Error> {
         self.ensure_cookie_is_writable()?;
-        lock(&self.state).set_cookie =
-            Some(
-                self.cookies
-                    .issue(&self.request, CookieKind::Login, token, &response.session)?,
-            );
+        lock(&self.state).set_cookie = Some(self.cookies.issue(
+            &self.request,
+            token,
+            &response.session,
+        )?);
         Ok(())
     }
 

@@ -29,6 +29,8 @@ pub(crate) struct Request {
     pub(crate) is_http_10: bool,
     /// Whether other sites may post a login to this path.
     pub(crate) is_callback: bool,
+    /// Whether the request leaves the idle timeout running.
+    pub(crate) is_passive: bool,
     /// The path and query, if this request can lead to the login page.
     pub(crate) page: Option<String>,
     pub(crate) peer: Option<IpAddr>,
@@ -106,7 +108,6 @@ impl Request {
             .flatten()
             .flat_map(|list| list.split(','))
             .chain(referer);
-        let browser = self.header("user-agent").unwrap_or_default();
         match self.header("origin") {
             _ if !self.is_plain_loopback() => Environment::Production,
             Some(origin) if is_loopback(origin) => Environment::Development,
@@ -115,11 +116,15 @@ impl Request {
             _ if self.is_http_10 || !hosts.all(is_loopback) => Environment::Production,
             // Identity providers send `Origin: null` in development too.
             Some(_) if !is_own_page => Environment::Unknown,
-            _ if browser.contains("Chrome/") || browser.contains("Firefox/") => {
-                Environment::Unknown
-            }
+            _ if self.trusts_localhost() => Environment::Unknown,
             _ => Environment::Development,
         }
+    }
+
+    /// Whether the browser accepts a `Secure` cookie from plain HTTP at localhost.
+    pub(super) fn trusts_localhost(&self) -> bool {
+        let browser = self.header("user-agent").unwrap_or_default();
+        browser.contains("Chrome/") || browser.contains("Firefox/")
     }
 
     /// Whether `origin` belongs to the same site as the application.

@@ -1,30 +1,25 @@
 //! Identifies the user of a request. Nothing is checked until a handler asks for the user, so
 //! other routes keep working during an outage.
 
+use super::browser::NewBrowserId;
 use super::cookie::CookiePolicy;
 use super::proxies::TrustedProxies;
 use super::redirect::LoginUrl;
 use super::request::Request;
 use crate::client::data::Entries;
-use crate::client::{Revoked, new_request, transport::Access};
-use crate::identity::checker::Checker;
+use crate::identity::checker::{CheckResult, Checker};
 use crate::identity::jwt::{Jwt, Successors};
 use crate::{Error, ErrorKind, User, lock};
-use curfew_verifier::timeout;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
 /// The reason that nodes record when a login replaces a session.
 pub(crate) const NEW_LOGIN_REASON: &str = "new login in the same browser";
-/// Short, because the response determines only whether to delete the cookie.
-const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// A slower check or handler must not delete the cookie, because the browser may have logged in
 /// again in the meantime.
 const DELETION_CHECK_MAX_MS: u64 = 1_000;
@@ -51,9 +46,18 @@ pub(super) struct Context {
 pub(crate) struct Site {
     pub(crate) login_url: Option<LoginUrl>,
     pub(crate) proxies: TrustedProxies,
+    pub(crate) passive_paths: Vec<String>,
 }
 
 impl Site {
+    pub(crate) fn is_passive(&self, path: &str) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => path.starts_with(prefix),
+            None => path == pattern,
+        };
+        self.passive_paths.iter().any(matches)
+    }
+
     /// Whether a request with this method and `Accept` header can lead to the login page.
     pub(crate) fn redirects(&self, method: &str, accept: Option<&[u8]>) -> bool {
         let accept = accept.and_then(|value| str::from_utf8(value).ok());
@@ -67,15 +71,17 @@ impl Site {
 pub(super) struct DataState {
     /// The data that this request last read or wrote.
     pub(super) entries: Option<Entries>,
-    /// The token of an anonymous session that was active during this request.
-    pub(super) anonymous_token: Option<String>,
-    /// The token of an anonymous session that is unusable because a login came after it.
-    pub(super) leftover_token: Option<String>,
     /// Whether a login or logout has superseded the credentials in the request.
     pub(super) ignores_request: bool,
-    pub(super) has_merged: bool,
-    /// Whether a displaced login still has data that could not be merged.
-    pub(super) is_merge_pending: bool,
+}
+
+impl DataState {
+    pub(super) fn superseded() -> Self {
+        Self {
+            entries: None,
+            ignores_request: true,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -86,12 +92,10 @@ pub(super) struct State {
     /// Until when the response may delete the cookie of an ended session, on the boot clock.
     pub(super) delete_until_ms: Option<u64>,
     pub(super) has_responded: bool,
-    pub(super) data_cookies: Vec<String>,
     pub(super) has_anonymous_data: bool,
-    /// The `Set-Cookie` values for the login time and logout cookies, by name.
-    pub(super) time_cookies: BTreeMap<String, String>,
-    /// When this request logged out, or 0.
-    pub(super) logout_ms: u64,
+    pub(super) browser: Option<NewBrowserId>,
+    /// Once the cookies of version 0.5.0 are obsolete, the `Set-Cookie` values that delete them.
+    pub(super) legacy_deletions: Option<Vec<String>>,
     is_long_lived: bool,
 }
 
@@ -159,13 +163,10 @@ impl Session {
     pub(crate) async fn require_user(&self) -> Result<User, Error> {
         let error = match self.identify_once().await {
             Ok(user) => return Ok(user),
-            Err(error) => error,
+            Err(error) => Box::pin(self.0.explain_rejection(error)).await,
         };
-        if error.code() == "session_revoked" {
-            return Err(Box::pin(self.0.check_newer_login()).await.unwrap_or(error));
-        }
-        if error.code() == "session_not_found" && self.0.login_location().is_some() {
-            return Err(Box::pin(self.0.check_redirect(error)).await);
+        if error.status() == 303 {
+            self.0.ensure_browser_id();
         }
         Err(error)
     }
@@ -217,6 +218,10 @@ impl Context {
         Ok(())
     }
 
+    pub(super) fn check(&self, credential: &str) -> impl Future<Output = CheckResult> {
+        self.checker.check(credential, self.request.is_passive)
+    }
+
     pub(super) fn add_audience(&self, body: &mut Value) {
         if let Some(audience) = self.checker.audience().filter(|name| *name != "curfew") {
             body["audience"] = json!([audience]);
@@ -248,35 +253,10 @@ impl Context {
             .map(Into::into)
     }
 
-    /// Reports a session that is active although a step-up has replaced its cookie. The login page
-    /// would make a rejected logout look successful, and a revocation would log out a user whose
-    /// request merely overlapped the step-up.
-    async fn check_redirect(&self, redirect: Error) -> Error {
-        for (_, token) in self.cookies.find(&self.request) {
-            // Only a revocation looks up replaced tokens.
-            let body = json!({"session_token": token, "dry_run": true});
-            let mut request = new_request("POST", "/v1/sessions/revoke", body);
-            request.query = &[("consistency", "strict")];
-            match self
-                .checker
-                .client
-                .send::<Revoked>(request, Access::Read)
-                .await
-            {
-                Ok(result) if result.revoked > 0 => {
-                    return Error::cookie_replaced().with_delayed_redirect(self.login_location());
-                }
-                Err(error) if error.code() != "insufficient_scope" => return error,
-                _ => {}
-            }
-        }
-        redirect
-    }
-
     async fn identify(&self) -> Result<User, Error> {
         let cookie_user = self.check_cookies().await;
         if let Some(bearer) = self.request.bearer() {
-            let checked = self.checker.check(bearer).await;
+            let checked = self.check(bearer).await;
             // A gateway may derive the header from the cookie. It then needs the cookie's
             // cross-site protection, even if its JWT is outdated.
             let is_from_cookie = match &cookie_user {
@@ -316,9 +296,10 @@ impl Context {
     async fn check_cookies(&self) -> Result<User, Error> {
         let mut rejection = None;
         for (_, token) in self.cookies.find(&self.request) {
-            match self.checker.check(token).await {
+            match self.check(token).await {
                 Ok(Some(jwt)) if self.late_session_id() == Some(jwt.claims.session_id) => {
-                    rejection = Some(Box::pin(self.reject_late_login(&jwt)).await?);
+                    rejection =
+                        Some(Box::pin(self.reject_late_login(jwt.claims.session_id)).await?);
                 }
                 Ok(Some(jwt)) => return Ok(self.new_user(token, jwt, true)),
                 Ok(None) => {}
@@ -331,38 +312,13 @@ impl Context {
 
     /// Whether the browser cannot have a newer cookie than the one whose session has ended.
     async fn may_delete_cookie(&self, error: &Error) -> bool {
-        // The login cookie keeps the next user from inheriting a leftover anonymous session.
-        if self.cookies.find_anonymous(&self.request).is_some() {
-            return false;
-        }
         // Unlike a navigation, a script's request may run concurrently with a login.
         let is_navigation = self.request.header("sec-fetch-site").is_none()
             || self.request.header("sec-fetch-mode") == Some("navigate");
-        let is_final = match self.cookies.find(&self.request)[..] {
-            [(_, token)] if is_navigation => {
-                error.code() == "session_expired" || self.was_replaced(token).await == Some(false)
-            }
-            _ => false,
-        };
+        let is_final = is_navigation
+            && self.cookies.find(&self.request).len() == 1
+            && (error.code() == "session_expired" || self.was_replaced(error).await == Some(false));
         is_final && self.checker.boot_ms() <= self.started_ms + DELETION_CHECK_MAX_MS
-    }
-
-    async fn was_replaced(&self, token: &str) -> Option<bool> {
-        let request = new_request(
-            "POST",
-            "/v1/sessions/explain",
-            json!({"session_token": token}),
-        );
-        let explanation: Value = timeout(
-            EXPLAIN_TIMEOUT,
-            self.checker.client.send(request, Access::Read),
-        )
-        .await?
-        .ok()?;
-        let revoked = &explanation["revoked"];
-        revoked
-            .is_object()
-            .then(|| revoked["reason"] == NEW_LOGIN_REASON)
     }
 }
 

@@ -159,14 +159,14 @@ async fn login_blocks_writes_with_the_previous_cookie_for_a_minute() {
     for first_path in ["/cart", "/login"] {
         let fake = Fake::new();
         let curfew = fake.curfew();
-        let (_, headers) = send(&curfew, TestRequest::post().uri(first_path)).await;
-        let set_cookie = headers.get("set-cookie").unwrap().to_str().unwrap();
+        let first = TestRequest::post().insert_header(("sec-fetch-dest", "document"));
+        let cookies = cookies_of(&send(&curfew, first.uri(first_path)).await.1);
         let page = |path| {
             TestRequest::get()
                 .uri(path)
                 .insert_header(("sec-fetch-dest", "document"))
                 .insert_header(("sec-fetch-mode", "navigate"))
-                .insert_header(("cookie", set_cookie.split(';').next().unwrap()))
+                .insert_header(("cookie", cookies.as_str()))
         };
         assert_eq!(
             send(&curfew, page("/login").method(Method::POST)).await.0,
@@ -185,17 +185,23 @@ async fn delayed_login_cannot_undo_a_logout_over_plain_http() {
         .curfew()
         .with_cookies(CookieSettings::new().secure(false))
         .unwrap();
-    let mut cookies = Vec::new();
-    for (path, status) in [("/login", 200), ("/leave", 401)] {
+    let post = async |path, cookies: &str| {
         let form = TestRequest::post()
             .uri(path)
             .insert_header(("host", "intranet"))
-            .insert_header(("referer", "http://intranet/cart"))
+            .insert_header(("cookie", cookies))
             .insert_header(("user-agent", "Mozilla/5.0"));
-        for line in send(&curfew, form).await.1.get_all("set-cookie") {
-            cookies.extend(line.to_str().unwrap().split(';').next().map(str::to_owned));
-        }
-        let page = TestRequest::get().insert_header(("cookie", cookies.join("; ")));
-        assert_eq!(send(&curfew, page).await.0, status);
-    }
+        cookies_of(&send(&curfew, form).await.1)
+    };
+    let browser_id = post("/cart", "").await;
+    let login = post("/login", &browser_id).await;
+    let page = || TestRequest::get().insert_header(("cookie", login.as_str()));
+    assert_eq!(send(&curfew, page()).await.0, 200);
+    post("/leave", &browser_id).await;
+    assert_eq!(send(&curfew, page()).await.0, 401);
+}
+
+fn cookies_of(headers: &HeaderMap) -> String {
+    let lines = headers.get_all("set-cookie");
+    Vec::from_iter(lines.filter_map(|line| line.to_str().ok()?.split(';').next())).join("; ")
 }

@@ -1,0 +1,58 @@
+//! The random ID by which nodes order a browser's logins, logouts, and writes. It never
+//! authenticates a user.
+
+use super::session::Context;
+use crate::lock;
+use curfew_verifier::nonce;
+
+const MAX_AGE_SECONDS: i64 = 365 * 86_400;
+
+/// An ID that the response sets.
+pub(super) struct NewBrowserId {
+    id: String,
+    pub(super) cookie: String,
+}
+
+impl Context {
+    /// If `false`, another site sent the request, so it must neither use nor overwrite the ID.
+    pub(super) fn may_use_browser_id(&self) -> bool {
+        self.cookies.may_act_for_browser(&self.request)
+    }
+
+    pub(super) fn browser_id(&self) -> Option<String> {
+        if !self.may_use_browser_id() {
+            return None;
+        }
+        let new = lock(&self.state).browser.as_ref().map(|new| new.id.clone());
+        new.or_else(|| Some(self.cookies.find_browser(&self.request)?.1.to_owned()))
+            .or_else(|| self.legacy_browser_id())
+    }
+
+    /// Whether logins and logouts set the cookie. Other clients often expect only the session cookie.
+    pub(super) fn expects_browser_id(&self) -> bool {
+        let has = |name| self.request.header(name).is_some();
+        let user_agent = self.request.header("user-agent").unwrap_or_default();
+        self.browser_id().is_some()
+            || ["origin", "sec-fetch-site", "sec-fetch-dest"]
+                .into_iter()
+                .any(has)
+            || user_agent.starts_with("Mozilla/")
+    }
+
+    /// Sets the cookie if the browser lacks it. Returns the ID, unless the request may not use one.
+    pub(super) fn ensure_browser_id(&self) -> Option<String> {
+        let is_set = lock(&self.state).browser.is_some();
+        if !is_set && self.cookies.find_browser(&self.request).is_none() {
+            self.set_browser_id(self.browser_id().unwrap_or_else(nonce), true);
+        }
+        self.browser_id()
+    }
+
+    pub(super) fn set_browser_id(&self, id: String, is_persistent: bool) {
+        if self.may_use_browser_id() {
+            let max_age = is_persistent.then_some(MAX_AGE_SECONDS);
+            let cookie = self.cookies.issue_browser(&self.request, &id, max_age);
+            lock(&self.state).browser = Some(NewBrowserId { id, cookie });
+        }
+    }
+}
