@@ -17,8 +17,6 @@ class Fault(enum.Enum):
     DOWN = enum.auto()
     NO_FEED = enum.auto()
     """The node answers all but the routes of the feed."""
-    NO_SAVES = enum.auto()
-    """Writes of session data hang, and everything else works."""
     HOLDS_CHECKS = enum.auto()
     """Session checks reach the node only after the fault ends. The feed keeps working."""
     WRONG_KEY = enum.auto()
@@ -69,9 +67,6 @@ class Proxy:
         with contextlib.suppress(OSError):
             while (data := await source.read(65536)) and not sink.is_closing():
                 if self._fault is Fault.DOWN or (self._fault is Fault.NO_FEED and b" /v1/revocations" in data):
-                    break
-                if self._fault is Fault.NO_SAVES and data.startswith(b"PUT /v1/sessions/"):
-                    await self._changed.wait()
                     break
                 if self._fault is Fault.HOLDS_CHECKS and b" /v1/sessions/authenticate" in data:
                     self.held_checks += 1

@@ -19,8 +19,9 @@ def cookie_of_login(shop: Shop, method: str, headers: Headers, version: str = "1
 
 @row("sessions")
 def cookie_is_safe_and_lives_with_its_session(shop: Shop) -> None:
-    response = shop.ask(f"POST /login?user={shop.user}&ttl=3600").expect(200)
-    assert sorted(cookie.name for cookie in response.cookies) == ["__Host-session", "theme"], response
+    response = shop.ask(f"POST /login?user={shop.user}&ttl=3600", PAGE).expect(200)
+    names = [cookie.name for cookie in response.cookies]
+    assert names == ["theme", "__Host-session-browser", "__Host-session"], response
     assert response.session_cookie
     attributes = response.session_cookie.attributes
     assert {"httponly", "secure"} <= attributes.keys() and "domain" not in attributes and attributes["path"] == "/"

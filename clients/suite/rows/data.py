@@ -4,27 +4,25 @@ from __future__ import annotations
 
 import base64
 import json
-import secrets
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from urllib.parse import quote
 
-from cluster import AUDIENCE, SESSIONS_PER_USER_MAX
+from cluster import SESSIONS_PER_USER_MAX
 from proxy import Fault
 from rows import rotation
 from rows.trouble import fail
 from shop import FROM_STRANGER, Shop, bearer, row
-from wire import Headers, Response, until
+from wire import Headers, Response
 
 LOGIN = "__Host-session"
-ANONYMOUS = "__Host-session-anonymous"
-RETRY = "__Host-session-anonymous-retry"
-SCRIPT = {"sec-fetch-site": "same-origin", "sec-fetch-mode": "cors"}
-NAVIGATION = {**SCRIPT, "sec-fetch-mode": "navigate"}
+BROWSER = "__Host-session-browser"
+SCRIPT = {"sec-fetch-site": "same-origin", "sec-fetch-mode": "cors", "sec-fetch-dest": "empty"}
 Step = tuple[object, ...]
 GET_CART = ("get", "cart")
 SET_CART = ("set", "cart", "tea")
-WRITERS = 8
+WRITERS = 30
+WRITERS_OF_ONE_KEY = 8
 
 
 def data_request(*steps: Step, method: str = "POST") -> str:
@@ -35,7 +33,7 @@ class Browser:
     """A client with a cookie jar."""
 
     def __init__(self, shop: Shop, cookies: Headers | None = None, headers: Headers | None = None) -> None:
-        self._shop, self._headers = shop, headers or {}
+        self._shop, self._headers = shop, {"user-agent": "Mozilla/5.0"} if headers is None else headers
         self.cookies = dict(cookies or {})
 
     @property
@@ -55,11 +53,9 @@ class Browser:
         """Returns the result of the last step."""
         return self.ask(data_request(*steps)).expect(200).json["results"][-1]
 
-    def retry(self, *steps: Step) -> None:
-        """Sends a write that must fail once, without changing any token, and then succeed."""
-        response = self.ask(data_request(*steps)).expect(401)
-        assert [cookie.name for cookie in response.cookies] == [RETRY], response
-        self.run(*steps)
+    def tab(self) -> Browser:
+        """Returns a copy, whose requests have been sent before the next response reaches this browser."""
+        return Browser(self._shop, self.cookies, self._headers)
 
 
 def with_cart(shop: Shop, user: str | None = None) -> Browser:
@@ -82,12 +78,13 @@ def only_a_write_creates_a_session(shop: Shop) -> None:
     assert browser.run(GET_CART, ("remove", "cart")) is None and not browser.cookies
     response = browser.ask(data_request(SET_CART, ("set", "note", 1))).expect(200)
     [cookie] = response.cookies
-    assert cookie.name == ANONYMOUS and {"httponly", "secure"} <= cookie.attributes.keys(), cookie
-    assert 0 <= 14 * 86400 - int(cookie.attributes["max-age"]) <= 10, cookie
+    assert cookie.name == BROWSER and {"httponly", "secure"} <= cookie.attributes.keys(), cookie
+    assert int(cookie.attributes["max-age"]) == 365 * 86400, cookie
     assert response.words("cache-control") == {"no-store"}, response
     page = browser.ask(data_request(GET_CART, ("get", "note"), method="GET")).expect(200)
     assert page.json["results"] == ["tea", 1] and not page.cookies, page
     assert "private" in page.words("cache-control") and "cookie" in page.words("vary"), page
+    assert not browser.ask(data_request(("set", "note", 2))).expect(200).cookies
 
 
 @row("sessions")
@@ -102,53 +99,31 @@ def values_round_trip_at_localhost(shop: Shop) -> None:
 
 
 @row("sessions")
-def anonymous_session_is_never_a_login(shop: Shop) -> None:
-    browser = with_cart(shop)
-    token = browser.cookies[ANONYMOUS]
-    for headers in (browser.headers, {"cookie": f"{LOGIN}={token}"}, bearer(token)):
-        shop.ask("GET /me", headers).expect(401)
-        assert shop.ask("GET /hello", headers).expect(200).text == "nobody"
+def browser_id_is_never_a_login(shop: Shop) -> None:
+    browser = with_cart(shop, shop.user)
+    thief = Browser(shop, {BROWSER: browser.cookies[BROWSER]})
+    thief.ask("GET /me").expect(401, "token_missing")
+    assert thief.run(GET_CART) is None
 
 
 @row("sessions")
-def unsuitable_token_is_never_adopted(shop: Shop) -> None:
-    data = encode(json.dumps({"cart": "1"}))
-    foreign = shop.call("POST", "/v1/sessions", {"audience": [f"not-{AUDIENCE}"], "data": data})["session_token"]
-    for token in (f"cft_{secrets.token_urlsafe(32)}", shop.start(data=data).token, foreign):
-        browser = Browser(shop, {ANONYMOUS: token})
-        browser.ask("GET /me").expect(401)
-        assert browser.run(GET_CART) is None
-        browser.retry(SET_CART)
-        assert browser.cookies[ANONYMOUS] != token and browser.run(GET_CART) == "tea"
-
-
-@row("sessions")
-def damaged_anonymous_cookie_blocks_neither_login_nor_logout(shop: Shop) -> None:
-    for token in ("cft_" + "B" * 20, "cft_" + "B" * 43, "cft_" + "A" * 43, "cft_" + "A" * 96):
-        for step in (("login", shop.user), ("logout",)):
-            Browser(shop, {ANONYMOUS: token}).run(step, ("logout",))
-        browser = Browser(shop, {ANONYMOUS: token})
-        assert browser.ask(data_request(SET_CART)).status in (200, 401)
-        browser.run(SET_CART, ("logout",))
+def damaged_browser_id_is_replaced(shop: Shop) -> None:
+    for value in ("short", "a" * 257, "a" * 30 + "%00"):
+        browser = Browser(shop, {BROWSER: value})
+        browser.run(SET_CART)
+        assert browser.cookies[BROWSER] != value and browser.run(("login", shop.user), GET_CART) == "tea"
 
 
 @row("sessions")
 def login_keeps_the_data_and_ends_the_anonymous_session(shop: Shop) -> None:
-    ended = shop.start().token
-    shop.revoke()
-    returning = Browser(shop, {LOGIN: ended}, SCRIPT)
-    returning.retry(SET_CART)
-    del returning.cookies[RETRY]
-    for browser in (with_cart(shop), returning):
-        copy = Browser(shop, browser.cookies, SCRIPT)
-        assert browser.run(("login", shop.user), GET_CART) == "tea"
-        assert browser.cookies.keys() == {LOGIN} and browser.cookies[LOGIN] != copy.cookies[ANONYMOUS]
-        assert copy.run(GET_CART) is None
-        copy.retry(("set", "cart", "planted"))
-        assert browser.run(GET_CART) == "tea"
+    browser = with_cart(shop)
+    earlier = browser.tab()
+    assert browser.run(("login", shop.user), GET_CART) == "tea"
+    assert browser.cookies.keys() == {LOGIN, BROWSER} and browser.cookies[BROWSER] == earlier.cookies[BROWSER]
+    assert earlier.run(GET_CART) is None
     browser = Browser(shop)
     browser.run(SET_CART, ("login", shop.user))
-    assert browser.cookies.keys() == {LOGIN} and browser.run(GET_CART) == "tea"
+    assert browser.run(GET_CART) == "tea"
 
 
 @row("sessions", "network")
@@ -165,10 +140,7 @@ def data_stays_with_its_user(shop: Shop) -> None:
     browser = with_cart(shop, shop.user)
     browser.ask("POST /factor").expect(200)
     assert browser.run(("login", shop.user), GET_CART) == "tea"
-    leftover = with_cart(shop)
-    browser.cookies |= leftover.cookies
     assert browser.run(GET_CART, ("login", f"{shop.user}-next"), GET_CART) is None
-    assert browser.cookies.keys() == {LOGIN} and leftover.run(GET_CART) is None
 
 
 @row("sessions")
@@ -185,64 +157,29 @@ def logout_deletes_the_data(shop: Shop) -> None:
     for user in (None, shop.user):
         browser = with_cart(shop, user)
         copy = Browser(shop, browser.cookies)
-        assert browser.run(GET_CART, ("logout",), GET_CART) is None and not browser.cookies
+        assert browser.run(GET_CART, ("logout",), GET_CART) is None and LOGIN not in browser.cookies
         assert copy.run(GET_CART) is None
         browser = with_cart(shop, user)
         browser.run(GET_CART, ("logout",), ("set", "flash", "Goodbye"))
-        assert browser.cookies.keys() == {ANONYMOUS}
+        assert browser.cookies.keys() == {BROWSER}
         assert (browser.run(GET_CART), browser.run(("remove", "flash"))) == (None, "Goodbye")
 
 
 @row("sessions")
 def late_save_fails_and_restores_nothing(shop: Shop) -> None:
-    for user in (None, shop.user):
-        browser = with_cart(shop, user)
-        [token] = browser.cookies.values()
-        session_id = stored(shop, token)["session"]["session_id"]
-        response = browser.ask(data_request(GET_CART, ("revoke", session_id), ("set", "cart", "late"))).expect(401)
-        assert not any(cookie.value for cookie in response.cookies), response
-        assert not shop.is_active(session_id) and browser.run(GET_CART) is None
+    browser = with_cart(shop, shop.user)
+    session_id = stored(shop, browser.cookies[LOGIN])["session"]["session_id"]
+    response = browser.ask(data_request(GET_CART, ("revoke", session_id), ("set", "cart", "late"))).expect(401)
+    assert not any(cookie.value for cookie in response.cookies), response
+    assert not shop.is_active(session_id) and browser.run(GET_CART) is None
 
 
 @row("sessions")
-def overtaken_write_fails_but_nobody_is_stuck(shop: Shop) -> None:
-    logout, login = data_request(("logout",), ("set", "flash", "Goodbye")), data_request(("login", shop.user))
-    changes = (None, logout), (None, login), (shop.user, logout), (shop.user, login), (shop.user, "POST /factor")
-    for user, change in changes:
-        browser = with_cart(shop, user)
-        late = Browser(shop, browser.cookies, SCRIPT)
-        browser.ask(change).expect(200)
-        late.retry(("set", "cart", "late"))
-        assert late.run(GET_CART) == "late"
-        assert browser.run(GET_CART) == (None if change == logout else "tea")
-        shop.revoke()
-
-
-@row("sessions")
-def only_a_prompt_navigation_needs_no_retry(shop: Shop) -> None:
-    revoked, unknown = shop.start().token, f"cft_{secrets.token_urlsafe(32)}"
-    shop.revoke()
-    Browser(shop, {LOGIN: revoked}, NAVIGATION).ask(data_request(SET_CART)).expect(401)
-    for name, token, method in ((LOGIN, revoked, "GET"), (LOGIN, unknown, "POST"), (ANONYMOUS, unknown, "POST")):
-        headers = Browser(shop, {name: token}, NAVIGATION).headers
-        shop.ask(data_request(("wait", 600), SET_CART, method=method), headers).expect(401)
-
-        def is_saved(method: str = method, headers: Headers = headers) -> bool:
-            return shop.ask(data_request(SET_CART, method=method), headers).status == 200
-
-        until("a navigation is fast enough", is_saved)
-
-
-@row("sessions")
-def next_user_inherits_no_leftover_session(shop: Shop) -> None:
-    leftover = with_cart(shop)
-    browser = Browser(shop, {**leftover.cookies, LOGIN: shop.start().token})
-    shop.revoke()
-    browser.ask("GET /me").expect(401)
-    assert browser.run(GET_CART) is None
-    browser.ask(data_request(("set", "cart", "late"))).expect(401)
-    assert browser.run(("login", f"{shop.user}-next"), GET_CART) is None
-    assert leftover.run(GET_CART) is None
+def write_after_the_anonymous_session_has_ended_starts_a_new_one(shop: Shop) -> None:
+    browser = with_cart(shop)
+    ended = shop.call("POST", "/v1/sessions/authenticate", {"browser_id": browser.cookies[BROWSER]})["session"]
+    assert browser.run(("revoke", ended["session_id"]), ("set", "note", 1), GET_CART) is None
+    assert browser.run(("get", "note")) == 1
 
 
 @row("sessions")
@@ -251,13 +188,15 @@ def concurrent_requests_lose_nothing(shop: Shop) -> None:
         browser = with_cart(shop, user)
 
         def write(number: int, cookies: Headers = browser.cookies) -> Any:
-            changes = (("set", f"key-{number}", number), ("append", "list", number), ("remove", "cart"))
+            shared = [("append", "list", number)] if number < WRITERS_OF_ONE_KEY else []
+            changes = (("set", f"key-{number}", number), *shared, ("remove", "cart"))
             return Browser(shop, cookies).run(GET_CART, ("wait", 100), *changes)
 
         with ThreadPoolExecutor(WRITERS) as pool:
             assert list(pool.map(write, range(WRITERS))).count("tea") == 1
         values = [browser.run(("get", f"key-{number}")) for number in range(WRITERS)]
-        assert values == sorted(browser.run(("get", "list"))) == list(range(WRITERS))
+        assert values == list(range(WRITERS))
+        assert sorted(browser.run(("get", "list"))) == list(range(WRITERS_OF_ONE_KEY))
 
 
 @row("sessions")
@@ -308,13 +247,17 @@ def another_site_cannot_use_the_data(shop: Shop) -> None:
 
 @row("sessions", "rotation")
 def rotating_login_keeps_the_data(shop: Shop) -> None:
-    previous = rotation.Device(shop, "cookie")
-    for leftovers in ({}, {rotation.COOKIE: previous.token}):
-        browser = Browser(shop, with_cart(shop).cookies | leftovers)
-        device = rotation.Device(shop, "cookie", browser.headers)
-        assert Browser(shop, headers=bearer(device.jwt)).run(GET_CART) == "tea"
-        assert browser.run(GET_CART) is None
-    assert not shop.is_active(previous.session_id)
+    browser = with_cart(shop)
+    device = rotation.Device(shop, "cookie", browser.headers)
+    assert Browser(shop, headers=bearer(device.jwt)).run(GET_CART) == "tea"
+    assert browser.run(GET_CART) is None
+
+
+@row("sessions")
+def login_with_only_a_jwt_keeps_the_data(shop: Shop) -> None:
+    session = shop.start(data=encode(json.dumps({"cart": '"tea"'})))
+    assert Browser(shop, headers=bearer(session.jwt)).run(("login", shop.user), GET_CART) == "tea"
+    assert not shop.is_active(session.session_id)
 
 
 @row("sessions", "network", alone=True)
@@ -324,4 +267,4 @@ def only_data_calls_need_a_node(shop: Shop) -> None:
     browser.ask("GET /me").expect(401, "token_missing")
     assert Browser(shop).run(GET_CART, ("remove", "cart")) is None
     for step, headers in ((GET_CART, browser.headers), (GET_CART, unchecked.cookie), (SET_CART, {})):
-        assert not shop.ask(data_request(step), headers).expect(503).cookies
+        assert shop.ask(data_request(step), headers).expect(503).session_cookie is None

@@ -70,6 +70,18 @@ def request_with_a_cookie_is_activity(shop: Shop) -> None:
 
 
 @row("sessions", "network")
+def request_for_a_passive_path_is_not_activity(shop: Shop) -> None:
+    data = base64.b64encode(json.dumps({"cart": '"tea"'}).encode()).decode()
+    session = shop.start(idle_timeout_seconds=SHORT_IDLE_SECONDS, data=data)
+    started_at, expected = last_seen(shop, session), f"{shop.user} tea"
+    assert shop.ask("GET /poll", bearer(session.jwt)).expect(200).text == expected
+    assert shop.ask("GET /poll", session.cookie).expect(200).text == expected
+    until("the session ends while the page polls", lambda: shop.ask("GET /poll", session.cookie).text != expected)
+    assert last_seen(shop, session) == started_at
+    until("its last JWT expires", lambda: shop.ask("GET /me", session.cookie).status == 401, SOON_SECONDS)
+
+
+@row("sessions", "network")
 def request_with_only_a_jwt_is_activity(shop: Shop) -> None:
     session = shop.start(idle_timeout_seconds=IDLE_SECONDS)
     expect_activity(shop, session, bearer(session.jwt))
