@@ -135,12 +135,7 @@ export class Store {
       );
     const { status, revoked } = record.session;
     if (status !== "active")
-      throw apiError(
-        401,
-        `session_${status}`,
-        `the session is ${status}`,
-        revoked && revoked.reason === NEW_LOGIN_REASON,
-      );
+      throw apiError(401, `session_${status}`, `the session is ${status}`, revoked?.reason === NEW_LOGIN_REASON);
     return record;
   }
 

@@ -64,9 +64,9 @@ export interface LoginOptions extends Omit<
  */
 interface LoginArgument<Rotation> extends Omit<LoginOptions, "rotation"> {
   /** See {@link LoginOptions.rotation}. */
-  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Only `any` keeps this type assignable to `LoginOptions`.
   rotation?:
     | LoginOptions["rotation"]
+    // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Only `any` keeps this type assignable to `LoginOptions`.
     | (Rotation & ([Rotation, null] extends [StartRequest["rotation"], Rotation] ? any : never));
 }
 

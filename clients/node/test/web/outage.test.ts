@@ -77,7 +77,7 @@ test("during a known outage, only one request at a time probes the nodes", async
 
   const session = await sessions.open(request());
   assert.deepEqual(
-    [session.userId, session.isUnavailable, (await makeGuard({ loginPage: "/login" })(session, "text/html"))?.status],
+    [session.userId, session.isUnavailable, makeGuard({ loginPage: "/login" })(session, "text/html")?.status],
     [null, true, 503],
   );
   await assert.rejects(session.logout(), { status: 503 });
