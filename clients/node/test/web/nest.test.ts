@@ -76,7 +76,7 @@ test("perSession caches pages separately for each session", async (t) => {
     cluster.change(ada, { claims: { role: "buyer" } });
     const { text, headers } = await browser.get("/", ada.headers);
     assert.deepEqual([text, headers["cache-control"]], ["ada buyer 4", "private"]);
-    const anonymous = { cookie: `__Host-session-anonymous=cft_${"A".repeat(43)}` };
+    const anonymous = { cookie: `__Host-session-browser=${"a".repeat(32)}` };
     for (const calls of [5, 6]) assert.equal((await browser.get("/", anonymous)).text, `null undefined ${calls}`);
   }
   assert.deepEqual(warnings, []);

@@ -18,7 +18,7 @@ interface PassportRequest {
   readonly user?: string;
   readonly session: ExpressSession;
   login(user: string, done: (error?: unknown) => void): void;
-  logout(done: (error?: unknown) => void): void;
+  logout(options: { keepSessionInfo: boolean }, done: (error?: unknown) => void): void;
 }
 
 type Browser = (path: string, values?: object) => Promise<Response>;
@@ -51,8 +51,13 @@ async function openShop(t: TestContext, name: string, userKey?: string): Promise
     const { action } = plain.params;
     if (action === "revoke") cluster.revoke("ada");
     if (action === "login") request.login("ada", finish);
-    else if (action === "logout") request.logout(finish);
-    else if (action === "regenerate") request.session.regenerate(finish);
+    else if (action === "logout") request.logout({ keepSessionInfo: false }, finish);
+    else if (action === "keep") request.logout({ keepSessionInfo: true }, finish);
+    else if (action === "leave") {
+      (request.session.messages as { info: string[] }).info.push("Goodbye");
+      delete request.session.passport;
+      finish();
+    } else if (action === "regenerate") request.session.regenerate(finish);
     else if (action === "destroy") request.session.destroy(() => response.json({}));
     else finish();
   });
@@ -98,6 +103,18 @@ for (const name of ["express", "express4"]) {
     await send("/login", { cart: ["tea"] });
     await send("/logout", { flash: "Goodbye" });
     assert.deepEqual([await read(send), cluster.sessions("ada")], [{ user: null, flash: "Goodbye" }, []]);
+  });
+
+  test(`${name}: a user's values outlast a logout neither in a list nor in a copy`, async (t) => {
+    const send = await openShop(t, name);
+    for (const [path, expected] of [
+      ["/leave", { messages: { info: ["Goodbye"] } }],
+      ["/keep", {}],
+    ] as const) {
+      await send("/login", { cart: ["tea"], messages: { info: ["for Ada"], error: ["for Ada"] } });
+      await send(path);
+      assert.deepEqual(await read(send), { user: null, ...expected });
+    }
   });
 
   test(`${name}: userKey selects the login, and regenerate and destroy end it`, async (t) => {

@@ -85,8 +85,7 @@ class Curfew:
         _APPS.add(app)
         globals_class: Any = type("Globals", (app.app_ctx_globals_class,), {"curfew": property(self._session)})
         app.app_ctx_globals_class = globals_class
-        # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
-        app.url_value_preprocessors.setdefault(None, []).insert(0, lambda *_: g.pop("curfew", None))
+        app.url_value_preprocessors.setdefault(None, []).insert(0, _prepare_request)
         app.before_request(self._before_request)
         app.teardown_request(_end_handlers)
         app.teardown_request(_disconnect_rejected_socket)
@@ -207,6 +206,15 @@ class Curfew:
         if error_response is None:
             raise error
         return _response(error_response)
+
+
+def _prepare_request(*_: object) -> None:
+    """Runs before every ``before_request`` hook."""
+    # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
+    g.pop("curfew", None)
+    # The devices page has no token for Flask-WTF, and relies on Curfew's own cross-site check.
+    if current_app.view_functions.get(request.endpoint or "") is devices and "csrf" in current_app.extensions:
+        current_app.extensions["csrf"].exempt(devices)
 
 
 def _end_handlers(_error: BaseException | None) -> None:

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import TYPE_CHECKING, Any
 
 import flask_login  # type: ignore[import-untyped]
 import pytest
 from flask import Flask, flash, g, get_flashed_messages, redirect, request, session
+from flask_wtf import CSRFProtect  # type: ignore[import-untyped]
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.responses import JSONResponse
 from starlette.routing import Route
-from starlette.testclient import TestClient
 
 from curfew import Client, SettingsError
 from curfew.asgi import CurfewMiddleware
-from curfew.flask import Curfew
+from curfew.flask import Curfew, devices
 from curfew.testing.routes import Routes
 from curfew.web._other_logins import warn_once
+
+with warnings.catch_warnings():
+    warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
+    from starlette.testclient import TestClient
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -97,7 +102,7 @@ def test_flask_login_is_a_curfew_login_until_it_is_revoked(curfew: StandIn) -> N
 def test_logout_keeps_only_the_message_that_follows_it(curfew: StandIn) -> None:
     client = blog(session=True)
     client.post("/login/ada")
-    client.post("/store", json={})
+    client.post("/store", json={"_flashes": [["message", "for Ada"]]})
     client.post("/logout")
     assert not curfew.sessions("ada")
     assert client.get("/").json == {"user": None, "is_fresh": False, "cart": None, "flashes": ["Goodbye"]}
@@ -128,9 +133,22 @@ def test_only_changed_keys_are_written_in_one_call(calls: list[Call]) -> None:
 def test_rejected_save_replaces_the_response() -> None:
     client = blog(session=True)
     client.post("/login/ada")
-    assert client.post("/store", json={"note": "x" * 70_000}).status_code == 500
+    response = client.post("/store", json={"note": "x" * 70_000})
+    assert (response.status_code, response.json["code"]) == (500, "session_data_too_large")
     response = client.post("/store?revoke", json={})
     assert (response.status_code, response.json["code"], response.location) == (401, "session_revoked", None)
+
+
+def test_devices_page_needs_no_csrf_token(curfew: StandIn) -> None:
+    app = Flask(__name__)
+    CSRFProtect(app)
+    Curfew(app, session=True)
+    app.add_url_rule("/devices", view_func=devices, methods=["POST"])
+    client, other = app.test_client(), curfew.login("ada")
+    curfew.login("ada", client)
+    assert client.post("/devices?end=others", headers={"Sec-Fetch-Site": "cross-site"}).status_code == 403
+    assert client.post("/devices?end=others").status_code == 200
+    assert not other.is_active
 
 
 def test_outage_is_reported_instead_of_an_empty_session(curfew: StandIn) -> None:

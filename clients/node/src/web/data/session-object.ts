@@ -19,6 +19,7 @@ export class SessionObject {
   readonly #continuesOnOutage: boolean;
   /** What the object contained when it was last loaded or saved. */
   #saved: Entries = new Map();
+  #loaded: Values = {};
   #savedUser: string | null = null;
   #savedSessionId: string | undefined;
   #isReset = false;
@@ -56,6 +57,7 @@ export class SessionObject {
     const holder = this.#userHolder(values);
     const name = this.#userPath.at(-1) ?? "";
     if (holder !== undefined && idOf(holder[name]) !== login?.userId) Reflect.deleteProperty(holder, name);
+    this.#loaded = { ...values };
     this.#saved = encodeValues(values);
     this.#savedUser = this.#userIn(this.#saved);
     this.#savedSessionId = login?.sessionId;
@@ -92,6 +94,7 @@ export class SessionObject {
   /** A failed save is not repeated. */
   async #save(): Promise<void> {
     const session = this.#session;
+    this.#dropValuesOfPreviousUser();
     const entries = encodeValues(this.values);
     const isReset = this.#isReset;
     const changes = changesBetween(isReset ? new Map() : this.#saved, entries);
@@ -109,6 +112,20 @@ export class SessionObject {
     else if (isReset) await session.login(user, { data: encodeEntries(entries) }).catch(throwDataError);
     else await session.login(user).then(() => this.#write(changes));
     this.#savedSessionId = session.currentLogin?.sessionId;
+  }
+
+  /** After a change of user, removes what the object still holds from the previous one, even in a list or a copy. */
+  #dropValuesOfPreviousUser(): void {
+    if (this.#savedUser === null || this.#savedUser === this.#userIn(encodeValues(this.values))) return;
+    const kept = new Map(this.#saved);
+    for (const [key, text] of this.#saved) {
+      if (key === this.#userPath[0]) continue;
+      const value = this.values[key];
+      if (encodeValue(value) === text) Reflect.deleteProperty(this.values, key);
+      else if (value === this.#loaded[key]) this.values[key] = withoutStored(value, decodeValue(text));
+      kept.delete(key);
+    }
+    this.#saved = kept;
   }
 
   /** Keeps only the values that this request has changed, such as a farewell message. */
@@ -157,6 +174,18 @@ function idOf(user: unknown): string | null {
   const fields = typeof user === "object" ? (user as Values | null) : null;
   const id = fields === null ? user : (fields.id ?? fields._id ?? fields.sub);
   return typeof id === "string" || typeof id === "number" ? String(id) : null;
+}
+
+/** Returns the part of an array or object that was added to `stored`. */
+function withoutStored(value: unknown, stored: unknown): unknown {
+  if (typeof value !== "object" || value === null || typeof stored !== "object" || stored === null) return value;
+  if (Array.isArray(value)) {
+    const storedItems = new Set(Object.values(stored).map(encodeValue));
+    return value.filter((item) => !storedItems.has(encodeValue(item)));
+  }
+  const before = new Map<string, unknown>(Object.entries(stored));
+  const added = Object.entries(value).filter(([key, item]) => encodeValue(item) !== encodeValue(before.get(key)));
+  return Object.fromEntries(added.map(([key, item]) => [key, withoutStored(item, before.get(key))]));
 }
 
 function encodeValues(values: Values): Entries {

@@ -67,6 +67,8 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
   for (const name of ["writeHead", "write", "end", "flushHeaders"] as const) {
     const original = (methods as Record<string, Method | undefined>)[name];
     const patched: Method = (...args) => {
+      // Later middleware, such as compression, must see the headers before the first chunk.
+      if (name === "flushHeaders" && state === "open" && !response.headersSent) response.writeHead(response.statusCode);
       if (state === "open" && (name === "end" || !response.headersSent))
         holdIfNeeded(name === "writeHead" ? Number(args[0]) : response.statusCode);
       if (state === "sending") return original?.apply(response, args);

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from .request import WebRequest
 
 LOGIN_PAGE_DELAY_SECONDS = 10
-TITLES = {401: "Log in first", 403: "Not allowed here", 503: "Try again soon"}
+TITLES = {401: "Log in first", 403: "Not allowed here", 500: "Too much session data", 503: "Try again soon"}
 CONFLICT_TITLES = {
     "session_limit_reached": "End another session first",
     "logged_out_at_provider": "Log in again",
@@ -55,6 +55,8 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         status = 403
     elif error.code in CONFLICT_TITLES:
         status = 409
+    elif error.code == "session_data_too_large":
+        status = 500
     else:
         return None
     title = CONFLICT_TITLES.get(error.code) or TITLES[status]

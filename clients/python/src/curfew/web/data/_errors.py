@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from typing import TYPE_CHECKING
 
 from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
@@ -27,6 +28,7 @@ def report_data_errors() -> Iterator[None]:
             raise kind(message, code="session_revoked", status=401) from None
         if error.code == "body_too_large" or "session_data_max_bytes" in str(error):
             message = "the session's data is too large; store less, or raise session_data_max_bytes"
+            logging.getLogger("curfew").error(message)
             raise RequestRefused(message, code="session_data_too_large", status=500) from error
         if error.code == "unknown_field" or error.status in (404, 405):
             message = "session data requires version 0.6.0 on every node; upgrade the cluster first"

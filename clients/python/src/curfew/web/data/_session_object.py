@@ -59,6 +59,7 @@ class SessionObject:
         self._encode = encode
         self._decode = decode
         self._saved: dict[str, str] = {}
+        self._loaded: dict[str, Any] = {}
         self._saved_user: str | None = None
         self._saved_session_id = session.session_id
         self._outage: CurfewError | None = None
@@ -80,6 +81,7 @@ class SessionObject:
         holder = self._user_holder()
         if _id_of(holder.get(self._user_path[-1])) != self._session.user_id:
             holder.pop(self._user_path[-1], None)
+        self._loaded = dict(self.values)
         self._saved, self._saved_user = self._entries(), self._user()
 
     @Noted
@@ -87,6 +89,8 @@ class SessionObject:
         """Writes the changed keys. A failed save is not repeated."""
         session, values = self._session, self.values
         is_cleared, values.is_cleared = values.is_cleared, False
+        if self._saved_user not in (None, self._user()):
+            self._drop_items_of_previous_user()
         before, entries = {} if is_cleared else self._saved, self._entries()
         changes = {key: entries.get(key) for key in (*before, *entries) if before.get(key) != entries.get(key)}
         self._saved = entries
@@ -114,6 +118,14 @@ class SessionObject:
             await session.login(user, remember=remember)
             await self._write(changes)
 
+    def _drop_items_of_previous_user(self) -> None:
+        """A list or dict that was changed in place, such as Flask's messages, still holds that user's items."""
+        for key, text in self._saved.items():
+            if key != self._user_path[0] and key in self.values and self.values[key] is self._loaded.get(key):
+                self.values.update({key: _without_stored(self.values[key], self._decode(text))})
+                if self.values[key] in ([], {}):
+                    del self.values[key]
+
     async def _write(self, changes: dict[str, str | None], *, clear: bool = False) -> None:
         if self.state.identity is None:
             warn_about_login_keys(key for key, text in changes.items() if text not in (None, "null", "{}"))
@@ -136,6 +148,15 @@ class SessionObject:
         if (user_id := _id_of(user)) is None:
             raise TypeError(f"the session's {'.'.join(self._user_path)} must be a user ID, or a dict with id or sub")
         return user_id
+
+
+def _without_stored(value: Any, stored: Any) -> Any:
+    if isinstance(value, list) and isinstance(stored, list):
+        return [item for item in value if item not in stored]
+    if isinstance(value, dict) and isinstance(stored, dict):
+        added = {key: item for key, item in value.items() if key not in stored or item != stored[key]}
+        return {key: _without_stored(item, stored.get(key)) for key, item in added.items()}
+    return value
 
 
 def _id_of(user: object) -> str | None:
