@@ -1,7 +1,7 @@
 //! `curfew verifier`: builds the sidecar's settings from the command-line arguments.
 
 use super::args::VerifierArgs;
-use super::client::target::{TargetResolver, read_variable};
+use super::client::target::{KEY_FILE_VARIABLE, TargetResolver, read_variable};
 use super::error::CliError;
 use curfew_server::config::Config;
 use curfew_server::sidecar::SidecarSettings;
@@ -63,7 +63,9 @@ pub(super) fn build_settings(
 fn credential_files(args: &VerifierArgs) -> CredentialFiles {
     let is_rereadable = |path: &Option<PathBuf>| path.as_ref().is_none_or(|path| path.is_file());
     let mut files = CredentialFiles::default();
-    if is_rereadable(&args.key_file) {
+    let from_variable = |name| Some(read_variable(name).ok()??.into());
+    let key_file = args.key_file.clone();
+    if is_rereadable(&key_file.or_else(|| from_variable(KEY_FILE_VARIABLE))) {
         let (config, key_file) = (args.config.clone(), args.key_file.clone());
         files.api_key = Some(Arc::new(move || {
             let sources = TargetResolver {
@@ -73,8 +75,10 @@ fn credential_files(args: &VerifierArgs) -> CredentialFiles {
             sources.api_key(key_file.as_deref()).ok()
         }));
     }
-    let from_variable = || Some(read_variable("CURFEW_CA_FILE").ok()??.into());
-    let ca_file = args.ca_file.clone().or_else(from_variable);
+    let ca_file = args
+        .ca_file
+        .clone()
+        .or_else(|| from_variable("CURFEW_CA_FILE"));
     if is_rereadable(&ca_file) {
         let (config, urls) = (args.config.clone(), args.node.clone());
         files.ca_pem = Some(Arc::new(move || {

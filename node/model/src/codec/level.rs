@@ -151,6 +151,8 @@ pub const SPARES_LEVEL: u32 = 26;
 pub const REJECTION_CODES_LEVEL: u32 = 26;
 /// From this level on, sessions can belong to a browser.
 pub const BROWSERS_LEVEL: u32 = 26;
+/// A declaration can return to a key's previous secret, and can shorten its overlap.
+pub const KEY_ROLLBACK_LEVEL: u32 = 26;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

@@ -42,7 +42,8 @@ pub(crate) struct RevocationArgs {
     #[arg(long, visible_alias = "url", value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// File containing an API key that can create and revoke sessions and read revocations
-    /// [default: CURFEW_API_KEY, or the local node's root API key]
+    /// [default: CURFEW_API_KEY, CURFEW_KEY_FILE, or the
+    /// local node's root API key]
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
     /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the

@@ -21,7 +21,8 @@ pub(crate) struct TargetArgs {
     /// [default: CURFEW_ADMIN_URL, or the local node]
     #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "URL")]
     pub(crate) admin_url: Option<String>,
-    /// File containing the API key [default: CURFEW_API_KEY, or the local node's root API key]
+    /// File containing the API key [default: CURFEW_API_KEY, CURFEW_KEY_FILE, or the
+    /// local node's root API key]
     #[arg(long, global = true, help_heading = CONNECTION_HEADING, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
     /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the

@@ -18,7 +18,8 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_name = "URL", conflicts_with = "env_file")]
     pub(crate) admin_url: Option<String>,
     /// File containing an API key with the admin:read scope. Required if the admin listener is
-    /// reachable from other machines [default: CURFEW_API_KEY, or the local node's root API key]
+    /// reachable from other machines [default: CURFEW_API_KEY, CURFEW_KEY_FILE, or the
+    /// local node's root API key]
     #[arg(long, value_name = "FILE", conflicts_with = "env_file")]
     pub(crate) key_file: Option<PathBuf>,
     /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the

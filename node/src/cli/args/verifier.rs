@@ -13,7 +13,8 @@ pub(crate) struct VerifierArgs {
     #[arg(long, visible_alias = "url", value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// File containing an API key with the revocations:read scope, plus sessions:read for --stale
-    /// ask [default: CURFEW_API_KEY, or the local node's root API key]
+    /// ask [default: CURFEW_API_KEY, CURFEW_KEY_FILE, or the
+    /// local node's root API key]
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
     /// PEM file containing the CA certificate to trust for HTTPS [default: CURFEW_CA_FILE, or the

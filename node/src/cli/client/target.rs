@@ -22,6 +22,7 @@ use std::time::Duration;
 pub(crate) const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
 pub(crate) const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
 /// Fallbacks for `--url`, `--admin-url`, and `--ca-file`.
+pub(crate) const KEY_FILE_VARIABLE: &str = "CURFEW_KEY_FILE";
 const URL_VARIABLE: &str = "CURFEW_URL";
 const ADMIN_URL_VARIABLE: &str = "CURFEW_ADMIN_URL";
 const CA_FILE_VARIABLE: &str = "CURFEW_CA_FILE";
@@ -251,6 +252,8 @@ impl TargetResolver<'_> {
         let variable = [API_KEY_VARIABLE, ROOT_KEY_VARIABLE]
             .into_iter()
             .find_map(|name| Some((name, non_empty_variable(name)?)));
+        let named_file = read_variable(KEY_FILE_VARIABLE)?.filter(|_| variable.is_none());
+        let key_file = key_file.or(named_file.as_deref().map(Path::new));
         resolve_api_key(key_file, variable, || {
             let node = self.local_node()?;
             wait_for_first_start(&node)?;

@@ -5,9 +5,9 @@ use super::deduplication::CommandResult;
 use crate::limits::USED_SECRETS_MAX;
 use crate::rows::{StoredOutcome, UsedSecret};
 use crate::{API_KEY_OVERLAP_MAX_MS, State};
-use curfew_model::codec::DECLARATIONS_LEVEL;
+use curfew_model::codec::{DECLARATIONS_LEVEL, KEY_ROLLBACK_LEVEL};
 use curfew_model::command::{CreateApiKey, Declare, Event, Rejection, RotateApiKey};
-use curfew_model::domain::{ApiKey, SecretHash, StateLimit};
+use curfew_model::domain::{ApiKey, ApiKeyStatus, SecretHash, StateLimit};
 use std::collections::BTreeSet;
 
 impl State {
@@ -54,8 +54,9 @@ impl State {
             Declare::ApiKey(key) => (key.hash, false),
             Declare::ApiKeyUpdate((key, _)) => {
                 let old = self.require_api_key(key.id)?;
-                let is_valid = old.expires_at.is_none_or(|at| entry.at < at);
-                (key.hash, is_valid && old.hash == key.hash)
+                let is_valid = old.status(&key.hash, entry.at) == ApiKeyStatus::Valid;
+                let may_return = self.has_level(KEY_ROLLBACK_LEVEL);
+                (key.hash, is_valid && (old.hash == key.hash || may_return))
             }
             Declare::WebhookSecret(hash) => (*hash, true),
         };
@@ -103,6 +104,11 @@ impl State {
             .apply_to(&old, entry.at),
         };
         new.previous.take_if(|_| overlap_ms == 0);
+        if let Some(previous) = &mut new.previous
+            && self.has_level(KEY_ROLLBACK_LEVEL)
+        {
+            previous.until = previous.until.min(entry.at.plus_ms(overlap_ms));
+        }
         if let Some((previous, expiry)) = new.previous.as_mut().zip(old.expires_at) {
             previous.until = previous.until.min(expiry);
         }

@@ -21,7 +21,7 @@ fn read_status(node: HttpNode, key: &str) -> u16 {
 }
 
 #[test]
-fn old_declaration_undoes_neither_a_rotation_nor_a_revocation() {
+fn old_declaration_undoes_a_rotation_only_within_the_overlap() {
     let (node, _stop) = start_node("declared-rotation");
     let [first, second, third] = ["first", "second", "third"].map(secret);
     let declare = |key: &str| put(node, "applications/shop", &json!({"key": key}));
@@ -32,8 +32,23 @@ fn old_declaration_undoes_neither_a_rotation_nor_a_revocation() {
         [read_status(node, &first), read_status(node, &second)],
         [200, 200]
     );
-    declare(&first).expect(409, "conflict");
+    for key in [&first, &second] {
+        declare(key).expect(200, "");
+        assert_eq!(declare(key).body["changes"], json!({}));
+        assert_eq!(
+            [&first, &second].map(|key| read_status(node, key)),
+            [200, 200]
+        );
+    }
+    for changes in [
+        json!({"applications.shop": ["shorten the overlap to 600 s"]}),
+        json!({}),
+    ] {
+        let shortened = put(node, "applications/shop", &json!({"overlap_seconds": 600}));
+        assert_eq!(shortened.body["changes"], changes);
+    }
     put(node, "applications/shop", &json!({"overlap_seconds": 0})).expect(200, "");
+    declare(&first).expect(409, "conflict");
     assert_eq!(
         [read_status(node, &first), read_status(node, &second)],
         [401, 200]
@@ -55,6 +70,27 @@ fn old_declaration_undoes_neither_a_rotation_nor_a_revocation() {
     );
     put(node, "applications/shop", &json!({"audience": "other"})).expect(409, "conflict");
     put(node, "api-keys/shop", &json!({"scopes": ["admin:read"]})).expect(400, "invalid_field");
+}
+
+#[test]
+fn key_that_was_declared_before_its_application_is_restricted_to_it() {
+    let (node, _stop) = start_node("declared-key-first");
+    let key = secret("worker");
+    let worker = json!({"key": key, "application": "blog", "scopes": ["sessions:revoke"]});
+    put(node, "api-keys/worker", &worker).expect(200, "");
+    put(node, "applications/blog", &json!({})).expect(200, "");
+    let restriction = json!({"api_keys.worker": ["restrict the key to the application blog"]});
+    for changes in [restriction, json!({})] {
+        assert_eq!(
+            put(node, "api-keys/worker", &worker).body["changes"],
+            changes
+        );
+    }
+    let ada = json!({"user_id": "ada"});
+    node.request("POST", "/v1/sessions", Some(&ada))
+        .expect(201, "");
+    let revoked = node.request_as(&key, "POST", "/v1/sessions/revoke", Some(&ada));
+    assert_eq!(revoked.body["revoked"], 0);
 }
 
 #[test]

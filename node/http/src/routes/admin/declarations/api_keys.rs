@@ -8,12 +8,14 @@ use crate::routes::admin::applications::{
 };
 use crate::routes::admin::fields::{ChangeFields, FieldsRequest};
 use curfew_crypto::tokens::{encode_api_key, hash_api_key};
+use curfew_model::codec::KEY_ROLLBACK_LEVEL;
 use curfew_model::command::{AddApplication, Command, CreateApiKey, Declare};
 use curfew_model::domain::{ApiKey, ApiKeyId};
 use curfew_service::auth::{API_KEY_MAX_BYTES, API_KEY_MIN_BYTES, is_api_key};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::DateTime;
 use curfew_service::scope::ApiScopes;
+use curfew_state::API_KEY_OVERLAP_MAX_MS;
 
 const DEFAULT_OVERLAP_SECONDS: u64 = 86_400;
 
@@ -124,9 +126,23 @@ pub(super) fn add_api_key(
     require_unchanged("application", old.application == new.application)?;
     new.id = old.id;
     let is_rotated = new.hash != old.hash;
-    let has_overlap = old
-        .previous_secret_expiry(plan.call.service().now())
-        .is_some();
+    let now = plan.call.service().now();
+    let overlap_end = old.previous_secret_expiry(now);
+    // Only the file can cut a running overlap short, not the default.
+    let overlap_ms = match declared.overlap_seconds {
+        None if !is_rotated => API_KEY_OVERLAP_MAX_MS,
+        _ => overlap_ms,
+    };
+    let is_shortened = !is_rotated
+        && plan.draft.has_level(KEY_ROLLBACK_LEVEL)
+        && overlap_ms > 0
+        && overlap_end.is_some_and(|end| now.plus_ms(overlap_ms) < end);
+    let shortening = format!("shorten the overlap to {} s", overlap_ms / 1000);
+    let is_rollback = (old.previous.as_ref()).is_some_and(|previous| previous.hash == new.hash);
+    let ends_overlap = overlap_end.is_some() && !is_rollback && (overlap_ms == 0 || is_rotated);
+    let is_restricted =
+        !old.is_application_scoped() && plan.draft.application(&new.application).is_some();
+    let restriction = format!("restrict the key to the application {}", new.application);
     let [from, to] = [old.scopes, new.scopes].map(|bits| ApiScopes::from_bits(bits).names());
     let scopes = format!("scopes: {from:?} -> {to:?}");
     let rotation = format!("rotate the key, with an overlap of {} s", overlap_ms / 1000);
@@ -136,9 +152,14 @@ pub(super) fn add_api_key(
             !is_rotated && declared.key.is_some() && !plan.draft.is_secret_used(&new.hash),
             ADOPT_SECRET,
         ),
-        (has_overlap && overlap_ms == 0, "end the overlap"),
+        (ends_overlap, "end the overlap"),
+        (is_shortened, shortening.as_str()),
+        (is_restricted, restriction.as_str()),
         (from != to, scopes.as_str()),
-        (from == to && new.scopes != old.scopes, "set the options"),
+        (
+            from == to && new.scopes != old.scopes && !is_restricted,
+            "set the options",
+        ),
         (new.expires_at != old.expires_at, "set the expiry"),
     ];
     let changes: Vec<_> = changes
@@ -198,7 +219,8 @@ fn build_key(
     let application = plan
         .draft
         .application(declared.application.as_deref().unwrap_or(name));
-    let is_scoped = old.map_or(application.is_some(), ApiKey::is_application_scoped);
+    // A key that was declared before its application gets the same access as on a new cluster.
+    let is_scoped = application.is_some() || old.is_some_and(ApiKey::is_application_scoped);
     let key = key.into_command(&plan.call.caller, hash, is_scoped)?;
     Ok((
         if is_scoped {
