@@ -169,7 +169,10 @@ fn old_cluster_stops_after_restore_but_not_after_drill() {
     wait_until_seen(3, "other");
     for old_node in 1..=2 {
         wait_until_seen(old_node, "this");
-        assert!(cluster.log(old_node).contains("has replaced this cluster"));
+        wait_for("the node logs that it was replaced", || {
+            let log = cluster.log(old_node);
+            log.contains("has replaced this cluster").then_some(())
+        });
         assert!(
             !client
                 .clone()

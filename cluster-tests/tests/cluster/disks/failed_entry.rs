@@ -58,7 +58,7 @@ impl Scenario {
 
     /// Disables the tasks that run in a new cluster, so that the test controls every new entry.
     fn disable_background_writes(&self) {
-        let tasks = "[audit, touch, note_api_keys, raise_level, share_audit_log]";
+        let tasks = "[audit, touch, note_api_keys, raise_level, share_audit_log, record_memory]";
         for node in 1..=3 {
             self.cluster
                 .set_env(node, "CURFEW__NODE__DISABLED_TASKS", tasks);
