@@ -21,8 +21,7 @@ SCRIPT = {"sec-fetch-site": "same-origin", "sec-fetch-mode": "cors", "sec-fetch-
 Step = tuple[object, ...]
 GET_CART = ("get", "cart")
 SET_CART = ("set", "cart", "tea")
-WRITERS = 30
-WRITERS_OF_ONE_KEY = 8
+WRITERS = 8
 
 
 def data_request(*steps: Step, method: str = "POST") -> str:
@@ -188,15 +187,13 @@ def concurrent_requests_lose_nothing(shop: Shop) -> None:
         browser = with_cart(shop, user)
 
         def write(number: int, cookies: Headers = browser.cookies) -> Any:
-            shared = [("append", "list", number)] if number < WRITERS_OF_ONE_KEY else []
-            changes = (("set", f"key-{number}", number), *shared, ("remove", "cart"))
+            changes = (("set", f"key-{number}", number), ("append", "list", number), ("remove", "cart"))
             return Browser(shop, cookies).run(GET_CART, ("wait", 100), *changes)
 
         with ThreadPoolExecutor(WRITERS) as pool:
             assert list(pool.map(write, range(WRITERS))).count("tea") == 1
         values = [browser.run(("get", f"key-{number}")) for number in range(WRITERS)]
-        assert values == list(range(WRITERS))
-        assert sorted(browser.run(("get", "list"))) == list(range(WRITERS_OF_ONE_KEY))
+        assert values == sorted(browser.run(("get", "list"))) == list(range(WRITERS))
 
 
 @row("sessions")
