@@ -31,13 +31,13 @@ test("parallel writes in one request create one session", async () => {
 test("mistakes that would lose a value throw", async () => {
   const { data } = await open();
   await data.set("cart", ["tea"]);
-  // @ts-expect-error The function must be synchronous.
   await assert.rejects(
+    // @ts-expect-error The function must be synchronous.
     data.update("cart", () => Promise.resolve([])),
     TypeError,
   );
-  // @ts-expect-error The function must return the value.
   await assert.rejects(
+    // @ts-expect-error The function must return the value.
     data.update("cart", () => undefined),
     TypeError,
   );
