@@ -268,7 +268,7 @@ class AsyncSession(Visitor):
         await self._revoke(selections, browser_id)
         for token in tokens:
             self.web.identifier.memory.forget(key_of(token))
-        if jwt is not None and jwt == state.bearer and identity is None:
+        if jwt is not None and jwt == state.bearer and (identity is None or identity.jwt != jwt):
             await self._revoke_by_jwt(jwt)
         # The logout now depends on the JWT alone, and an invalid one revokes nothing.
         rejection = state.refused if kept and state.bearer is None else None
