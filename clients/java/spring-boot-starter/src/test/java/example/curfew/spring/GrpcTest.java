@@ -23,7 +23,9 @@ import io.grpc.stub.ServerCalls;
 import java.io.ByteArrayInputStream;
 import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Iterator;
+import java.util.List;
 import java.util.Map;
 import java.util.Scanner;
 import java.util.concurrent.TimeUnit;
@@ -45,7 +47,8 @@ import org.springframework.security.oauth2.jwt.Jwt;
 class GrpcTest {
     private final FakeVerifier verifier = new FakeVerifier();
     private ConfigurableApplicationContext context;
-    private ManagedChannel channel;
+    private final List<ManagedChannel> channels = new ArrayList<>();
+    private int port;
 
     static class Text implements MethodDescriptor.Marshaller<String> {
         @Override
@@ -114,8 +117,8 @@ class GrpcTest {
 
     @AfterEach
     void stop() {
-        if (channel != null) {
-            channel.shutdownNow();
+        channels.forEach(ManagedChannel::shutdownNow);
+        if (context != null) {
             context.close();
         }
     }
@@ -189,13 +192,15 @@ class GrpcTest {
                 .properties(properties)
                 .initializers(starting -> starting.getBeanFactory().registerSingleton("verifier", verifier))
                 .run();
-        int port = context.getEnvironment().getRequiredProperty("spring.grpc.server.servlet.enabled", Boolean.class)
+        port = context.getEnvironment().getRequiredProperty("spring.grpc.server.servlet.enabled", Boolean.class)
                 ? context.getEnvironment().getRequiredProperty("local.server.port", Integer.class)
                 : context.getBean(GrpcServerLifecycle.class).getPort();
-        channel = ManagedChannelBuilder.forAddress("127.0.0.1", port).usePlaintext().build();
     }
 
     private Iterator<String> call(String name, String... jwts) {
+        // Tomcat closes a connection that carries several tiny or reset streams, so each call gets its own.
+        ManagedChannel channel = ManagedChannelBuilder.forAddress("127.0.0.1", port).usePlaintext().build();
+        channels.add(channel);
         var headers = new Metadata();
         for (String jwt : jwts) {
             headers.put(Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER), "Bearer " + jwt);
