@@ -134,10 +134,14 @@ impl Tables {
     pub fn load(
         &self,
         visit: &mut impl FnMut(&[u8], &[u8]) -> Result<(), String>,
-    ) -> Result<TablesMeta, String> {
+    ) -> Result<TablesMeta, StoreError> {
         let tables = &self.disk.state().tables;
         let mut rows = tables.rows.iter();
-        rows.try_for_each(|(key, value)| visit(key, value))?;
+        rows.try_for_each(|(key, value)| visit(key, value))
+            .map_err(|reason| StoreError::Damaged {
+                path: "tables".into(),
+                reason,
+            })?;
         Ok(tables.meta.clone())
     }
 
