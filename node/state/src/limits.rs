@@ -31,7 +31,8 @@ pub(crate) const REVOCATION_HEADROOM_PER_SESSION: usize = 1_000;
 /// The number of replaced tokens that can still revoke a session.
 pub(crate) const REPLACED_TOKENS_MAX: usize = 16;
 pub(crate) const RETIRED_NODES_MAX: usize = 10_000;
-/// The maximum number of logouts whose browser IDs are retired. A further one displaces the oldest.
+/// The maximum number of logouts whose browser IDs are retired. At this limit, each new logout
+/// releases the IDs of the oldest one.
 pub(crate) const RETIRED_BROWSERS_MAX: usize = 20_000;
 /// How many earlier submissions of a repeated login stay active. Older ones are replaced.
 pub(crate) const REPEATED_LOGINS_MAX: usize = 8;
