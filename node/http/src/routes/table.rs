@@ -677,7 +677,7 @@ routes! {
 
         /// Creates or updates an application and the API key that has its name.
         ///
-        /// Repeating the request changes nothing, and a secret that was revoked or replaced returns
+        /// Repeating the request changes nothing, and a secret that is no longer valid returns
         /// 409. Your key needs the same scopes as for registering an application.
         "Declare an application": PUT "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<ApplyDeclaration>, takes DeclaredApplication, returns 200 DeclarationResult, or [UnknownApplication];
@@ -732,7 +732,7 @@ routes! {
 
         /// Creates or updates the API key whose name is in the path.
         ///
-        /// Repeating the request changes nothing, and a secret that was revoked or replaced returns
+        /// Repeating the request changes nothing, and a secret that is no longer valid returns
         /// 409. Your key must also have the key's current and new scopes.
         "Declare an API key": PUT "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<ApplyDeclaration>, takes DeclaredApiKey, returns 200 DeclarationResult;
