@@ -358,9 +358,9 @@ impl Hub {
             let state = self.0.view.read();
             keys.into_iter()
                 .filter(|hash| {
-                    let key = state.api_key_by_hash(hash);
+                    let key = state.api_key_by_hash(hash).cloned();
                     !state.is_api_key_valid(hash, now)
-                        || key.is_some_and(|key| !key.can_read_revocations())
+                        || key.is_some_and(|key| !key.for_secret(hash).can_read_revocations())
                 })
                 .collect()
         };

@@ -25,7 +25,7 @@ pub use crate::routes::admin::cluster::{
 pub use crate::routes::admin::connection::{
     CA_FILE, ConnectionView, KEY_PLACEHOLDER, VariableView,
 };
-pub use crate::routes::admin::declarations::types::DeclarationResult;
+pub use crate::routes::admin::declarations::types::{DeclarationResult, ExportedDeclaration};
 pub use crate::routes::admin::delivery_status::DeliveryStatus;
 pub use crate::routes::admin::fields::{
     FieldsRequest, FieldsView, KeyMovesView, KeysView, NonSessionKeysView,

@@ -6,7 +6,7 @@ use super::service::Service;
 use crate::actors::AuditKind;
 use crate::error::{Kind, Problem};
 use crate::json::contains_credential;
-use curfew_model::domain::AuditRecord;
+use curfew_model::domain::{AUDIT_TEXT_MAX_BYTES, AuditRecord};
 use std::cell::RefCell;
 use std::net::IpAddr;
 
@@ -18,6 +18,8 @@ struct AuditDetails {
     kind: AuditKind,
     caller: Caller,
     target: Option<String>,
+    /// The continuation of `target`. Each part gets a record.
+    more_targets: Vec<String>,
     reason: Option<String>,
 }
 
@@ -45,6 +47,7 @@ impl AuditContext {
                 kind,
                 caller: caller.clone(),
                 target: None,
+                more_targets: Vec::new(),
                 reason: None,
             })
         });
@@ -54,7 +57,32 @@ impl AuditContext {
     pub fn set_target(&self, target: Option<String>, reason: Option<&str>) {
         if let Some(details) = &mut *self.0.borrow_mut() {
             details.target = target;
+            details.more_targets.clear();
             details.reason = reason.map(redact_credential);
+        }
+    }
+
+    /// Sets a target that consists of several lines, using as many records as they need.
+    pub fn set_target_lines(&self, lines: impl Iterator<Item = String>) {
+        let mut parts: Vec<String> = Vec::new();
+        for line in lines {
+            let mut rest = line.as_str();
+            if let Some(last) = parts.last_mut()
+                && last.len() + "; ".len() + rest.len() <= AUDIT_TEXT_MAX_BYTES
+            {
+                last.extend(["; ", rest]);
+                continue;
+            }
+            while !rest.is_empty() {
+                let part;
+                (part, rest) = rest.split_at(rest.floor_char_boundary(AUDIT_TEXT_MAX_BYTES));
+                parts.push(part.to_owned());
+            }
+        }
+        if let Some(details) = &mut *self.0.borrow_mut() {
+            let mut parts = parts.into_iter();
+            details.target = parts.next();
+            details.more_targets = parts.collect();
         }
     }
 
@@ -106,7 +134,7 @@ impl Service {
             .map(|key| key.name.as_str())
             .or(caller.map(Caller::name));
         let full_path = call.full_path.filter(|_| !is_aggregated);
-        let record = AuditRecord {
+        let mut record = AuditRecord {
             at: self.cluster.now(),
             key_name: name.unwrap_or("-").to_owned(),
             key_id: key.map(|key| key.id),
@@ -122,6 +150,11 @@ impl Service {
             code: call.problem.map(|problem| problem.kind().code().to_owned()),
             count: 1,
         };
+        let more_targets = details.iter().flat_map(|details| &details.more_targets);
+        for target in more_targets.filter(|_| rejection.is_none()) {
+            self.actors.audit(kind, record.clone());
+            record.target = Some(target.clone());
+        }
         self.actors.audit(kind, record);
     }
 }

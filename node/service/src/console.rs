@@ -45,21 +45,15 @@ impl Service {
     pub fn console_caller(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let session = self.console_session(&token.hash())?;
         let key_id = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
-        let hashes = {
+        let key_hash = {
             let state = self.cluster.view().read();
+            let is_match = |hash: &_| token.matches_api_key(hash);
             match key_id.parse().ok().and_then(|id| state.api_key(id)) {
-                Some(key) => [
-                    Some(key.hash),
-                    key.previous.as_ref().map(|previous| previous.hash),
-                ],
-                None if key_id == ROOT_KEY_NAME => [state.root_key().copied(), None],
-                None => [None, None],
+                Some(key) => key.hashes().find(is_match),
+                None if key_id == ROOT_KEY_NAME => state.root_key().copied().filter(is_match),
+                None => None,
             }
         };
-        let key_hash = hashes
-            .into_iter()
-            .flatten()
-            .find(|hash| token.matches_api_key(hash));
         Ok(Caller {
             token: Some(token.hash()),
             ..self.identify_locally(&key_hash.ok_or_else(signed_out_error)?)?

@@ -77,9 +77,8 @@ impl Caller {
     pub fn expires_at(&self) -> Option<Timestamp> {
         let key = self.api_key()?;
         let previous = key
-            .previous
-            .as_ref()
-            .filter(|secret| Some(secret.hash) == self.api_key_hash);
+            .previous_secrets()
+            .find(|secret| Some(secret.hash) == self.api_key_hash);
         previous
             .map(|secret| secret.until)
             .into_iter()

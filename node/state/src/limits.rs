@@ -100,6 +100,9 @@ pub(crate) const API_KEYS_MAX: usize = 10_000;
 /// The number of secrets that the state remembers. None is ever forgotten, so at the limit, callers
 /// can no longer supply new ones. Generated secrets are remembered only below half of the limit.
 pub(crate) const USED_SECRETS_MAX: usize = 200_000;
+
+/// The maximum number of owners that declarations can name.
+pub(crate) const OWNERS_MAX: usize = 1_000;
 /// The maximum time that an API key's previous secret stays valid after a rotation.
 pub const API_KEY_OVERLAP_MAX_MS: u64 = 30 * 24 * 3_600_000;
 /// The minimum interval between updates to an API key's last-used time.

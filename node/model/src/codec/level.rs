@@ -68,7 +68,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         MEMORY_LEVEL,
-        "the memory limit, eviction across applications, the permissions of a login, closed keys",
+        "the memory limit, eviction across applications, the permissions of a login, closed keys, \
+         browser IDs, the owners of declarations, several replaced secrets",
     ),
 ];
 
@@ -153,6 +154,10 @@ pub const REJECTION_CODES_LEVEL: u32 = 26;
 pub const BROWSERS_LEVEL: u32 = 26;
 /// A declaration can return to a key's previous secret, and can shorten its overlap.
 pub const KEY_ROLLBACK_LEVEL: u32 = 26;
+/// A session can be wrapped in a string of any format, and a field can contain any format.
+pub const WRAPPED_VALUES_LEVEL: u32 = 26;
+/// A declaration can name an owner.
+pub const OWNERS_LEVEL: u32 = 26;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The newest level that this release supports.

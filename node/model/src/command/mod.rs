@@ -31,6 +31,7 @@ use crate::domain::{
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A command, plus the metadata that makes it safe to retry.
@@ -206,12 +207,18 @@ tagged! {
         1 => Application(AddApplication),
         2 => ApiKey(CreateApiKey),
         /// Replaces the secret, scopes, and expiry of the key with this ID. The number is how long
-        /// the previous secret stays valid, in milliseconds.
+        /// the replaced secret stays valid, in milliseconds. If the secret is unchanged, the number
+        /// limits the secrets that were replaced earlier. 0 always ends all of them.
         3 => ApiKeyUpdate((CreateApiKey, u64)),
         /// Only remembers the secret.
         4 => WebhookSecret(SecretHash),
+        /// Replaces the fields that the owner with this name has set.
+        5 => Owner((String, OwnedFields)) since 26,
     }
 }
+
+/// The names of the fields that a declaration sets, by object, such as `applications.shop`.
+pub type OwnedFields = BTreeMap<String, BTreeSet<String>>;
 
 impl From<StoredWrite> for Command {
     fn from(write: StoredWrite) -> Self {
@@ -670,6 +677,7 @@ impl CreateApiKey {
         let rotated_at = None;
         let last_used_at = None;
         ApiKey {
+            earlier: Vec::new(),
             index,
             id,
             name,
@@ -703,10 +711,12 @@ impl RotateApiKey {
         let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
             hash: old.hash,
             until: now.plus_ms(self.overlap_ms),
+            scopes: None,
         });
         ApiKey {
             hash: self.hash,
             previous,
+            earlier: Vec::new(),
             rotated_at: Some(now),
             ..old.clone()
         }

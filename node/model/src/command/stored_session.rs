@@ -242,6 +242,9 @@ pub struct SetKeyRules {
     /// How long the key of an ended session is quarantined. 0 turns the quarantine off.
     #[serde(with = "Since::<23>")]
     pub quarantine_ms: Option<u64>,
+    /// Whether to remove `new_key_at_login`, so that the option of the API key applies again.
+    #[serde(with = "Since::<26>")]
+    pub resets_new_key_at_login: bool,
 }
 
 /// A command that updates a batch of stored sessions after the leader has reread their data to

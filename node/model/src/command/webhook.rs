@@ -32,6 +32,10 @@ tagged! {
         /// Keeps the queued messages, but removes the custom headers, which are credentials for the
         /// previous receiver.
         8 => SetUrl(String) since 25,
+        /// Like `Rotate`, but the secrets that were replaced earlier keep signing until they expire.
+        9 => AddSecret(SealedSecret) since 26,
+        /// Like `AddSecret`, for one of the webhook's replaced secrets, which must not have expired.
+        10 => RestoreSecret(SealedSecret) since 26,
     }
 }
 

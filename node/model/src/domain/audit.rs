@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
 /// The maximum length of a string in an entry. Longer strings are truncated with an ellipsis.
-pub(crate) const AUDIT_TEXT_MAX_BYTES: usize = 320;
+pub const AUDIT_TEXT_MAX_BYTES: usize = 320;
 const ELLIPSIS: char = '…';
 
 /// The SHA-256 hash of an audit log entry.

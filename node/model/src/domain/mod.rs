@@ -25,7 +25,7 @@ mod stored_session;
 mod webhook;
 
 pub use application::{Application, UserGroup};
-pub use audit::{AUDIT_KIND_COUNT, AuditKind, LOGIN_RETURNED};
+pub use audit::{AUDIT_KIND_COUNT, AUDIT_TEXT_MAX_BYTES, AuditKind, LOGIN_RETURNED};
 pub use audit::{AuditEntry, AuditHash, AuditRecord};
 pub use basic::blob::Blob;
 pub use basic::ids::{
@@ -44,7 +44,7 @@ pub use idempotency::Idempotency;
 pub use impersonation::{Actor, IMPERSONATION_TTL_MAX_MS};
 pub use keys::api_key::{
     APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS,
-    PreviousApiKey, ROOT_KEY_NAME,
+    PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME,
 };
 pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, SecondaryCa, Validity};
 pub use keys::invitation::{Invitation, InvitationId, InvitationRejection};

@@ -61,6 +61,8 @@ limits! {
     Webhooks = "webhooks_max",
     ApiKeys = "api_keys_max",
     UsedSecrets = "used_secrets_max",
+    /// The number of owners that declarations have named.
+    Owners = "owners_max",
     /// The number of API keys whose verifiers accept JWTs while stale.
     AcceptingApiKeys = "accepting_keys_max",
     /// The number of signing keys in use.

@@ -256,7 +256,7 @@ fn validate_api_key(
         ApiKeyStatus::Valid => {
             return Ok(Caller {
                 api_key_hash: Some(*hash),
-                ..Caller::with_api_key(key)
+                ..Caller::with_api_key(key.for_secret(hash))
             });
         }
         ApiKeyStatus::Expired(at) => format!("the API key expired at {at}"),

@@ -66,7 +66,9 @@ fn expired_and_replaced_keys_are_rejected() {
         previous: Some(PreviousApiKey {
             hash: hash("previous"),
             until: Timestamp(2_000),
+            scopes: None,
         }),
+        earlier: Vec::new(),
         created_at: Timestamp(500),
         rotated_at: Some(Timestamp(1_000)),
         expires_at: Some(Timestamp(9_000)),

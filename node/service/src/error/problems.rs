@@ -424,6 +424,10 @@ fn describe_rejection(rejection: Rejection) -> Problem {
                 format!("the limit {limit} has been reached; remove one first"),
             )
         }
+        Rejection::Overloaded(StateLimit::Owners) => Problem::new(
+            Kind::Conflict,
+            "the limit owners_max has been reached; name an owner that the cluster already knows",
+        ),
         Rejection::Overloaded(StateLimit::UsedSecrets) => Problem::new(
             Kind::Conflict,
             "the limit used_secrets_max has been reached; use the create and rotate commands, which generate secrets",
@@ -434,7 +438,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         ),
         Rejection::PreviousSecretValid => Problem::new(
             Kind::Conflict,
-            "a key cannot gain permissions while its previous secret is valid; change the scopes before the secret, wait for the overlap to end, or set overlap_seconds to 0",
+            "a key cannot gain permissions while its previous secret is valid and a member runs an earlier release; finish the upgrade, or set overlap_seconds to 0",
         ),
         Rejection::EvictionDenied => {
             let scope = ApiScope::SessionsRevoke.name();

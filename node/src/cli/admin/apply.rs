@@ -1,39 +1,81 @@
 //! `curfew apply`.
 
-use super::declaration_file::DeclarationFile;
+use super::declaration_file::{DeclarationFile, to_toml};
 use super::policy::confirm_shortening;
 use crate::cli::Console;
 use crate::cli::args::ApplyArgs;
 use crate::cli::client::http::{NodeClient, NodeResponse};
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::escape_text;
-use curfew_http::types::DeclarationResult;
+use curfew_http::types::{DeclarationResult, ProblemDocument};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::error::Kind;
+use std::path::Path;
 use std::time::Duration;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), CliError> {
-    let mut file = DeclarationFile::read(&args.file)?;
+    let Some(path) = &args.file else {
+        return export(console, args);
+    };
+    match apply(console, args, path) {
+        Ok(result) if args.exit_code && !result.changes.is_empty() => {
+            Err(CliError::DifferencesFound)
+        }
+        Err(error) if args.exit_code => Err(error.into_diff_error()),
+        result => result.map(drop),
+    }
+}
+
+fn export(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), CliError> {
+    let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
+    let response = client.get("/admin/v1/apply")?;
+    match args.target.json {
+        true => console.print(&response.text),
+        false => console.print(to_toml(&response.parse()?)?.trim_end()),
+    }
+}
+
+fn apply(
+    console: &mut Console<'_>,
+    args: &ApplyArgs,
+    path: &Path,
+) -> Result<DeclarationResult, CliError> {
+    let mut file = DeclarationFile::read(path, args.dry_run)?;
     if !args.dry_run && !args.yes && console.input.is_interactive() {
         let preview: DeclarationResult = send(console, args, &mut file, true)?.parse()?;
         confirm_shortening(console, preview.sessions_shortened)?;
     }
     let response = send(console, args, &mut file, args.dry_run)?;
-    if args.target.json {
-        return console.print(&response.text);
-    }
     let result: DeclarationResult = response.parse()?;
-    for (object, changes) in &result.changes {
-        for change in changes {
-            console.print(&escape_text(&format!("{object}: {change}")))?;
+    if args.target.json {
+        return console.print(&response.text).map(|()| result);
+    }
+    let mut lines = Vec::new();
+    for (objects, note) in [
+        (&result.changes, ""),
+        (&result.kept, "not declared, keeps "),
+    ] {
+        for (object, fields) in objects {
+            lines.extend(
+                fields
+                    .iter()
+                    .map(|field| format!("{object}: {note}{field}")),
+            );
         }
     }
-    for object in &result.undeclared {
-        console.print(&escape_text(&format!(
-            "{object}: not declared, left unchanged"
-        )))?;
+    for (objects, note) in [
+        (&result.undeclared, "not declared, left unchanged"),
+        (
+            &result.not_compared,
+            "not compared, because the secret is not available",
+        ),
+    ] {
+        lines.extend(objects.iter().map(|object| format!("{object}: {note}")));
+    }
+    for line in lines {
+        console.print(&escape_text(&line))?;
     }
     for warning in &result.warnings {
         console.eprint(&escape_text(&format!("warning: {warning}")));
@@ -42,7 +84,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), Cli
         (true, _) => "no changes are needed",
         (false, true) => "dry run: no changes were made",
         (false, false) => "the changes were applied",
-    })
+    })?;
+    Ok(result)
 }
 
 fn send(
@@ -66,6 +109,9 @@ fn send(
                 "this command needs an admin listener, and every node must run 0.5.0 or later"
                     .to_owned(),
             ),
+            Err(error) if is_owner_unknown(&error) => CliError::Failed(
+                "a file that names an owner needs 0.6.0 or later on every node".to_owned(),
+            ),
             Err(error) => error,
             response => return response,
         };
@@ -77,4 +123,9 @@ fn send(
         }
         wait::sleep_thread(RETRY_INTERVAL);
     }
+}
+
+fn is_owner_unknown(error: &CliError) -> bool {
+    let is_owner = |problem: ProblemDocument| problem.detail.starts_with("the field owner ");
+    error.has_kind(Kind::UnknownField) && error.problem().is_some_and(is_owner)
 }

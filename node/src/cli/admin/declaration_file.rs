@@ -1,13 +1,18 @@
-//! Converts the file of `curfew apply` into a request, and maps the node's errors back to its lines.
+//! Converts between the file of `curfew apply` and the node's JSON, and maps the node's errors back
+//! to the file's lines.
 
 use crate::cli::client::target::{API_KEY_VARIABLE, decode_text, read_file};
 use crate::cli::error::CliError;
 use crate::cli::terminal::env_file::find_variable;
 use crate::cli::terminal::render::escape_text;
+use curfew_http::types::ExportedDeclaration;
 use curfew_server::config::{line_number, parse_api_key, read_config_file};
+use serde::Serialize as _;
 use serde_json::{Map, Value};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use toml_edit::{ImDocument, Item, Value as Toml};
+use toml_edit::ser::ValueSerializer;
+use toml_edit::{ImDocument, Item, Key, Value as Toml};
 
 pub(super) struct DeclarationFile {
     /// The request, which contains the secrets.
@@ -16,15 +21,18 @@ pub(super) struct DeclarationFile {
     text: String,
     /// The byte offset of each field, by its dotted path.
     offsets: Vec<(String, usize)>,
+    /// Whether a secret that can't be found is sent as an empty string.
+    is_dry_run: bool,
 }
 
 impl DeclarationFile {
-    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+    pub(super) fn read(path: &Path, is_dry_run: bool) -> Result<Self, CliError> {
         let mut file = Self {
             body: Value::Null,
             path: path.to_owned(),
             text: read_config_file(path)?,
             offsets: Vec::new(),
+            is_dry_run,
         };
         // The parser's full error quotes the line, which might contain a secret.
         let document = ImDocument::parse(file.text.clone()).map_err(|error| {
@@ -92,7 +100,7 @@ impl DeclarationFile {
             let mut fields = Map::new();
             for (name, value) in table.iter() {
                 let path = [path, &[name]].concat();
-                let span = table.key(name).and_then(toml_edit::Key::span);
+                let span = table.key(name).and_then(Key::span);
                 self.offsets
                     .push((path.join("."), span.unwrap_or_default().start));
                 fields.insert(name.to_owned(), self.convert(value, &path)?);
@@ -121,16 +129,53 @@ impl DeclarationFile {
         let text = match reference.map(|(kind, name)| (kind, name.as_str())) {
             Some(("file", Some(name))) => {
                 let path = self.path.with_file_name(name);
-                path.metadata()
-                    .map_err(|error| format!("the file cannot be read: {error}"))?;
-                read_file(&path)
+                match path.metadata() {
+                    Err(_) if self.is_dry_run => return Ok(String::new()),
+                    Err(error) => return Err(format!("the file cannot be read: {error}")),
+                    Ok(_) => read_file(&path),
+                }
             }
             Some(("env", Some(name))) => {
-                let value = std::env::var_os(name).ok_or("the environment variable is not set")?;
+                let value = std::env::var_os(name).or(self.is_dry_run.then(OsString::new));
+                let value = value.ok_or("the environment variable is not set")?;
                 decode_text(value.as_encoded_bytes(), name)
             }
             _ => return Err(r#"must be { file = "PATH" } or { env = "NAME" }"#.to_owned()),
         };
         text.map_err(|error| error.to_string())
     }
+}
+
+/// Formats an exported declaration. A comment shows where each secret belongs.
+pub(super) fn to_toml(declaration: &ExportedDeclaration) -> Result<String, CliError> {
+    let mut text = format!("owner = {}\n", Toml::from(&declaration.owner));
+    text += &format!("\n[policy]\n{}", format_fields(&declaration.policy)?);
+    for (section, secret) in [
+        ("applications", Some("key")),
+        ("api_keys", Some("key")),
+        ("providers", None),
+        ("webhooks", Some("secret")),
+    ] {
+        for (name, fields) in declaration.objects.get(section).into_iter().flatten() {
+            text += &format!("\n[{section}.{}]\n", Key::new(name));
+            if let Some(field) = secret {
+                let file = Toml::from(format!("{name}.{field}"));
+                text += &format!("# {field} = {{ file = {file} }}\n");
+            }
+            text += &format_fields(fields)?;
+        }
+    }
+    Ok(text)
+}
+
+fn format_fields(fields: &Map<String, Value>) -> Result<String, CliError> {
+    let format_field = |(field, value): (&String, &Value)| {
+        let value = match value {
+            Value::Null => Ok("none".into()),
+            value => value.serialize(ValueSerializer::new()),
+        };
+        let value = value.map_err(|error| CliError::InvalidResponse(error.to_string()))?;
+        Ok(format!("{} = {value}\n", Key::new(field)))
+    };
+    fields.iter().map(format_field).collect()
 }

@@ -6,10 +6,17 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     /// TOML file that declares the configuration
-    pub(crate) file: std::path::PathBuf,
-    /// Show the changes without making them
+    #[arg(required_unless_present = "export")]
+    pub(crate) file: Option<std::path::PathBuf>,
+    /// Show the changes without making them; needs only admin:read, and no secrets
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// With --dry-run, exit with status 0 for no changes, 1 for changes, and 2 for an error
+    #[arg(long, requires = "dry_run")]
+    pub(crate) exit_code: bool,
+    /// Print the cluster's configuration as a file, without its secrets
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "yes", "wait"])]
+    pub(crate) export: bool,
     /// Don't ask for confirmation before the policy shortens existing sessions
     #[arg(long)]
     pub(crate) yes: bool,

@@ -48,7 +48,7 @@ impl State {
             return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
         }
         let rotated = command.apply_to(&old, entry.at);
-        let invalidates_secret = rotated.previous.is_none() || old.previous.is_some();
+        let invalidates_secret = rotated.previous.is_none() || old.hashes().count() > 1;
         self.put_api_key(rotated);
         if invalidates_secret {
             self.ledger.emit(Event::ApiKeyRevoked(old.id));

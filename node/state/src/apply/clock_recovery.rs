@@ -146,8 +146,8 @@ impl State {
         for key in keys {
             let shift_previous = |previous: &PreviousApiKey| {
                 Some(PreviousApiKey {
-                    hash: previous.hash,
                     until: reset.shift_deadline(previous.until)?,
+                    ..*previous
                 })
             };
             // A key created while the clock was ahead also has an incorrect expiry.
@@ -162,6 +162,7 @@ impl State {
             self.put_api_key(ApiKey {
                 expires_at,
                 previous: key.previous.as_ref().and_then(shift_previous),
+                earlier: key.earlier.iter().filter_map(shift_previous).collect(),
                 created_at: reset.clamp_past(key.created_at),
                 rotated_at: key.rotated_at.map(|at| reset.clamp_past(at)),
                 last_used_at: key.last_used_at.map(|at| reset.clamp_past(at)),

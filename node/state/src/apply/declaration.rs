@@ -2,12 +2,12 @@
 
 use super::Entry;
 use super::deduplication::CommandResult;
-use crate::limits::USED_SECRETS_MAX;
-use crate::rows::{StoredOutcome, UsedSecret};
+use crate::limits::{OWNERS_MAX, USED_SECRETS_MAX};
+use crate::rows::{DeclarationOwner, StoredOutcome, UsedSecret};
 use crate::{API_KEY_OVERLAP_MAX_MS, State};
 use curfew_model::codec::{DECLARATIONS_LEVEL, KEY_ROLLBACK_LEVEL};
-use curfew_model::command::{CreateApiKey, Declare, Event, Rejection, RotateApiKey};
-use curfew_model::domain::{ApiKey, ApiKeyStatus, SecretHash, StateLimit};
+use curfew_model::command::{CreateApiKey, Declare, Event, OwnedFields, Rejection, RotateApiKey};
+use curfew_model::domain::{ApiKey, ApiKeyStatus, PreviousApiKey, SecretHash, StateLimit};
 use std::collections::BTreeSet;
 
 impl State {
@@ -28,6 +28,7 @@ impl State {
         draft.tables.stores = self.tables.stores.clone();
         draft.tables.providers = self.tables.providers.clone();
         draft.tables.webhooks = self.tables.webhooks.clone();
+        draft.tables.owners = self.tables.owners.clone();
         draft.indexes.api_keys = self.indexes.api_keys.clone();
         draft.indexes.applications = self.indexes.applications.clone();
         draft.indexes.stores = self.indexes.stores.clone();
@@ -44,44 +45,85 @@ impl State {
             .is_some()
     }
 
+    /// Returns the name of each owner of a declaration, with the fields that it has set.
+    pub fn declaration_owners(&self) -> impl Iterator<Item = (&str, &OwnedFields)> {
+        let owners = self.tables.owners.values();
+        owners.map(|owner| (owner.name.as_str(), &owner.fields))
+    }
+
     pub(super) fn declare(
         &mut self,
         entry: Entry,
         command: Declare,
     ) -> Result<CommandResult, Rejection> {
-        let (hash, is_current) = match &command {
-            Declare::Application(add) => (add.api_key.hash, false),
-            Declare::ApiKey(key) => (key.hash, false),
-            Declare::ApiKeyUpdate((key, _)) => {
-                let old = self.require_api_key(key.id)?;
-                let is_valid = old.status(&key.hash, entry.at) == ApiKeyStatus::Valid;
-                let may_return = self.has_level(KEY_ROLLBACK_LEVEL);
-                (key.hash, is_valid && (old.hash == key.hash || may_return))
+        match command {
+            Declare::Application(add) => self.use_secret(add.api_key.hash, false, |state| {
+                state.add_application(entry, add)
+            }),
+            Declare::ApiKey(key) => {
+                self.use_secret(key.hash, false, |state| state.create_api_key(entry, key))
             }
-            Declare::WebhookSecret(hash) => (*hash, true),
-        };
+            Declare::ApiKeyUpdate((key, overlap_ms)) => {
+                let old = self.require_api_key(key.id)?;
+                let is_valid = old.status(&key.hash, entry.at) == ApiKeyStatus::Valid
+                    && (old.hash == key.hash || self.has_level(KEY_ROLLBACK_LEVEL));
+                self.use_secret(key.hash, is_valid, |state| {
+                    state.update_api_key(entry, &key, overlap_ms)
+                })
+            }
+            Declare::WebhookSecret(hash) => self.use_secret(hash, true, |_| {
+                Ok(CommandResult::applied(StoredOutcome::Done))
+            }),
+            Declare::Owner((name, fields)) => self.set_owner(entry, name, fields),
+        }
+    }
+
+    /// Makes a change with a secret that is either new or still valid, and remembers the secret.
+    fn use_secret(
+        &mut self,
+        hash: SecretHash,
+        is_valid: bool,
+        change: impl FnOnce(&mut Self) -> Result<CommandResult, Rejection>,
+    ) -> Result<CommandResult, Rejection> {
         let is_used = self.is_secret_used(&hash);
-        if !is_current && (is_used || self.is_hash_in_use(&hash)) {
+        if !is_valid && (is_used || self.is_hash_in_use(&hash)) {
             return Err(Rejection::SecretReused);
         }
         if !is_used && self.tables.used_secrets.len() >= USED_SECRETS_MAX {
             return Err(Rejection::Overloaded(StateLimit::UsedSecrets));
         }
-        let result = match command {
-            Declare::Application(add) => self.add_application(entry, add)?,
-            Declare::ApiKey(key) => self.create_api_key(entry, key)?,
-            Declare::ApiKeyUpdate((key, overlap_ms)) => {
-                self.update_api_key(entry, &key, overlap_ms)?
-            }
-            Declare::WebhookSecret(_) => CommandResult::applied(StoredOutcome::Done),
-        };
+        let result = change(self)?;
         self.tables
             .used_secrets
             .put(UsedSecret::from(&hash), &mut self.ledger);
         Ok(result)
     }
 
-    /// The previous secret never gains lifetime or permissions, because whoever holds it may not be
+    fn set_owner(
+        &mut self,
+        entry: Entry,
+        name: String,
+        fields: OwnedFields,
+    ) -> Result<CommandResult, Rejection> {
+        let owners = &mut self.tables.owners;
+        let old = owners.values().find(|owner| owner.name == name);
+        let index = old.map_or(entry.index, |owner| owner.index);
+        if fields.is_empty() {
+            owners.remove(index, &mut self.ledger);
+        } else if old.is_none() && owners.len() >= OWNERS_MAX {
+            return Err(Rejection::Overloaded(StateLimit::Owners));
+        } else {
+            let owner = DeclarationOwner {
+                index,
+                name,
+                fields,
+            };
+            owners.put(owner, &mut self.ledger);
+        }
+        Ok(CommandResult::applied(StoredOutcome::Done))
+    }
+
+    /// A replaced secret never gains lifetime or permissions, because whoever holds it may not be
     /// entitled to them.
     fn update_api_key(
         &mut self,
@@ -94,27 +136,39 @@ impl State {
             return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
         }
         let CreateApiKey { id, hash, .. } = *key;
-        let mut new = match hash == old.hash {
-            true => ApiKey::clone(&old),
-            false => RotateApiKey {
+        let is_rotated = hash != old.hash;
+        let mut new = match is_rotated {
+            false => ApiKey::clone(&old),
+            true => RotateApiKey {
                 id,
                 hash,
                 overlap_ms,
             }
             .apply_to(&old, entry.at),
         };
-        new.previous.take_if(|_| overlap_ms == 0);
-        if let Some(previous) = &mut new.previous
-            && self.has_level(KEY_ROLLBACK_LEVEL)
-        {
-            previous.until = previous.until.min(entry.at.plus_ms(overlap_ms));
+        let mut secrets: Vec<PreviousApiKey> = new.previous_secrets().cloned().collect();
+        secrets.retain(|_| overlap_ms > 0);
+        if self.has_level(KEY_ROLLBACK_LEVEL) {
+            for secret in &mut secrets {
+                secret.until = secret.until.min(entry.at.plus_ms(overlap_ms));
+            }
+            if is_rotated && overlap_ms > 0 {
+                let earlier = old.previous_secrets();
+                secrets.extend(earlier.filter(|secret| secret.hash != hash).cloned());
+            }
+            secrets.retain(|secret| entry.at < secret.until);
         }
-        if let Some((previous, expiry)) = new.previous.as_mut().zip(old.expires_at) {
-            previous.until = previous.until.min(expiry);
+        for secret in &mut secrets {
+            secret.until = old
+                .expires_at
+                .map_or(secret.until, |at| at.min(secret.until));
+            if self.has_level(KEY_ROLLBACK_LEVEL) {
+                secret.scopes.get_or_insert(old.scopes);
+            } else if old.is_widened_by(key.scopes) && entry.at < secret.until {
+                return Err(Rejection::PreviousSecretValid);
+            }
         }
-        if old.is_widened_by(key.scopes) && new.previous_secret_expiry(entry.at).is_some() {
-            return Err(Rejection::PreviousSecretValid);
-        }
+        new.set_previous_secrets(secrets);
         new.scopes = key.scopes;
         new.expires_at = key.expires_at;
         self.put_api_key(new);

@@ -11,8 +11,9 @@ use curfew_model::command::{
     WebhookChange,
 };
 use curfew_model::domain::{
-    AttemptHistory, LogIndex, Revocation, RevocationEntry, RevocationScope, Session, StateLimit,
-    Timestamp, Webhook, WebhookHeaders, WebhookPause, WebhookSecret,
+    AttemptHistory, LogIndex, PREVIOUS_SECRETS_MAX, Revocation, RevocationEntry, RevocationScope,
+    SealedSecret, Session, StateLimit, Timestamp, Webhook, WebhookHeaders, WebhookPause,
+    WebhookSecret,
 };
 use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
@@ -61,15 +62,17 @@ impl State {
             }
             (WebhookChange::Rotate(sealed), Some(mut webhook)) => {
                 webhook.secrets.truncate(1);
-                for previous in &mut webhook.secrets {
-                    previous.until = Some(entry.at.plus_ms(WEBHOOK_OVERLAP_MS));
+                with_current_secret(webhook, sealed, entry.at)
+            }
+            (WebhookChange::AddSecret(sealed), Some(webhook)) => {
+                with_current_secret(webhook, sealed, entry.at)
+            }
+            (WebhookChange::RestoreSecret(sealed), Some(mut webhook)) => {
+                if !(webhook.active_secrets(entry.at)).any(|secret| *secret == sealed) {
+                    return Err(Rejection::SecretReused);
                 }
-                let until = None;
-                webhook.secrets.insert(0, WebhookSecret { sealed, until });
-                webhook
-                    .pause
-                    .take_if(|pause| *pause == WebhookPause::Compromised);
-                webhook
+                webhook.secrets.retain(|secret| secret.sealed != sealed);
+                with_current_secret(webhook, sealed, entry.at)
             }
         };
         webhook.changed_at = entry.index;
@@ -286,4 +289,17 @@ impl State {
             }
         }
     }
+}
+
+/// Makes `sealed` the current secret. The secret that it replaces signs for one more day.
+fn with_current_secret(mut webhook: Webhook, sealed: SealedSecret, now: Timestamp) -> Webhook {
+    webhook.secrets.retain_mut(|secret| {
+        let until = secret.until.get_or_insert(now.plus_ms(WEBHOOK_OVERLAP_MS));
+        now < *until
+    });
+    webhook.secrets.truncate(PREVIOUS_SECRETS_MAX);
+    let until = None;
+    webhook.secrets.insert(0, WebhookSecret { sealed, until });
+    (webhook.pause).take_if(|pause| *pause == WebhookPause::Compromised);
+    webhook
 }

@@ -18,13 +18,10 @@ pub(crate) struct ApiKeyIndex {
 impl ApiKeyIndex {
     /// Adds a key during loading, rejecting duplicates.
     pub(crate) fn try_insert(&mut self, key: &ApiKey) -> Result<(), LoadError> {
-        let is_duplicate = hashes(key).any(|hash| self.by_hash.contains_key(&hash))
+        let is_duplicate = key.hashes().any(|hash| self.by_hash.contains_key(&hash))
             || self.by_id.contains_key(&key.id)
             || self.by_name.contains_key(&key.name)
-            || key
-                .previous
-                .as_ref()
-                .is_some_and(|previous| previous.hash == key.hash);
+            || key.previous_secrets().any(|secret| secret.hash == key.hash);
         if is_duplicate {
             return Err(LoadError::Inconsistent(
                 "two API keys have the same hash, id or name",
@@ -36,7 +33,7 @@ impl ApiKeyIndex {
 
     pub(crate) fn insert(&mut self, key: &ApiKey) {
         self.by_hash
-            .extend(hashes(key).map(|hash| (hash, key.index)));
+            .extend(key.hashes().map(|hash| (hash, key.index)));
         self.by_id.insert(key.id, key.index);
         self.by_name.insert(key.name.clone(), key.index);
         self.expiries
@@ -44,7 +41,7 @@ impl ApiKeyIndex {
     }
 
     pub(crate) fn remove(&mut self, key: &ApiKey) {
-        for hash in hashes(key) {
+        for hash in key.hashes() {
             self.by_hash.remove(&hash);
         }
         self.by_id.remove(&key.id);
@@ -70,8 +67,4 @@ impl ApiKeyIndex {
     pub(crate) fn first_expiry(&self) -> Option<(Timestamp, LogIndex)> {
         self.expiries.first().copied()
     }
-}
-
-fn hashes(key: &ApiKey) -> impl Iterator<Item = SecretHash> {
-    std::iter::once(key.hash).chain(key.previous.as_ref().map(|previous| previous.hash))
 }

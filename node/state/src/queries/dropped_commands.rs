@@ -96,7 +96,9 @@ impl State {
                 CaChange::Create(_) | CaChange::Add(_) | CaChange::Activate(_) => Vec::new(),
             },
             Command::ChangeWebhook(command) => match command.change {
-                WebhookChange::Rotate(_) => {
+                WebhookChange::Rotate(_)
+                | WebhookChange::AddSecret(_)
+                | WebhookChange::RestoreSecret(_) => {
                     single_line(format!("new secret for the webhook {}", command.name))
                 }
                 WebhookChange::Remove => {
@@ -130,7 +132,10 @@ impl State {
             | Command::RewrapSigningKeys(_)
             | Command::CreateApiKey(_)
             | Command::Declare(
-                Declare::Application(_) | Declare::ApiKey(_) | Declare::WebhookSecret(_),
+                Declare::Application(_)
+                | Declare::ApiKey(_)
+                | Declare::WebhookSecret(_)
+                | Declare::Owner(_),
             )
             | Command::NoteApiKeys(_)
             | Command::Note(_)

@@ -4,7 +4,7 @@
 use crate::AUDIT_ENTRIES_DEFAULT;
 use crate::table::Record;
 use curfew_model::codec::Since;
-use curfew_model::command::ExposedSessionCounts;
+use curfew_model::command::{ExposedSessionCounts, OwnedFields};
 use curfew_model::domain::{
     AUDIT_KIND_COUNT, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, SecretHash,
     Timestamp,
@@ -43,6 +43,26 @@ impl Record for UsedSecret {
 
     fn key(&self) -> u64 {
         self.0
+    }
+}
+
+// Key space 41: the owners of declarations, keyed by the log index of their first declaration.
+// Removed when an owner no longer sets any field.
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct DeclarationOwner {
+    pub(crate) index: LogIndex,
+    pub(crate) name: String,
+    #[serde(with = "Since::<26>")]
+    pub(crate) fields: OwnedFields,
+}
+
+impl Record for DeclarationOwner {
+    const TAG: u8 = 41;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
     }
 }
 

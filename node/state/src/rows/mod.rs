@@ -10,7 +10,7 @@ mod outcomes;
 mod sessions;
 
 pub use access::{AuditChain, CompromiseRecovery, ExposedCredentials};
-pub(crate) use access::{AuditCounts, RootKey, UsedSecret};
+pub(crate) use access::{AuditCounts, DeclarationOwner, RootKey, UsedSecret};
 pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
 pub(crate) use application_stores::{Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
@@ -75,6 +75,7 @@ pub(crate) struct StateTables {
     pub(crate) used_secrets: Table<UsedSecret>,
     pub(crate) voter_memory: Table<VoterMemory>,
     pub(crate) retired_browsers: Table<RetiredBrowsers>,
+    pub(crate) owners: Table<DeclarationOwner>,
 }
 
 impl StateTables {
@@ -120,6 +121,7 @@ impl StateTables {
             .chain(self.used_secrets.rows())
             .chain(self.voter_memory.rows())
             .chain(self.retired_browsers.rows())
+            .chain(self.owners.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -189,6 +191,7 @@ impl StateTables {
             UsedSecret::TAG => self.used_secrets.load(key, value),
             VoterMemory::TAG => self.voter_memory.load(key, value),
             RetiredBrowsers::TAG => self.retired_browsers.load(key, value),
+            DeclarationOwner::TAG => self.owners.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -5,9 +5,16 @@ use crate::node::{HttpNode, ROOT_KEY, node, start_node, start_node_with};
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 
-const APPLY: &str = "/admin/v1/apply";
+pub(super) const APPLY: &str = "/admin/v1/apply";
 
-fn secret(label: &str) -> String {
+/// Starts a node that may connect to providers and webhook receivers on this machine.
+pub(super) fn start_with_receivers(name: &str) -> (HttpNode, impl Sized + use<>) {
+    start_node_with(name, |config| {
+        config.outbound.allow_networks = vec!["127.0.0.0/8".parse().expect("a network")];
+    })
+}
+
+pub(super) fn secret(label: &str) -> String {
     format!("{label:0<48}")
 }
 
@@ -15,7 +22,7 @@ fn put(node: HttpNode, path: &str, body: &Value) -> HttpResponse {
     node.request("PUT", &format!("/admin/v1/{path}"), Some(body))
 }
 
-fn read_status(node: HttpNode, key: &str) -> u16 {
+pub(super) fn read_status(node: HttpNode, key: &str) -> u16 {
     node.request_as(key, "GET", "/v1/users/nobody/sessions", None)
         .status
 }
@@ -41,7 +48,7 @@ fn old_declaration_undoes_a_rotation_only_within_the_overlap() {
         );
     }
     for changes in [
-        json!({"applications.shop": ["shorten the overlap to 600 s"]}),
+        json!({"applications.shop": ["key: every secret that was replaced earlier stops working in 600 s"]}),
         json!({}),
     ] {
         let shortened = put(node, "applications/shop", &json!({"overlap_seconds": 600}));
@@ -79,7 +86,10 @@ fn key_that_was_declared_before_its_application_is_restricted_to_it() {
     let worker = json!({"key": key, "application": "blog", "scopes": ["sessions:revoke"]});
     put(node, "api-keys/worker", &worker).expect(200, "");
     put(node, "applications/blog", &json!({})).expect(200, "");
-    let restriction = json!({"api_keys.worker": ["restrict the key to the application blog"]});
+    let restriction = json!({"api_keys.worker": [
+        r#"access: "every application" -> "only the application blog""#,
+        "own_sessions: false -> true",
+    ]});
     for changes in [restriction, json!({})] {
         assert_eq!(
             put(node, "api-keys/worker", &worker).body["changes"],
@@ -117,7 +127,11 @@ fn caller_cannot_gain_scopes() {
         .expect(403, "insufficient_scope");
     }
     let mut wider = json!({"scopes": ["sessions:read"], "key": secret("wider")});
-    put(node, "api-keys/declaring", &wider).expect(409, "conflict");
+    put(node, "api-keys/declaring", &wider).expect(200, "");
+    assert_eq!(
+        [&caller.key, &secret("wider")].map(|key| read_status(node, key)),
+        [403, 200]
+    );
     wider["overlap_seconds"] = json!(0);
     put(node, "api-keys/declaring", &wider).expect(200, "");
     assert_eq!(
@@ -158,9 +172,7 @@ fn generated_secret_is_shown_once_and_losing_a_scope_closes_its_stream() {
 
 #[test]
 fn configuration_is_validated_as_a_whole_and_written_once() {
-    let (node, _stop) = start_node_with("declared-whole", |config| {
-        config.outbound.allow_networks = vec!["127.0.0.0/8".parse().expect("a network")];
-    });
+    let (node, _stop) = start_with_receivers("declared-whole");
     let url = format!("http://{}", node.api);
     node.create_api_key("manual", &["admin:read"]);
     let valid = json!({
@@ -213,7 +225,26 @@ fn configuration_is_validated_as_a_whole_and_written_once() {
         (&json!(moved), &json!(["x-token"]))
     );
     apply_with("/webhooks/crm/secret", json!(secret("next"))).expect(200, "");
-    node.post(APPLY, &valid).expect(409, "conflict");
+    apply_with("/webhooks/crm/secret", json!(secret("third"))).expect(200, "");
+    let rollback = node.post(APPLY, &valid).expect(200, "").body;
+    assert_eq!(
+        rollback["changes"]["webhooks.crm"],
+        json!(["secret: return to an earlier secret; the current one signs for one more day"])
+    );
+    node.post("/admin/v1/webhooks/crm/rotate", &json!({}))
+        .expect(200, "");
+    apply_with("/webhooks/crm/secret", json!(secret("next"))).expect(409, "conflict");
+}
+
+#[test]
+fn generated_secret_of_a_removed_webhook_stays_dead() {
+    let (node, _stop) = start_with_receivers("declared-generated");
+    let url = format!("http://{}", node.api);
+    let added = node.post("/admin/v1/webhooks", &json!({"name": "crm", "url": url}));
+    node.request("DELETE", "/admin/v1/webhooks/crm", None)
+        .expect(200, "");
+    let webhook = json!({"url": url, "secret": added.json_string("/secret")});
+    put(node, "webhooks/crm", &webhook).expect(409, "conflict");
 }
 
 #[test]

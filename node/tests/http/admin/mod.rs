@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod compromise;
 mod console;
+mod declaration_plans;
 mod declarations;
 mod import;
 mod keys;

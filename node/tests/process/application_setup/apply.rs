@@ -72,3 +72,51 @@ fn example_in_the_manual_creates_a_key_for_metrics() {
         .get("/metrics")
         .expect(200, "");
 }
+
+#[test]
+fn pull_request_sees_drift_without_secrets_and_an_export_has_none() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]);
+    let path = dir.path("cluster.toml");
+    let check = |code| {
+        node.run(
+            &["apply", path_str(&path), "--dry-run", "--exit-code"],
+            code,
+        )
+    };
+    check(2);
+    let fields = "fields = { user = ['a\"b'], plain = { patterns = ['cache:*'] } }\n";
+    fs::write(&path, format!("owner = 'git'\n{FILE}{fields}")).expect("write the file");
+    assert!(check(1).contains("applications.shop.key: not compared"));
+    fs::write(dir.path("shop.key"), KEY).expect("write the key");
+    node.run(&["apply", path_str(&path)], 0);
+    node.run(&["api-keys", "create", "a.b", "--scope", "admin:read"], 0);
+    fs::remove_file(dir.path("shop.key")).expect("remove the key");
+    check(0);
+
+    let export = node.run(&["apply", "--export"], 0);
+    assert!(
+        export.contains("[api_keys.\"a.b\"]") && !export.contains(KEY),
+        "{export}"
+    );
+    fs::write(&path, export).expect("write the file");
+    assert_eq!(
+        node.run(&["apply", path_str(&path)], 0),
+        "no changes are needed\n"
+    );
+}
+
+#[test]
+fn commands_read_the_key_file_that_the_chart_names() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]).node;
+    let path = dir.path("root.key");
+    for (key, is_accepted) in [(KEY.to_owned(), false), (node.root_key().to_string(), true)] {
+        fs::write(&path, key).expect("write the key");
+        let mut command = curfew();
+        command.args(["apply", "--export"]).target_node(&node);
+        command
+            .env("CURFEW_KEY_FILE", &path)
+            .run_checked(is_accepted);
+    }
+}

@@ -268,11 +268,7 @@ fn respond_with_secret(
 ) -> HandlerResult {
     let key = tokens::encode_api_key(write.issued_secret()?);
     let hash = tokens::hash_api_key(&key);
-    let is_valid = row.hash == hash
-        || row
-            .previous
-            .as_ref()
-            .is_some_and(|previous| previous.hash == hash);
+    let is_valid = row.hashes().any(|known| known == hash);
     require_for_replay("the secret in that response", is_valid.then_some(()))?;
     call.set_audit_target(Some(format!("key_id {} ({})", row.id, row.name)), None);
     let api_key = ApiKeyView::new(row, call.shared.cluster.now());
@@ -320,8 +316,7 @@ pub struct ApiKeyView {
     pub expires_at: Option<AsText<Timestamp>>,
     /// When the key was last rotated, or `null` if it has never been rotated.
     pub rotated_at: Option<AsText<Timestamp>>,
-    /// When the secret from before the last rotation stops being valid, or `null` if it is no
-    /// longer valid.
+    /// When the last of the replaced secrets stops being valid, or `null` if none is valid.
     pub overlap_until: Option<AsText<Timestamp>>,
     /// When the key was last used, accurate to about a minute, or `null` if no use is recorded.
     pub last_used_at: Option<AsText<Timestamp>>,
@@ -652,7 +647,9 @@ mod tests {
             previous: Some(PreviousApiKey {
                 hash: SecretHash([3; 32]),
                 until: NOW.plus_ms(1),
+                scopes: None,
             }),
+            earlier: Vec::new(),
             created_at: Timestamp(0),
             rotated_at: Some(Timestamp(1)),
             expires_at: None,

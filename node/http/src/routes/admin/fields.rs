@@ -148,6 +148,9 @@ pub struct FieldsView {
     pub default_user: Vec<String>,
     /// A report on the application's stored sessions.
     pub stored: StoreReport,
+    /// A few of the user IDs that Curfew has found. Omitted without `sessions:read`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub example_users: Vec<String>,
     /// The number of sessions sampled for `names`, up to 10,000.
     pub sampled: u64,
     /// The fields found in the sampled sessions, most frequent first.
@@ -251,6 +254,7 @@ impl ChangeFields {
             plain_quota_bytes,
             new_key_at_login,
             quarantine_ms,
+            resets_new_key_at_login: false,
         };
         Ok(Self {
             command: SetFields {
@@ -422,7 +426,12 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
     let survey = call.service().survey(application).await?;
     let unmatched = call.service().unmatched_paths(application).await?;
     let tokens = call.service().unlinked_tokens(application).await?;
+    let users = call.service().sample_users(application).await?;
     let state = call.service().state();
+    let mut stored = StoreReport::new(&state, application);
+    stored.warnings.extend(users.is_encrypted.then(|| {
+        "the user IDs look encrypted, and none of them repeats, so revocations may find no sessions".to_owned()
+    }));
     let tokens = tokens.into_iter().map(|token| UnlinkedIdToken {
         command: linking_command(&state, application, &token),
         issuer: token.issuer,
@@ -471,7 +480,8 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
         browser: fields.browser,
         address: fields.address,
         default_user: call.shared.user_fields.to_vec(),
-        stored: StoreReport::new(&state, application),
+        stored,
+        example_users: users.examples,
         sampled: survey.sessions,
         names: names.collect(),
         unmatched,

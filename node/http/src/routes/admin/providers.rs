@@ -14,6 +14,7 @@ use curfew_model::command::{Command, Rejection};
 use curfew_model::domain::{Provider, ProviderUrls, ROOT_KEY_NAME, SignalStream, check_issuer};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Problem, problems};
+use curfew_service::outbound::normalize_url;
 use curfew_service::provider_keys::{IssuerMetadata, KeySource, TokenKind};
 use curfew_service::scope::ApiScope;
 use curfew_service::write::{AppliedWrite, require_for_replay};
@@ -178,10 +179,8 @@ pub(crate) struct AddProvider {
 }
 
 impl AddProvider {
-    pub(super) fn new(call: &Call, request: ProviderRequest) -> Result<Self, Problem> {
+    pub(super) fn new(request: ProviderRequest) -> Result<Self, Problem> {
         check_name(&request.name)?;
-        call.set_audit_target(Some(format!("provider {}", request.name)), None);
-        call.caller.require_scope(ApiScope::SessionsRevoke)?;
         check_audience("client_id", Some(&request.client_id))?;
         check_audience("signals_audience", request.signals_audience.as_ref())?;
         check_paths(
@@ -197,15 +196,43 @@ impl AddProvider {
         Ok(Self { request, warnings })
     }
 
-    /// Fetches the provider's metadata and builds its record. `is_planned` identifies the
-    /// applications that will exist by the time it is written.
+    /// Builds the provider's record from the request alone, without using the network.
+    pub(super) fn build(&self, call: &Call) -> Result<Provider, Problem> {
+        let request = &self.request;
+        let field = "max_session_lifetime_seconds";
+        let issuer = trim_issuer(&request.issuer);
+        let signals = (request.signals_audience.clone()).map(|audience| SignalStream {
+            issuer: (request.signals_issuer.as_deref()).map_or(issuer.clone(), trim_issuer),
+            audience,
+            has_back_channel: false,
+        });
+        Ok(Provider {
+            name: request.name.clone(),
+            issuer,
+            client_id: request.client_id.clone(),
+            application: (request.application.as_ref().unwrap_or(&request.client_id)).clone(),
+            sub_is_user: request.sub_is_user.unwrap_or(false),
+            id_token_fields: request.id_token_fields.clone().unwrap_or_default(),
+            signals,
+            created_by: call.caller.name().to_owned(),
+            urls: parse_urls(request)?,
+            max_session_lifetime_ms: validate_lifetime(
+                field,
+                request.max_session_lifetime_seconds,
+                None,
+            )?,
+        })
+    }
+
+    /// Builds the provider's record and completes it from the provider's metadata. `is_planned`
+    /// identifies the applications that will exist by the time it is written.
     pub(super) async fn resolve(
         &mut self,
         call: &Call,
         is_planned: impl Fn(&str) -> bool,
     ) -> Result<Provider, Problem> {
-        let request = &self.request;
-        let application = request.application.as_ref().unwrap_or(&request.client_id);
+        let mut provider = self.build(call)?;
+        let application = &provider.application;
         if application != ROOT_KEY_NAME && !is_planned(application) {
             require_application(call, application).map_err(|problem| {
                 Problem::new(
@@ -217,32 +244,32 @@ impl AddProvider {
                 )
             })?;
         }
-        let field = "max_session_lifetime_seconds";
-        let max_session_lifetime_ms =
-            validate_lifetime(field, request.max_session_lifetime_seconds, None)?;
-        if max_session_lifetime_ms.is_some() {
+        if provider.max_session_lifetime_ms.is_some() {
             call.service()
-                .require_format_level(QUARANTINE_LEVEL, field)
+                .require_format_level(QUARANTINE_LEVEL, "max_session_lifetime_seconds")
                 .await?;
         }
-        let urls = validate_urls(call, request).await?;
+        // `cluster_url` is exempt from this check, because nodes never connect to it.
+        let urls = &provider.urls;
+        for (field, url) in [("metadata_url", &urls.metadata), ("keys_url", &urls.keys)] {
+            let Some(url) = url else { continue };
+            let result = call.shared.outbound.check_url(url).await;
+            result.map_err(|error| Problem::invalid_field(format!("{field}: {error}")))?;
+        }
         let source = KeySource {
             metadata_url: urls.metadata.clone(),
             keys_url: urls.keys.clone(),
-            ..KeySource::well_known(TokenKind::Logout, request.issuer.clone())
+            ..KeySource::well_known(TokenKind::Logout, provider.issuer.clone())
         };
         let metadata = fetch_metadata(call, source).await?;
-        let mut signals = None;
-        if let Some(audience) = request.signals_audience.clone() {
-            let issuer = request.signals_issuer.as_ref().unwrap_or(&metadata.issuer);
-            let source = KeySource::for_signals(issuer, &metadata.issuer, &urls);
-            let issuer = fetch_metadata(call, source).await?.issuer;
-            signals = Some(SignalStream {
-                issuer,
-                audience,
-                has_back_channel: metadata.supports_backchannel_logout != Some(false)
-                    && call.service().state().has_level(LOGOUT_MONITORING_LEVEL),
-            });
+        if let Some(signals) = &mut provider.signals {
+            if self.request.signals_issuer.is_none() {
+                signals.issuer.clone_from(&metadata.issuer);
+            }
+            let source = KeySource::for_signals(&signals.issuer, &metadata.issuer, urls);
+            signals.issuer = fetch_metadata(call, source).await?.issuer;
+            signals.has_back_channel = metadata.supports_backchannel_logout != Some(false)
+                && call.service().state().has_level(LOGOUT_MONITORING_LEVEL);
         }
         self.warnings.clear();
         if metadata.supports_backchannel_logout == Some(false) {
@@ -250,25 +277,18 @@ impl AddProvider {
                 "the provider does not advertise back-channel logout. Glewlwyd supports it anyway, but Entra, Google, and Okta do not. Test a logout".to_owned(),
             );
         }
-        Ok(Provider {
-            name: request.name.clone(),
-            issuer: metadata.issuer,
-            client_id: request.client_id.clone(),
-            application: application.clone(),
-            sub_is_user: request.sub_is_user.unwrap_or(false),
-            id_token_fields: request.id_token_fields.clone().unwrap_or_default(),
-            signals,
-            created_by: call.caller.name().to_owned(),
-            urls,
-            max_session_lifetime_ms,
-        })
+        provider.issuer = metadata.issuer;
+        Ok(provider)
     }
 }
 
 impl WriteRequest for AddProvider {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let request: ProviderRequest = call.body().await?.deserialize()?;
-        Self::new(call, request)
+        check_name(&request.name)?;
+        call.set_audit_target(Some(format!("provider {}", request.name)), None);
+        call.caller.require_scope(ApiScope::SessionsRevoke)?;
+        Self::new(request)
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
@@ -317,15 +337,7 @@ fn check_audience(field: &str, audience: Option<&String>) -> Result<(), Problem>
     }
 }
 
-/// Validates the URLs in the request. `cluster_url` is exempt from the outbound network check
-/// because nodes never connect to it.
-async fn validate_urls(call: &Call, request: &ProviderRequest) -> Result<ProviderUrls, Problem> {
-    let check_outbound_url = async |field: &str, url: &Option<String>| {
-        let Some(url) = url else { return Ok(None) };
-        let result = call.shared.outbound.check_url(url.trim()).await;
-        let url = result.map_err(|error| Problem::invalid_field(format!("{field}: {error}")))?;
-        Ok::<_, Problem>(Some(String::from(url)))
-    };
+fn parse_urls(request: &ProviderRequest) -> Result<ProviderUrls, Problem> {
     let logout_path = format!("/v1/providers/{}/logout", request.name);
     let cluster = (request.cluster_url.as_deref()).map(|url| {
         url.trim()
@@ -337,15 +349,20 @@ async fn validate_urls(call: &Call, request: &ProviderRequest) -> Result<Provide
             .map_err(|error| Problem::invalid_field(format!("cluster_url: {error}")))?;
     }
     Ok(ProviderUrls {
-        metadata: check_outbound_url("metadata_url", &request.metadata_url).await?,
-        keys: check_outbound_url("keys_url", &request.keys_url).await?,
+        metadata: request.metadata_url.as_deref().map(normalize_url),
+        keys: request.keys_url.as_deref().map(normalize_url),
         cluster: cluster.map(str::to_owned),
     })
 }
 
-/// Fetches the issuer's metadata. The discovery URL is also accepted as the issuer, because
-/// provider dashboards often display that URL.
-async fn fetch_metadata(call: &Call, mut source: KeySource) -> Result<IssuerMetadata, Problem> {
+/// The discovery URL is also accepted as the issuer, because provider dashboards often display that
+/// URL.
+fn trim_issuer(issuer: &str) -> String {
+    let discovery_path = "/.well-known/openid-configuration";
+    issuer.trim().trim_end_matches(discovery_path).to_owned()
+}
+
+async fn fetch_metadata(call: &Call, source: KeySource) -> Result<IssuerMetadata, Problem> {
     let field = match source.kind {
         TokenKind::Logout => "issuer",
         TokenKind::Signal => "signals_issuer",
@@ -361,8 +378,6 @@ async fn fetch_metadata(call: &Call, mut source: KeySource) -> Result<IssuerMeta
         }
     };
     let invalid = |reason: String| Problem::invalid_field(format!("{field}: {reason}{hint}"));
-    let issuer = source.issuer.trim();
-    source.issuer = (issuer.trim_end_matches("/.well-known/openid-configuration")).to_owned();
     let outbound = &call.shared.outbound;
     if uses_discovery {
         let result = outbound.check_url(&source.issuer).await;

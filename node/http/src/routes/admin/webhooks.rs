@@ -6,8 +6,12 @@ use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpResponse, HttpResponseBuilder};
+use curfew_crypto::tokens::hash_api_key;
+use curfew_model::codec::DECLARATIONS_LEVEL;
+use curfew_model::command::Declare;
 use curfew_model::command::{ChangeWebhook, Command, NewWebhook, Rejection, WebhookChange};
 use curfew_model::domain::{NodeId, Owner, SealedSecret, Timestamp, Webhook, WebhookPause};
+use curfew_model::domain::{SecretHash, WebhookSecret};
 use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
@@ -197,7 +201,7 @@ impl WriteRequest for RotateWebhookSecret {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        find_webhook(call, &self.0)?;
+        remember_secrets(call, &*find_webhook(call, &self.0)?).await;
         let (plaintext, secret) = generate_secret(call, &self.0);
         Ok(propose_change(
             call,
@@ -226,10 +230,13 @@ impl<const RESUMES: bool> WriteRequest for ResumeOrRemoveWebhook<RESUMES> {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        find_webhook(call, &self.0)?;
+        let webhook = find_webhook(call, &self.0)?;
         let change = match RESUMES {
             true => WebhookChange::Resume,
-            false => WebhookChange::Remove,
+            false => {
+                remember_secrets(call, &webhook).await;
+                WebhookChange::Remove
+            }
         };
         Ok(propose_change(call, &self.0, change, None).await?)
     }
@@ -258,6 +265,41 @@ pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Prob
     let webhook = webhook.ok_or_else(|| problems::from_rejection(Rejection::UnknownWebhook))?;
     call.set_audit_target(Some(format!("webhook {name}")), None);
     Ok(webhook)
+}
+
+/// The hash includes the name, because several webhooks may share a secret.
+pub(super) fn hash_secret(name: &str, secret: &[u8]) -> SecretHash {
+    hash_api_key(&format!("{name} {}", encode_secret(secret)))
+}
+
+/// Returns each of the webhook's secrets that this node can decrypt, with its hash.
+pub(super) fn hashed_secrets<'a>(
+    call: &Call,
+    webhook: &'a Webhook,
+) -> Vec<(SecretHash, &'a WebhookSecret)> {
+    let owner = Owner::WebhookSecret(webhook.name.clone());
+    let hash = |secret: &'a WebhookSecret| {
+        let plaintext = call.shared.secrets.decrypt(&owner, &secret.sealed).ok()?;
+        Some((hash_secret(&webhook.name, &plaintext), secret))
+    };
+    webhook.secrets.iter().filter_map(hash).collect()
+}
+
+/// Keeps a declaration from reviving the secrets that are about to be dropped. A failure doesn't
+/// stop the caller, because dropping a leaked secret matters more.
+pub(crate) async fn remember_secrets(call: &Call, webhook: &Webhook) {
+    let service = call.service().without_idempotency();
+    for (hash, _) in hashed_secrets(call, webhook) {
+        let is_new =
+            |state: &State| state.has_level(DECLARATIONS_LEVEL) && !state.is_secret_used(&hash);
+        let command = Command::Declare(Declare::WebhookSecret(hash));
+        if is_new(&service.state())
+            && let Err(problem) = service.write(command, None).await
+        {
+            let (webhook, error) = (&webhook.name, problem.detail());
+            tracing::warn!(target: "curfew_api::admin::webhooks", webhook, error, "a declaration could restore the webhook's old secret");
+        }
+    }
 }
 
 fn generate_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {

@@ -1,8 +1,10 @@
 //! API keys, which authenticate callers.
 
+use crate::codec::Since;
 use crate::domain::basic::ids::public_id;
 use crate::domain::{LogIndex, SecretHash, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 pub(crate) const API_KEY_ID_PREFIX: &str = "key_";
 
@@ -40,7 +42,16 @@ pub struct ApiKey {
     pub last_used_at: Option<Timestamp>,
     /// The name of the API key that created this one.
     pub created_by: String,
+    /// The secrets before `previous` that a declaration has kept valid, newest first.
+    #[serde(with = "Since::<26>")]
+    pub earlier: Vec<PreviousApiKey>,
 }
+
+/// The most replaced secrets that an API key or a webhook keeps valid at the same time.
+pub const PREVIOUS_SECRETS_MAX: usize = 64;
+
+/// The bits in [`ApiKey::scopes`] that take access away instead of granting it.
+const RESTRICTIONS: u32 = OWN_SESSIONS | APPLICATION_SCOPED;
 
 /// The bit in [`ApiKey::scopes`] that limits an API key to the sessions of its own application.
 pub const OWN_SESSIONS: u32 = 1 << 30;
@@ -95,9 +106,37 @@ impl ApiKey {
     /// Returns whether `scopes` allows anything that this key's scopes don't.
     #[must_use]
     pub fn is_widened_by(&self, scopes: u32) -> bool {
-        let permissions =
-            |bits: u32| (bits ^ (OWN_SESSIONS | APPLICATION_SCOPED)) & !NEW_KEY_AT_LOGIN;
-        permissions(scopes) & !permissions(self.scopes) != 0
+        limit_scopes(scopes, self.scopes) != scopes
+    }
+
+    /// Returns the replaced secrets, newest first. Some of them may have expired.
+    pub fn previous_secrets(&self) -> impl Iterator<Item = &PreviousApiKey> {
+        self.previous.iter().chain(&self.earlier)
+    }
+
+    pub fn set_previous_secrets(&mut self, secrets: impl IntoIterator<Item = PreviousApiKey>) {
+        let mut secrets = secrets.into_iter().take(PREVIOUS_SECRETS_MAX);
+        self.previous = secrets.next();
+        self.earlier = secrets.collect();
+    }
+
+    /// Returns the hashes of the current secret and of the replaced ones.
+    pub fn hashes(&self) -> impl Iterator<Item = SecretHash> {
+        std::iter::once(self.hash).chain(self.previous_secrets().map(|secret| secret.hash))
+    }
+
+    /// Returns the key with only the permissions that this secret has. A replaced secret never
+    /// gains any, because whoever holds it may not be entitled to them.
+    #[must_use]
+    pub fn for_secret(self: Arc<Self>, hash: &SecretHash) -> Arc<Self> {
+        let secret = self.previous_secrets().find(|secret| secret.hash == *hash);
+        match secret.and_then(|secret| secret.scopes) {
+            Some(limit) => Arc::new(Self {
+                scopes: limit_scopes(self.scopes, limit),
+                ..Self::clone(&self)
+            }),
+            None => self,
+        }
     }
 
     /// Checks whether the secret with this hash is valid at `now`. It may be the key's current or
@@ -107,22 +146,25 @@ impl ApiKey {
         if let Some(at) = self.expires_at.filter(|at| now >= *at) {
             return ApiKeyStatus::Expired(at);
         }
-        match &self.previous {
+        match self.previous_secrets().find(|secret| secret.hash == *hash) {
             _ if *hash == self.hash => ApiKeyStatus::Valid,
-            Some(previous) if *hash == previous.hash && now < previous.until => ApiKeyStatus::Valid,
+            Some(previous) if now < previous.until => ApiKeyStatus::Valid,
             Some(previous) => ApiKeyStatus::Replaced(previous.until),
             None => ApiKeyStatus::Replaced(self.rotated_at.unwrap_or(self.created_at)),
         }
     }
 
-    /// Returns when the previous secret expires, if it is still valid at `now`.
+    /// Returns when the last replaced secret expires, if one is still valid at `now`.
     #[must_use]
     pub fn previous_secret_expiry(&self, now: Timestamp) -> Option<Timestamp> {
-        self.previous
-            .as_ref()
-            .map(|previous| previous.until)
-            .filter(|until| now < *until)
+        let ends = self.previous_secrets().map(|secret| secret.until);
+        ends.max().filter(|until| now < *until)
     }
+}
+
+/// Removes from `scopes` whatever `limit` doesn't allow.
+fn limit_scopes(scopes: u32, limit: u32) -> u32 {
+    (scopes & (limit | RESTRICTIONS | NEW_KEY_AT_LOGIN)) | (limit & RESTRICTIONS)
 }
 
 /// A rotated secret that stays valid for a while, so that callers have time to switch to the new
@@ -131,4 +173,7 @@ impl ApiKey {
 pub struct PreviousApiKey {
     pub hash: SecretHash,
     pub until: Timestamp,
+    /// The key's scopes when the secret was replaced. `None` if they have not changed since.
+    #[serde(with = "Since::<26>")]
+    pub scopes: Option<u32>,
 }

@@ -51,6 +51,7 @@ impl State {
                 keys.plain_quota_bytes.or(store.non_session_quota_bytes);
             let old_protection = (store.new_key_at_login, store.quarantine_ms);
             store.new_key_at_login = keys.new_key_at_login.or(store.new_key_at_login);
+            (store.new_key_at_login).take_if(|_| keys.resets_new_key_at_login);
             store.quarantine_ms = keys.quarantine_ms.unwrap_or(store.quarantine_ms);
             if old_protection != (store.new_key_at_login, store.quarantine_ms) {
                 store.behavior.dropped = None;

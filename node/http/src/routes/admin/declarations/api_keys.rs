@@ -1,6 +1,6 @@
 //! Plans the changes to applications and API keys.
 
-use super::plan::{ADOPT_SECRET, Plan, require_unchanged};
+use super::plan::{Plan, require_unchanged};
 use super::types::{DeclaredApiKey, DeclaredApplication};
 use crate::routes::admin::api_keys::{NewKeyRequest, ValidatedApiKey, validate_overlap};
 use crate::routes::admin::applications::{
@@ -10,12 +10,14 @@ use crate::routes::admin::fields::{ChangeFields, FieldsRequest};
 use curfew_crypto::tokens::{encode_api_key, hash_api_key};
 use curfew_model::codec::KEY_ROLLBACK_LEVEL;
 use curfew_model::command::{AddApplication, Command, CreateApiKey, Declare};
-use curfew_model::domain::{ApiKey, ApiKeyId};
+use curfew_model::domain::{ApiKey, ApiKeyId, PREVIOUS_SECRETS_MAX, Timestamp};
 use curfew_service::auth::{API_KEY_MAX_BYTES, API_KEY_MIN_BYTES, is_api_key};
+use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::DateTime;
 use curfew_service::scope::ApiScopes;
 use curfew_state::API_KEY_OVERLAP_MAX_MS;
+use std::collections::BTreeSet;
 
 const DEFAULT_OVERLAP_SECONDS: u64 = 86_400;
 
@@ -45,7 +47,7 @@ pub(super) async fn add_application(
         || key.new_key_at_login.is_some()
         || key.overlap_seconds.is_some();
     if has_key {
-        plan.declared.insert(format!("api_keys.{name}"));
+        (plan.declared).insert(format!("api_keys.{name}"), BTreeSet::new());
         let namesake = plan.draft.api_key_by_name(name);
         if namesake.is_some_and(|key| !key.is_application_scoped() || key.application != name) {
             let detail = "an API key with this name doesn't belong to the application; revoke it, or choose a different name";
@@ -53,7 +55,8 @@ pub(super) async fn add_application(
         }
     }
     if let Some(old) = old {
-        require_unchanged("audience", old.audience == audience)?;
+        let is_same_audience = declared.audience.is_none() || old.audience == audience;
+        require_unchanged("audience", is_same_audience)?;
         if let Some(other) = &declared.shares_users_with {
             let users = plan.draft.application(other).map(|other| other.users);
             require_unchanged("shares_users_with", users == Some(old.users))?;
@@ -63,11 +66,11 @@ pub(super) async fn add_application(
         }
     } else {
         let add = AddApplication {
-            api_key: build_key(plan, name, &key, None)?.0,
+            api_key: build_key(plan, name, &key, None)?,
             audience,
             shares_users_with: declared.shares_users_with.clone(),
         };
-        plan.push(Command::Declare(Declare::Application(add)), &["create"])?;
+        plan.push(Command::Declare(Declare::Application(add)))?;
     }
     add_fields(plan, name, declared.fields.clone().unwrap_or_default()).await
 }
@@ -89,8 +92,11 @@ async fn add_fields(
         .application_store(name)
         .cloned()
         .unwrap_or_default();
+    change.command.keys.resets_new_key_at_login =
+        plan.is_released("fields.new_key_at_login") && old.new_key_at_login.is_some();
     let new = &change.command;
-    if differs(new.user.as_ref(), Some(&old.fields.user))
+    if new.keys.resets_new_key_at_login
+        || differs(new.user.as_ref(), Some(&old.fields.user))
         || differs(new.browser.as_ref(), Some(&old.fields.browser))
         || differs(new.address.as_ref(), Some(&old.fields.address))
         || differs(
@@ -105,7 +111,7 @@ async fn add_fields(
         || differs(new.keys.quarantine_ms, Some(old.quarantine_ms))
     {
         change.check(plan.call).await?;
-        plan.push(Command::SetFields(change.command), &["set the fields"])?;
+        plan.push(Command::SetFields(change.command))?;
     }
     Ok(())
 }
@@ -115,96 +121,89 @@ pub(super) fn add_api_key(
     name: &str,
     declared: &DeclaredApiKey,
 ) -> Result<(), Problem> {
-    let old = plan.draft.api_key_by_name(name).cloned();
-    let (mut new, overlap_ms) = build_key(plan, name, declared, old.as_deref())?;
-    let Some(old) = old else {
-        return plan.push(Command::Declare(Declare::ApiKey(new)), &["create"]);
-    };
-    plan.call
-        .caller
-        .require_scopes(ApiScopes::from_bits(old.scopes))?;
-    require_unchanged("application", old.application == new.application)?;
-    new.id = old.id;
-    let is_rotated = new.hash != old.hash;
     let now = plan.call.service().now();
-    let overlap_end = old.previous_secret_expiry(now);
-    // Only the file can cut a running overlap short, not the default.
-    let overlap_ms = match declared.overlap_seconds {
-        None if !is_rotated => API_KEY_OVERLAP_MAX_MS,
-        _ => overlap_ms,
-    };
-    let is_shortened = !is_rotated
-        && plan.draft.has_level(KEY_ROLLBACK_LEVEL)
-        && overlap_ms > 0
-        && overlap_end.is_some_and(|end| now.plus_ms(overlap_ms) < end);
-    let shortening = format!("shorten the overlap to {} s", overlap_ms / 1000);
-    let is_rollback = (old.previous.as_ref()).is_some_and(|previous| previous.hash == new.hash);
-    let ends_overlap = overlap_end.is_some() && !is_rollback && (overlap_ms == 0 || is_rotated);
-    let is_restricted =
-        !old.is_application_scoped() && plan.draft.application(&new.application).is_some();
-    let restriction = format!("restrict the key to the application {}", new.application);
-    let [from, to] = [old.scopes, new.scopes].map(|bits| ApiScopes::from_bits(bits).names());
-    let scopes = format!("scopes: {from:?} -> {to:?}");
-    let rotation = format!("rotate the key, with an overlap of {} s", overlap_ms / 1000);
-    let changes = [
-        (is_rotated, rotation.as_str()),
-        (
-            !is_rotated && declared.key.is_some() && !plan.draft.is_secret_used(&new.hash),
-            ADOPT_SECRET,
-        ),
-        (ends_overlap, "end the overlap"),
-        (is_shortened, shortening.as_str()),
-        (is_restricted, restriction.as_str()),
-        (from != to, scopes.as_str()),
-        (
-            from == to && new.scopes != old.scopes && !is_restricted,
-            "set the options",
-        ),
-        (new.expires_at != old.expires_at, "set the expiry"),
-    ];
-    let changes: Vec<_> = changes
-        .into_iter()
-        .filter_map(|(applies, change)| applies.then_some(change))
-        .collect();
-    if changes.is_empty() {
+    let old = plan.draft.api_key_by_name(name).cloned();
+    let mut new = build_key(plan, name, declared, old.as_deref())?;
+    let has_expired = |expires_at: Option<Timestamp>| expires_at.is_some_and(|at| at <= now);
+    if has_expired(new.expires_at) && old.as_ref().is_none_or(|old| has_expired(old.expires_at)) {
+        plan.warn("the key has expired; remove it, or declare a new secret and a later expires_at");
         return Ok(());
     }
-    plan.push(
-        Command::Declare(Declare::ApiKeyUpdate((new, overlap_ms))),
-        &changes,
-    )
+    let Some(old) = old else {
+        return plan.push(Command::Declare(Declare::ApiKey(new)));
+    };
+    require_unchanged("application", old.application == new.application)?;
+    new.id = old.id;
+    let update = |plan: &mut Plan<'_>, overlap_ms: u64| {
+        let caller = &plan.call.caller;
+        caller.require_scopes(ApiScopes::from_bits(old.scopes))?;
+        // Earlier releases keep one replaced secret, and can't limit its lifetime or permissions.
+        if overlap_ms > 0 && old.previous_secret_expiry(now).is_some() {
+            plan.require_level(KEY_ROLLBACK_LEVEL)?;
+        }
+        let command = Declare::ApiKeyUpdate((new.clone(), overlap_ms));
+        plan.push(Command::Declare(command))
+    };
+
+    let seconds = declared.overlap_seconds.unwrap_or(DEFAULT_OVERLAP_SECONDS);
+    let overlap_ms = seconds * 1000;
+    let overlap_end = match seconds {
+        0 => "stops working now".to_owned(),
+        _ => format!("stops working in {seconds} s"),
+    };
+    let valid = old.previous_secrets().filter(|secret| now < secret.until);
+    let others: Vec<_> = valid.filter(|secret| secret.hash != new.hash).collect();
+    if new.hash != old.hash {
+        if others.len() >= PREVIOUS_SECRETS_MAX && seconds > 0 {
+            return Err(too_many_secrets(", or set overlap_seconds to 0"));
+        }
+        update(plan, overlap_ms)?;
+        let change = match old.hashes().any(|hash| hash == new.hash) {
+            true => "return to an earlier secret",
+            false => "rotate to a new secret",
+        };
+        plan.note(match has_expired(old.expires_at) {
+            true => format!("key: {change}"),
+            false => format!("key: {change}; the current one {overlap_end}"),
+        });
+    }
+    // Only the file can cut a running overlap short, not the default.
+    let is_shortened = declared.overlap_seconds.is_some()
+        && (others.iter()).any(|secret| now.plus_ms(overlap_ms) < secret.until);
+    if is_shortened {
+        plan.note(format!(
+            "key: every secret that was replaced earlier {overlap_end}"
+        ));
+        return update(plan, overlap_ms);
+    }
+    let is_changed = (new.scopes, new.expires_at) != (old.scopes, old.expires_at);
+    if new.hash == old.hash && is_changed {
+        update(plan, API_KEY_OVERLAP_MAX_MS)?;
+    }
+    Ok(())
 }
 
-/// Validates a key, and returns it with its overlap in milliseconds.
+pub(super) fn too_many_secrets(alternative: &str) -> Problem {
+    let detail = format!(
+        "{PREVIOUS_SECRETS_MAX} replaced secrets are still valid, which is the limit; wait for one to expire{alternative}"
+    );
+    Problem::new(Kind::Conflict, detail)
+}
+
+/// Validates a key. Whatever the declaration omits comes from `old`.
 fn build_key(
     plan: &mut Plan<'_>,
     name: &str,
     declared: &DeclaredApiKey,
     old: Option<&ApiKey>,
-) -> Result<(CreateApiKey, u64), Problem> {
+) -> Result<CreateApiKey, Problem> {
     if name.parse::<ApiKeyId>().is_ok() {
         return Err(Problem::invalid_field("use the key's name, not its ID"));
     }
-    // An omitted option keeps its value, because the default may be less safe. An expired key can
-    // only start over.
+    validate_overlap(declared.overlap_seconds)?;
     let now = plan.call.service().now();
-    let expires_at = old.and_then(|old| old.expires_at).filter(|at| now < *at);
-    let request = NewKeyRequest {
-        name: name.to_owned(),
-        application: declared.application.clone(),
-        scopes: declared.scopes.clone(),
-        own_sessions: declared
-            .own_sessions
-            .or(old.map(ApiKey::is_limited_to_own_sessions)),
-        new_key_at_login: declared
-            .new_key_at_login
-            .or(old.map(ApiKey::uses_new_key_at_login)),
-        expires_in_seconds: None,
-        expires_at: declared.expires_at.unwrap_or(expires_at.map(DateTime)),
-    };
-    let key = ValidatedApiKey::validate(request, now)?;
-    let overlap_ms = validate_overlap(declared.overlap_seconds.or(Some(DEFAULT_OVERLAP_SECONDS)))?;
-    let hash = match (&declared.key, old) {
+    let is_lacking = (declared.key.as_ref()).is_some_and(|key| plan.lacks_secret("key", key));
+    let hash = match (declared.key.as_ref().filter(|_| !is_lacking), old) {
         (Some(secret), _) if is_api_key(secret) && secret.len() >= API_KEY_MIN_BYTES => {
             hash_api_key(secret)
         }
@@ -214,20 +213,40 @@ fn build_key(
             )));
         }
         (None, Some(old)) => old.hash,
-        (None, None) => hash_api_key(&encode_api_key(plan.generate_secret("key")?)),
+        (None, None) => hash_api_key(&encode_api_key(plan.generate_secret("key", is_lacking)?)),
     };
-    let application = plan
-        .draft
-        .application(declared.application.as_deref().unwrap_or(name));
+    // With a new secret, an expired key starts over.
+    let old_expiry = old.and_then(|old| old.expires_at.filter(|at| now < *at || hash == old.hash));
+    let application = (declared.application.clone()).or(old.map(|old| old.application.clone()));
     // A key that was declared before its application gets the same access as on a new cluster.
-    let is_scoped = application.is_some() || old.is_some_and(ApiKey::is_application_scoped);
-    let key = key.into_command(&plan.call.caller, hash, is_scoped)?;
-    Ok((
-        if is_scoped {
-            key.for_application()
-        } else {
-            key
-        },
-        overlap_ms,
-    ))
+    let registered = (plan.draft).application(application.as_deref().unwrap_or(name));
+    let is_scoped = registered.is_some() || old.is_some_and(ApiKey::is_application_scoped);
+    let request = NewKeyRequest {
+        name: name.to_owned(),
+        application,
+        scopes: declared.scopes.clone(),
+        own_sessions: declared
+            .own_sessions
+            .or(old.map(ApiKey::is_limited_to_own_sessions)),
+        new_key_at_login: declared
+            .new_key_at_login
+            .or(old.map(ApiKey::uses_new_key_at_login)),
+        expires_in_seconds: None,
+        expires_at: declared.expires_at.unwrap_or(old_expiry.map(DateTime)),
+    };
+    // A file outlives the keys in it, so only a request that generates the secret needs an expiry
+    // in the future.
+    let is_generated = old.is_none() && declared.key.is_none();
+    let key = ValidatedApiKey::validate(request, if is_generated { now } else { Timestamp(0) })?;
+    // The plan checks the caller's scopes later, and only if the key changes.
+    let creator = Caller {
+        scopes: ApiScopes::ALL,
+        ..plan.call.caller.clone()
+    };
+    let key = key.into_command(&creator, hash, is_scoped)?;
+    Ok(if is_scoped {
+        key.for_application()
+    } else {
+        key
+    })
 }

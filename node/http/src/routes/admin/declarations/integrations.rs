@@ -1,53 +1,81 @@
 //! Plans the changes to providers and webhooks.
 
-use super::plan::{ADOPT_SECRET, Plan, require_unchanged};
+use super::api_keys::too_many_secrets;
+use super::describe::{Description, Fields, insert_field};
+use super::plan::{Mode, Plan, parse, require_unchanged};
 use super::types::DeclaredWebhook;
 use crate::routes::admin::delivery_status::check_name;
 use crate::routes::admin::providers::AddProvider;
 use crate::routes::admin::webhook_messages::{encrypt_headers, validate_headers};
+use crate::routes::admin::webhooks::{hash_secret, hashed_secrets};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_crypto::tokens::hash_api_key;
+use curfew_model::codec::KEY_ROLLBACK_LEVEL;
 use curfew_model::command::{
     ChangeWebhook, Command, Declare, NewWebhook, Rejection, WebhookChange,
 };
-use curfew_model::domain::{Owner, Provider, SealedSecret};
+use curfew_model::domain::{
+    Owner, PREVIOUS_SECRETS_MAX, Provider, SealedSecret, SecretHash, Webhook, WebhookHeaders,
+};
 use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
-use curfew_service::json::JsonObject;
+use curfew_service::json::sanitize_name;
+use curfew_service::outbound::normalize_url;
 use curfew_service::scope::ApiScope;
-use curfew_service::webhooks::message::encode_secret;
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
 pub(super) async fn add_provider(
     plan: &mut Plan<'_>,
     name: &str,
-    mut fields: Map<String, Value>,
+    mut fields: Fields,
 ) -> Result<(), Problem> {
     if fields.insert("name".to_owned(), name.into()).is_some() {
         return Err(Problem::invalid_field(
             "name is already specified; remove it",
         ));
     }
-    let mut request = AddProvider::new(plan.call, JsonObject::from(fields).deserialize()?)?;
-    let keys = plan.draft.api_keys_after(None, usize::MAX);
-    let is_planned = |application: &str| keys.iter().any(|key| key.application == application);
-    let mut provider = request.resolve(plan.call, is_planned).await?;
-    let mut change = "create";
-    if let Some(old) = plan.draft.provider(name) {
-        let old: &Provider = &old.provider;
-        provider.created_by.clone_from(&old.created_by);
-        if provider == *old {
+    let old = plan.draft.provider(name).map(|old| old.provider.clone());
+    let description = old.as_deref().map(Description::provider);
+    for (field, value, _) in description.iter().flat_map(Description::customized) {
+        insert_field(&mut fields, field, value.clone());
+    }
+    let mut request = AddProvider::new(parse(fields)?)?;
+    let mut provider = request.build(plan.call)?;
+    if let Some(old) = &old {
+        keep_discovered_values(&mut provider, old);
+        if provider == **old {
             return Ok(());
         }
-        change = "replace the settings";
     }
-    for warning in request.warnings {
-        plan.result
-            .warnings
-            .push(format!("providers.{name}: {warning}"));
+    plan.call.caller.require_scope(ApiScope::SessionsRevoke)?;
+    if plan.mode == Mode::Review {
+        plan.warn("the provider was not contacted, because that requires admin:write");
+    } else {
+        let keys = plan.draft.api_keys_after(None, usize::MAX);
+        let is_planned = |name: &str| keys.iter().any(|key| key.application == name);
+        provider = request.resolve(plan.call, is_planned).await?;
+        (request.warnings.iter()).for_each(|warning| plan.warn(warning));
     }
-    plan.push(Command::AddProvider(Box::new(provider)), &[change])
+    if let Some(old) = &old {
+        provider.created_by.clone_from(&old.created_by);
+    }
+    plan.push(Command::AddProvider(Box::new(provider)))
+}
+
+/// Copies what the provider's metadata decided earlier, such as whether an issuer ends with a slash.
+fn keep_discovered_values(new: &mut Provider, old: &Provider) {
+    let has_metadata = new.urls.keys.is_none() || new.urls.metadata.is_some();
+    let keep_issuer = |new: &mut String, old: &String| {
+        if has_metadata && new.trim_end_matches('/') == old.trim_end_matches('/') {
+            new.clone_from(old);
+        }
+    };
+    keep_issuer(&mut new.issuer, &old.issuer);
+    if let Some((new, old)) = new.signals.as_mut().zip(old.signals.as_ref()) {
+        keep_issuer(&mut new.issuer, &old.issuer);
+        new.has_back_channel = old.has_back_channel;
+    }
+    new.created_by.clone_from(&old.created_by);
 }
 
 pub(super) async fn add_webhook(
@@ -57,77 +85,152 @@ pub(super) async fn add_webhook(
 ) -> Result<(), Problem> {
     let call = plan.call;
     check_name(name)?;
-    call.caller.require_scope(ApiScope::RevocationsRead)?;
-    let url = call.shared.outbound.check_url(&declared.url).await;
-    let url = String::from(url.map_err(|error| Problem::invalid_field(format!("url: {error}")))?);
-    let owner = Owner::WebhookSecret(name.to_owned());
-    let encrypt = |secret: &[u8]| call.shared.secrets.encrypt(&owner, secret, random::bytes());
-    let decrypt = |sealed: Option<&SealedSecret>| call.shared.secrets.decrypt(&owner, sealed?).ok();
-    let command = |change| {
-        Command::ChangeWebhook(ChangeWebhook {
-            name: name.to_owned(),
-            change,
-        })
-    };
-
     let old = plan.draft.webhook(name).cloned();
-    let secret = declared.secret.as_deref().map(decode_secret).transpose()?;
-    let is_current = secret
-        == decrypt(
-            old.as_ref()
-                .and_then(|old| Some(&old.secrets.first()?.sealed)),
-        );
-    // The hash includes the name, because several webhooks may share a secret.
-    let hash = secret
-        .as_ref()
-        .map(|secret| hash_api_key(&format!("{name} {}", encode_secret(secret))));
-    let is_used = hash.is_some_and(|hash| plan.draft.is_secret_used(&hash));
-    if is_used && !is_current {
-        return Err(problems::from_rejection(Rejection::SecretReused));
+    let url = normalize_url(&declared.url);
+    if old.as_ref().is_none_or(|old| old.url != url) {
+        call.caller.require_scope(ApiScope::RevocationsRead)?;
+        let checked = call.shared.outbound.check_url(&url).await;
+        checked.map_err(|error| Problem::invalid_field(format!("url: {error}")))?;
     }
-    if let Some(old) = old {
+    let secret = declared.secret.as_deref();
+    let is_lacking = secret.is_some_and(|secret| plan.lacks_secret("secret", secret));
+    let secret = secret
+        .filter(|_| !is_lacking)
+        .map(decode_secret)
+        .transpose()?;
+    if let Some(old) = &old {
         let application = old.application.as_ref().map(|(name, _)| name);
-        require_unchanged("application", application == declared.application.as_ref())?;
+        let is_same =
+            declared.application.is_none() || application == declared.application.as_ref();
+        require_unchanged("application", is_same)?;
         if old.url != url {
             if declared.headers.is_none() && !old.headers.names.is_empty() {
                 let detail = "url can change only if you also declare headers, because the current ones are meant for the previous receiver";
                 return Err(Problem::invalid_field(detail));
             }
-            plan.push(command(WebhookChange::SetUrl(url)), &["set the URL"])?;
+            change_webhook(plan, name, WebhookChange::SetUrl(url))?;
         }
-        if let Some(secret) = secret.filter(|_| !is_current) {
-            plan.push(
-                command(WebhookChange::Rotate(encrypt(&secret))),
-                &["rotate the secret"],
-            )?;
+        if let Some(secret) = &secret {
+            replace_secret(plan, old, secret)?;
         }
     } else {
-        let secret = secret.map_or_else(|| plan.generate_secret("secret").map(Vec::from), Ok)?;
+        let secret = match &secret {
+            Some(secret) => add_secret(plan, name, secret)?,
+            None => {
+                let generated = plan.generate_secret("secret", is_lacking)?;
+                encrypt(plan, name, &generated)
+            }
+        };
         let webhook = NewWebhook {
             url,
             application: declared.application.clone(),
-            secret: encrypt(&secret),
+            secret,
             created_by: call.caller.name().to_owned(),
         };
-        plan.push(command(WebhookChange::Add(webhook)), &["create"])?;
+        change_webhook(plan, name, WebhookChange::Add(webhook))?;
     }
-    if let Some(hash) = hash.filter(|_| !is_used) {
-        plan.push(
-            Command::Declare(Declare::WebhookSecret(hash)),
-            is_current.then_some(ADOPT_SECRET).as_slice(),
-        )?;
+    // This follows the change, so that an interrupted request can be repeated.
+    if let Some(secret) = &secret {
+        remember_secret(plan, hash_secret(name, secret))?;
     }
-    if let Some((headers, webhook)) = declared.headers.clone().zip(plan.draft.webhook(name)) {
-        let new = encrypt_headers(call, name, &validate_headers(headers)?);
-        let old = &webhook.headers;
-        if new.names != old.names || decrypt(new.values.as_ref()) != decrypt(old.values.as_ref()) {
-            plan.push(
-                command(WebhookChange::SetHeaders(new)),
-                &["set the headers"],
-            )?;
+    match declared.headers.clone() {
+        Some(headers) => set_headers(plan, name, headers, old.as_deref()),
+        None => Ok(()),
+    }
+}
+
+fn change_webhook(plan: &mut Plan<'_>, name: &str, change: WebhookChange) -> Result<(), Problem> {
+    plan.call.caller.require_scope(ApiScope::RevocationsRead)?;
+    let name = name.to_owned();
+    plan.push(Command::ChangeWebhook(ChangeWebhook { name, change }))
+}
+
+fn remember_secret(plan: &mut Plan<'_>, hash: SecretHash) -> Result<(), Problem> {
+    match plan.draft.is_secret_used(&hash) {
+        true => Ok(()),
+        false => plan.push(Command::Declare(Declare::WebhookSecret(hash))),
+    }
+}
+
+fn encrypt(plan: &Plan<'_>, name: &str, secret: &[u8]) -> SealedSecret {
+    let owner = Owner::WebhookSecret(name.to_owned());
+    (plan.call.shared.secrets).encrypt(&owner, secret, random::bytes())
+}
+
+/// Encrypts a secret, which the webhook must never have had.
+fn add_secret(plan: &Plan<'_>, name: &str, secret: &[u8]) -> Result<SealedSecret, Problem> {
+    match plan.draft.is_secret_used(&hash_secret(name, secret)) {
+        true => Err(problems::from_rejection(Rejection::SecretReused)),
+        false => Ok(encrypt(plan, name, secret)),
+    }
+}
+
+fn replace_secret(plan: &mut Plan<'_>, old: &Webhook, secret: &[u8]) -> Result<(), Problem> {
+    let (name, hash) = (&old.name, hash_secret(&old.name, secret));
+    let known = hashed_secrets(plan.call, old);
+    let active_count = old.active_secrets(plan.call.service().now()).count();
+    let (change, description) = match known.iter().find(|(known, _)| *known == hash) {
+        Some((_, current)) if current.until.is_none() => return Ok(()),
+        Some((_, earlier)) => (
+            WebhookChange::RestoreSecret(earlier.sealed.clone()),
+            "return to an earlier secret",
+        ),
+        None if active_count > PREVIOUS_SECRETS_MAX => return Err(too_many_secrets("")),
+        None => (
+            WebhookChange::AddSecret(add_secret(plan, name, secret)?),
+            "rotate to a new secret",
+        ),
+    };
+    plan.require_level(KEY_ROLLBACK_LEVEL)?;
+    for (hash, _) in known {
+        remember_secret(plan, hash)?;
+    }
+    let overlap = match active_count {
+        0 => "",
+        _ => "; the current one signs for one more day",
+    };
+    plan.note(format!("secret: {description}{overlap}"));
+    change_webhook(plan, name, change)
+}
+
+fn set_headers(
+    plan: &mut Plan<'_>,
+    name: &str,
+    mut headers: BTreeMap<String, String>,
+    old: Option<&Webhook>,
+) -> Result<(), Problem> {
+    let mut is_lacking = false;
+    for (header, value) in &mut headers {
+        if plan.lacks_secret(&format!("headers.{}", sanitize_name(header)), value) {
+            is_lacking = true;
+            "unknown".clone_into(value);
         }
     }
-    Ok(())
+    let call = plan.call;
+    let owner = Owner::WebhookSecret(name.to_owned());
+    let new = encrypt_headers(call, name, &validate_headers(headers)?);
+    let decrypt = |headers: &WebhookHeaders| {
+        (call
+            .shared
+            .secrets
+            .decrypt(&owner, headers.values.as_ref()?))
+        .ok()
+    };
+    let is_same = |headers: &WebhookHeaders| {
+        headers.names == new.names && (is_lacking || decrypt(headers) == decrypt(&new))
+    };
+    if old.is_some_and(|old| old.headers.names == new.names && !is_same(&old.headers)) {
+        plan.note("headers: replace the values".to_owned());
+    }
+    // Changing the URL has removed the headers from the draft.
+    match plan
+        .draft
+        .webhook(name)
+        .is_some_and(|webhook| is_same(&webhook.headers))
+    {
+        true => Ok(()),
+        false => change_webhook(plan, name, WebhookChange::SetHeaders(new)),
+    }
 }
 
 /// Decodes a secret in the Standard Webhooks format.

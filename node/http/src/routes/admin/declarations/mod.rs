@@ -1,83 +1,139 @@
 //! Routes that create or update objects by name. A `PUT` request is a declaration of one object.
 
 mod api_keys;
+mod describe;
 mod integrations;
 mod plan;
 pub(crate) mod types;
 
+use super::api_keys::validate_name;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{EarlyReturn, WriteRequest};
+use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_crypto::tokens::encode_api_key;
-use curfew_model::codec::DECLARATIONS_LEVEL;
-use curfew_service::error::{Kind, Problem};
+use curfew_model::codec::{DECLARATIONS_LEVEL, OWNERS_LEVEL};
+use curfew_model::domain::Timestamp;
+use curfew_service::caller::Caller;
+use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
 use curfew_service::webhooks::message::encode_secret;
 use curfew_service::write::AppliedWrite;
-use plan::Plan;
-use types::{Declaration, DeclarationResult};
+use curfew_state::State;
+use describe::{Fields, POLICY};
+use plan::{Mode, Plan, parse};
+use serde_json::{Value, json};
+use types::{
+    Declaration, DeclarationResult, DeclaredApiKey, DeclaredApplication, DeclaredWebhook,
+    ExportedDeclaration,
+};
+
+/// `GET /admin/v1/apply`
+pub(crate) struct ExportDeclaration;
+
+impl ReadRequest for ExportDeclaration {
+    type Output = ExportedDeclaration;
+
+    async fn parse(_: &mut Call) -> Result<Self, Problem> {
+        Ok(Self)
+    }
+
+    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Output, Problem> {
+        Ok(describe::export(state))
+    }
+
+    fn respond(&self, _: &Call, declaration: Self::Output) -> HandlerResult {
+        Ok(HttpResponse::Ok().json(declaration))
+    }
+}
 
 /// `POST /admin/v1/apply`, and `PUT` for an application, API key, or webhook.
 #[derive(Default)]
 pub(crate) struct ApplyDeclaration {
-    declaration: Declaration,
-    /// Whether the request describes the whole cluster rather than one object.
-    is_complete: bool,
+    /// A valid [`Declaration`]. It stays JSON, because the plan must know which fields it omits.
+    declaration: Value,
+    mode: Mode,
     result: DeclarationResult,
+}
+
+impl ApplyDeclaration {
+    async fn parse_object<T: serde::de::DeserializeOwned>(
+        call: &mut Call,
+        section: &str,
+        parameter: &str,
+    ) -> Result<Self, Problem> {
+        let fields: Fields = call.body().await?.deserialize()?;
+        parse::<T>(fields.clone())?;
+        Ok(Self {
+            declaration: json!({section: {call.path_param(parameter)?: fields}}),
+            ..Self::default()
+        })
+    }
+
+    async fn parse_whole(call: &mut Call) -> Result<Self, Problem> {
+        let fields: Fields = call.body().await?.deserialize()?;
+        let is_dry_run = fields.get("dry_run") == Some(&Value::Bool(true));
+        let mode = match (is_dry_run, call.caller.require_scope(ApiScope::AdminWrite)) {
+            (false, allowed) => allowed.map(|()| Mode::Apply)?,
+            (true, Ok(())) => Mode::DryRun,
+            (true, Err(_)) => Mode::Review,
+        };
+        let declaration: Declaration = parse(fields.clone())?;
+        (declaration.owner.map(|owner| validate_name("owner", owner))).transpose()?;
+        Ok(Self {
+            declaration: fields.into(),
+            mode,
+            ..Self::default()
+        })
+    }
 }
 
 impl WriteRequest for ApplyDeclaration {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let body = call.body().await?;
-        let mut request = Self::default();
-        let declaration = &mut request.declaration;
         if call.has_path_param("application") {
-            declaration.applications =
-                Some([(call.path_param("application")?, body.deserialize()?)].into());
+            return Self::parse_object::<DeclaredApplication>(call, "applications", "application")
+                .await;
         } else if call.has_path_param("key_id") {
-            declaration.api_keys = Some([(call.path_param("key_id")?, body.deserialize()?)].into());
+            return Self::parse_object::<DeclaredApiKey>(call, "api_keys", "key_id").await;
         } else if call.has_path_param("webhook") {
-            declaration.webhooks =
-                Some([(call.path_param("webhook")?, body.deserialize()?)].into());
-        } else {
-            call.caller.require_scope(ApiScope::AdminRead)?;
-            *declaration = body.deserialize()?;
-            request.is_complete = true;
+            return Self::parse_object::<DeclaredWebhook>(call, "webhooks", "webhook").await;
         }
-        Ok(request)
+        let request = Self::parse_whole(call).await;
+        // A caller who can't change anything must not push changes out of the audit log.
+        let is_unaudited = match &request {
+            Ok(request) => request.mode != Mode::Apply,
+            Err(problem) => {
+                !call.caller.scopes.contains(ApiScope::AdminWrite) && problem.kind().status() != 403
+            }
+        };
+        if is_unaudited {
+            call.service().audit.discard();
+        }
+        // A review shows what an operator who has every scope would change. It never writes.
+        if (request.as_ref()).is_ok_and(|request| request.mode == Mode::Review) {
+            call.caller = Caller::ROOT;
+        }
+        request
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        if !call.service().state().has_level(DECLARATIONS_LEVEL) {
-            let detail = "a member runs an earlier release; retry when the upgrade is complete";
-            return Err(Problem::new(Kind::Overloaded, detail).into());
-        }
-        let mut plan = Plan::new(call, !self.is_complete);
+        let owner = self.declaration["owner"].as_str();
+        let mut plan = Plan::new(call, self.mode, owner);
+        plan.require_level(owner.map_or(DECLARATIONS_LEVEL, |_| OWNERS_LEVEL))?;
         let outcome = add_objects(&mut plan, &self.declaration).await;
         outcome.map_err(|problem| plan.locate(problem))?;
         self.result = plan.result.clone();
-        if self.is_complete {
-            self.result.undeclared = plan.undeclared();
-        }
-        let is_dry_run = self.declaration.dry_run == Some(true);
-        if is_dry_run || self.result.changes.is_empty() {
-            let target = if is_dry_run {
-                "(dry run)"
-            } else {
-                "(no changes)"
-            };
-            call.set_audit_target(Some(target.to_owned()), None);
+        let Some(lines) = plan.audit_lines().filter(|_| !plan.is_dry_run()) else {
+            call.service().audit.discard();
             return Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()));
-        }
-        let objects: Vec<_> = self.result.changes.keys().cloned().collect();
-        call.set_audit_target(Some(objects.join(" ")), None);
+        };
+        call.service().audit.set_target_lines(lines.into_iter());
         Ok(plan.commit().await?)
     }
 
     async fn respond(&self, _: &Call, write: AppliedWrite) -> HandlerResult {
         let mut result = self.result.clone();
-        result.secret = write.secret.map(|secret| match self.declaration.webhooks {
+        result.secret = (write.secret).map(|secret| match self.declaration.get("webhooks") {
             Some(_) => encode_secret(&secret),
             None => encode_api_key(secret),
         });
@@ -88,31 +144,40 @@ impl WriteRequest for ApplyDeclaration {
 }
 
 /// Plans each object after the ones that it refers to.
-async fn add_objects(plan: &mut Plan<'_>, declaration: &Declaration) -> Result<(), Problem> {
-    if let Some(policy) = &declaration.policy {
-        plan.add_policy(policy.clone().into()).await?;
+async fn add_objects(plan: &mut Plan<'_>, declaration: &Value) -> Result<(), Problem> {
+    let section = |name: &str| declaration[name].as_object().into_iter().flatten();
+    if plan.mode != Mode::Put {
+        let policy = declaration[POLICY].as_object().cloned();
+        plan.add_policy(policy.unwrap_or_default()).await?;
     }
-    let mut pending: Vec<_> = declaration.applications.iter().flatten().collect();
+    let mut pending: Vec<_> = section("applications").collect();
     while !pending.is_empty() {
         let ready = pending.iter().position(|(_, application)| {
-            let other = application.shares_users_with.as_ref();
+            let other = application["shares_users_with"].as_str();
             other.is_none_or(|other| plan.draft.application(other).is_some())
         });
         let (name, application) = pending.remove(ready.unwrap_or(0));
-        plan.begin("applications", name)?;
-        api_keys::add_application(plan, name, application).await?;
+        let application = parse(plan.begin("applications", name, application)?)?;
+        api_keys::add_application(plan, name, &application).await?;
+        plan.finish()?;
     }
-    for (name, key) in declaration.api_keys.iter().flatten() {
-        plan.begin("api_keys", name)?;
-        api_keys::add_api_key(plan, name, key)?;
+    for (name, key) in section("api_keys") {
+        let key = parse(plan.begin("api_keys", name, key)?)?;
+        api_keys::add_api_key(plan, name, &key)?;
+        plan.finish()?;
     }
-    for (name, provider) in declaration.providers.iter().flatten() {
-        plan.begin("providers", name)?;
-        integrations::add_provider(plan, name, provider.clone()).await?;
+    for (name, provider) in section("providers") {
+        let provider = plan.begin("providers", name, provider)?;
+        integrations::add_provider(plan, name, provider).await?;
+        plan.finish()?;
     }
-    for (name, webhook) in declaration.webhooks.iter().flatten() {
-        plan.begin("webhooks", name)?;
-        integrations::add_webhook(plan, name, webhook).await?;
+    for (name, webhook) in section("webhooks") {
+        let webhook = parse(plan.begin("webhooks", name, webhook)?)?;
+        integrations::add_webhook(plan, name, &webhook).await?;
+        plan.finish()?;
     }
-    Ok(())
+    match plan.mode {
+        Mode::Put => Ok(()),
+        _ => plan.add_remainder(),
+    }
 }

@@ -7,11 +7,18 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The desired configuration. Objects are keyed by name.
+/// The desired configuration. Objects are keyed by name, and an omitted field keeps its value.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[expect(
+    dead_code,
+    reason = "this type validates the request, and the plan reads the JSON"
+)]
 pub(crate) struct Declaration {
-    /// The settings of `PATCH /admin/v1/policy`. Omitted settings are left unchanged.
+    /// Identifies this declaration across its versions. A field that an earlier version set, and
+    /// that this one omits, returns to its default unless another owner also sets it.
+    pub(super) owner: Option<String>,
+    /// The settings of `PATCH /admin/v1/policy`.
     pub(super) policy: Option<Map<String, Value>>,
     /// The applications.
     pub(super) applications: Option<BTreeMap<String, DeclaredApplication>>,
@@ -21,8 +28,21 @@ pub(crate) struct Declaration {
     pub(super) providers: Option<BTreeMap<String, Map<String, Value>>>,
     /// The webhooks.
     pub(super) webhooks: Option<BTreeMap<String, DeclaredWebhook>>,
-    /// If `true`, only reports what would change.
+    /// If `true`, only reports what would change. In a dry run, an empty string stands for a secret
+    /// that you don't have.
     pub(super) dry_run: Option<bool>,
+}
+
+/// The cluster's configuration, in the format that `POST /admin/v1/apply` takes.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct ExportedDeclaration {
+    /// Always `export`.
+    pub owner: String,
+    /// The settings that differ from their defaults.
+    pub policy: Map<String, Value>,
+    /// The tables `applications`, `api_keys`, `providers`, and `webhooks`, unless they are empty.
+    #[serde(flatten)]
+    pub objects: BTreeMap<String, BTreeMap<String, Map<String, Value>>>,
 }
 
 /// An application, and the API key that has the same name.
@@ -52,18 +72,18 @@ pub(crate) struct DeclaredApiKey {
     /// The secret: 32 to 512 random, visible ASCII characters other than commas. If omitted, the
     /// current secret is kept.
     pub(super) key: Option<String>,
-    /// How long the previous secret stays valid when `key` changes. Defaults to one day. 0 also ends
-    /// an overlap that is in progress.
+    /// How long the previous secret stays valid when `key` changes. Defaults to one day. If you set
+    /// it, it also limits the overlaps that are in progress.
     pub(super) overlap_seconds: Option<u64>,
     /// The `client_id` of the key's sessions. Defaults to the name, and cannot change later.
     pub(super) application: Option<String>,
-    /// The key's scopes. Scopes cannot be added while a previous secret is valid.
+    /// The key's scopes. A secret that has been replaced doesn't gain the ones that you add.
     pub(super) scopes: Vec<String>,
     /// Whether the key can access only sessions created by its own application.
     pub(super) own_sessions: Option<bool>,
     /// Whether the application generates a new session ID at each login.
     pub(super) new_key_at_login: Option<bool>,
-    /// When the key expires, which must be in the future, or `null` for never.
+    /// When the key expires, or `null` for never. A key that has expired is skipped with a warning.
     #[serde(default, deserialize_with = "present")]
     #[schemars(with = "Option<DateTime>", !default)]
     pub(super) expires_at: Option<Option<DateTime>>,
@@ -99,7 +119,13 @@ pub struct DeclarationResult {
     pub changes: BTreeMap<String, Vec<String>>,
     /// The objects that exist but are not declared. Only `POST /admin/v1/apply` lists them.
     pub undeclared: Vec<String>,
-    /// Warnings about the objects that changed.
+    /// The fields of each object that the declaration omits and that differ from their defaults.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept: BTreeMap<String, Vec<String>>,
+    /// The secrets that a dry run lacked, such as `applications.shop.key`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_compared: Vec<String>,
+    /// Warnings about the objects that changed or have expired.
     pub warnings: Vec<String>,
     /// How many existing sessions the declared policy irreversibly shortens. Omitted if none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

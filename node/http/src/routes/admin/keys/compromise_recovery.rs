@@ -211,6 +211,10 @@ impl WriteRequest for ReplaceSecret {
         let Some(root_key) = self.root_key.filter(|_| !is_replaced) else {
             return Err(self.build_response(call, is_replaced, None)?.into());
         };
+        let webhooks: Vec<_> = call.service().state().webhooks().cloned().collect();
+        for webhook in webhooks {
+            crate::routes::admin::webhooks::remember_secrets(call, &webhook).await;
+        }
         let keyring = generate_keyring(call).await?;
         let api_key_hash_seed = (!self.keep_api_keys).then(|| SecretHash(random::bytes()));
         let command = RevokeExposed {

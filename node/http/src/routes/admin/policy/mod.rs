@@ -28,12 +28,14 @@ pub use enums::{AlgName, Exchange, LimitName};
 pub(crate) use request::PolicyRequest;
 pub(crate) use response::PolicyView;
 pub use response::{PolicyResponse, diff_policies};
+pub(super) use settings::PRESET_SETTINGS;
 pub use settings::PolicyOverrides;
 pub use settings::{SettingList, SettingView};
 
 use effects::PolicyEffects;
 use request::PolicyChange;
 use response::{AuditLimits, SettingChangeView};
+use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::admin::policy";
@@ -173,12 +175,28 @@ impl WriteRequest for ChangePolicy {
     }
 }
 
-/// Validates a declared policy. If it differs from the current one, returns the command that applies
-/// it, a description of each difference, and the effects.
+/// Returns the current settings, and the default of each setting that has one.
+pub(super) fn describe(state: &State) -> Result<[Map<String, Value>; 2], Problem> {
+    let current = PolicySnapshot::from_state(state)?;
+    let defaults = PolicySnapshot::with_issuer(&State::default(), String::new());
+    let [current, mut defaults] = [current, defaults].map(|snapshot| snapshot.settings());
+    defaults.remove("issuer");
+    Ok([current, defaults])
+}
+
+/// A declared policy that differs from the current one.
+pub(super) struct PlannedPolicy {
+    pub(super) command: Command,
+    pub(super) settings: Map<String, Value>,
+    pub(super) effects: PolicyEffects,
+}
+
+/// Validates a declared policy. Returns `None` if it changes nothing.
 pub(super) async fn plan_change(
     call: &Call,
     body: JsonObject,
-) -> Result<Option<(Command, Vec<String>, PolicyEffects)>, Problem> {
+    is_dry_run: bool,
+) -> Result<Option<PlannedPolicy>, Problem> {
     let shared = &call.shared;
     let change = PolicyChange::parse(body)?;
     if change.dry_run || change.version.is_some() {
@@ -192,15 +210,22 @@ pub(super) async fn plan_change(
         &change,
         &ExpectedVersions::only(current.active.version),
     )?;
-    let describe = |SettingChangeView { name, from, to }| format!("{name}: {from} -> {to}");
     let changes = current.diff(&updated);
-    let policies = (&*current.active.policy, &*updated.active.policy);
+    if changes.is_empty() {
+        return Ok(None);
+    }
+    let (old, new) = (&*current.active.policy, &*updated.active.policy);
     let changed = changes.iter().map(|change| &*change.name).collect();
-    let effects = PolicyEffects::predict(call, policies, changed).await?;
-    let changes: Vec<_> = changes.into_iter().map(describe).collect();
-    let next =
-        generate_key_if_alg_changed(shared, &current.active.policy, &updated.active.policy).await?;
-    Ok((!changes.is_empty()).then(|| (current.build_command(&updated, next), changes, effects)))
+    let effects = PolicyEffects::predict(call, (old, new), changed).await?;
+    let next = match is_dry_run {
+        true => None,
+        false => generate_key_if_alg_changed(shared, old, new).await?,
+    };
+    Ok(Some(PlannedPolicy {
+        command: current.build_command(&updated, next),
+        settings: updated.settings(),
+        effects,
+    }))
 }
 
 /// The policy record together with the settings that are stored separately.
@@ -219,8 +244,12 @@ impl PolicySnapshot {
 
     fn from_state(state: &State) -> Result<Self, Problem> {
         let issuer = state.issuer().ok_or_else(problems::not_formed)?.to_owned();
+        Ok(Self::with_issuer(state, issuer))
+    }
+
+    fn with_issuer(state: &State, issuer: String) -> Self {
         let chain = state.audit_chain();
-        Ok(Self {
+        Self {
             issuer,
             jwt_typ: state.jwt_typ(),
             audit: AuditLimits {
@@ -229,7 +258,14 @@ impl PolicySnapshot {
             },
             active: state.active_policy().clone(),
             last_applied: state.last_applied(),
-        })
+        }
+    }
+
+    fn settings(&self) -> Map<String, Value> {
+        match json!(self.to_response(String::new()).policy) {
+            Value::Object(settings) => settings,
+            _ => Map::new(),
+        }
     }
 
     fn to_response(&self, position: String) -> PolicyResponse<PolicyView<'_>> {

@@ -20,6 +20,15 @@ pub(super) static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
         .collect()
 });
 
+/// The settings that a preset replaces.
+pub(crate) const PRESET_SETTINGS: [&str; 5] = [
+    "session_ttl_seconds",
+    "session_ttl_max_seconds",
+    "session_max_age_seconds",
+    "idle_timeout_seconds",
+    "idle_timeout_max_seconds",
+];
+
 /// The policy settings that a request or configuration file explicitly specifies.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PolicyOverrides {
