@@ -55,7 +55,7 @@ impl Finding {
         self
     }
 
-    pub(super) fn steps(mut self, steps: impl IntoIterator<Item = String>) -> Self {
+    pub fn steps(mut self, steps: impl IntoIterator<Item = String>) -> Self {
         self.remedy.extend(steps);
         self
     }
@@ -276,7 +276,8 @@ checks! {
         /// Curfew has identified a user in the application's stored sessions within the last week,
         /// or the application uses only the HTTP API.
         UsersSeen "users_seen" Ok;
-        /// None of the application's stored sessions contains a user that Curfew can identify.
+        /// None of the application's stored sessions contains a user that Curfew can identify, its
+        /// user IDs look encrypted, or the user in `curfew doctor --user` has no session.
         UsersNotSeen "users_not_seen" Warning;
         /// Some session values are unreadable, the policy has capped some TTLs, or the application
         /// uses more than one Redis database.

@@ -68,7 +68,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
     match &args.command {
         SessionCommand::List(args) => show_list(console, &response.parse()?, args),
         SessionCommand::Why(_) => show_explanation(console, &response.parse()?),
-        SessionCommand::Revoke(args) => show_revoked(console, &response.parse()?, args),
+        SessionCommand::Revoke(args) => show_revoked(console, &client, &response.parse()?, args),
         _ => show_session(console, &response.parse()?),
     }
 }
@@ -297,6 +297,7 @@ fn show_list(
 
 fn show_revoked(
     console: &mut Console<'_>,
+    client: &NodeClient,
     response: &RevokeResponse,
     args: &RevokeArgs,
 ) -> Result<(), CliError> {
@@ -311,6 +312,13 @@ fn show_revoked(
         .filter(|_| response.revoked == 0)
     {
         print_escape_hint(console, user_id);
+        // This is only a hint, which a key without `sessions:read` doesn't get. The last step is
+        // general advice.
+        for finding in client.check_user(user_id).unwrap_or_default() {
+            let examples = finding.remedy.split_last().map(|(_, examples)| examples);
+            (examples.into_iter().flatten())
+                .for_each(|line| console.eprint(&render::escape_text(line)));
+        }
         console.eprint("if the user is still logged in, the session may have a different user ID or no user ID: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
     }
     let session_count = format_session_count(response);

@@ -69,3 +69,64 @@ fn suggested_user_field_makes_sessions_revocable() {
     );
     assert!(stdout.contains("1 non-session key"), "{stdout}");
 }
+
+#[test]
+fn doctor_approves_only_user_ids_that_it_has_seen_work() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = serve(&dir.path().join("curfew-data"));
+    let admin = ApiClient::admin(&node);
+    let run = |line: &str| {
+        let mut command = curfew();
+        command.args(line.split(' ')).target_node(&node);
+        let output = command.current_dir(dir.path()).run();
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("valid UTF-8")
+    };
+    let log_in = |key: &str, user: &str| {
+        let value = STANDARD.encode(json!({"userId": user}).to_string());
+        let body = json!({"application": "shop", "sessions": [{"key": STANDARD.encode(key), "value": value}]});
+        admin
+            .post("/admin/v1/sessions/import", &body)
+            .expect(200, "");
+    };
+    run("applications add shop --out shop.env");
+    run("applications add blog --out blog.env");
+    run("api-keys create viewer --scope admin:read --out viewer.key");
+    let [first, second] = ["aB", "Cd"].map(|text| text.repeat(32));
+    log_in("sess:1", &first);
+    log_in("sess:2", &second);
+    assert!(!run("applications fields shop").contains("--user userId"));
+    run("applications fields shop --user userId");
+    wait_until("the sessions have users", || {
+        run("applications fields shop").contains(&first)
+    });
+
+    for line in [
+        "doctor",
+        "session revoke --user ada",
+        "doctor --env-file shop.env --user ada",
+    ] {
+        assert!(run(line).contains(&first), "{line}");
+    }
+    for line in [
+        "doctor --key-file viewer.key --user ada",
+        "applications fields shop --key-file viewer.key",
+    ] {
+        let output = run(line);
+        assert!(
+            output.contains("look encrypted") && !output.contains(&first),
+            "{output}"
+        );
+    }
+    let output = run(&format!("doctor --env-file blog.env --user {second}"));
+    assert!(
+        output.contains("has no active session") && !output.contains(&first),
+        "{output}"
+    );
+
+    log_in("sess:3", &first);
+    let output = run(&format!("doctor --env-file shop.env --user {first}"));
+    assert!(
+        output.contains("can revoke in: shop") && !output.contains("look encrypted"),
+        "{output}"
+    );
+}

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod ciphertext;
 mod compression;
 mod escapes;
 mod field_names;
@@ -27,6 +28,7 @@ mod tree;
 mod unpack;
 mod work_counter;
 
+pub use ciphertext::looks_encrypted;
 use fields::Fields;
 use formats::Format;
 pub use hash::StoredHash;
@@ -44,7 +46,7 @@ pub struct Inspection {
     pub user: Option<String>,
     /// `user` is set only if this is `Parsed`.
     pub status: ParseStatus,
-    /// Whether Spring Security or Symfony restored the login from a remember-me cookie.
+    /// Whether the framework marked the login as restored from a remember-me cookie.
     pub is_remembered: bool,
 }
 
@@ -175,6 +177,26 @@ pub fn extract_full_text(
 
 /// Unpacks and parses a value, and passes its fields to `visit`.
 fn decode<T>(value: &[u8], scan: &Scan, visit: impl Fn(Format, Fields) -> T) -> Option<T> {
+    decode_layers(value, scan, &visit)
+}
+
+/// Reads the session inside a serialized string, or `None` if the string contains anything else.
+fn decode_wrapped<T>(
+    content: &[u8],
+    scan: &Scan,
+    visit: &dyn Fn(Format, Fields) -> T,
+) -> Option<T> {
+    let wrappers = scan.wrappers.get();
+    let inner = formats::wrapper::read(content, scan)?.bytes()?;
+    (wrappers < formats::nested::LAYERS_MAX && !inner.is_empty()).then_some(())?;
+    scan.count_nested_bytes(inner.len())?;
+    scan.wrappers.set(wrappers + 1);
+    let session = decode_layers(&inner, scan, visit);
+    scan.wrappers.set(wrappers);
+    session
+}
+
+fn decode_layers<T>(value: &[u8], scan: &Scan, visit: &dyn Fn(Format, Fields) -> T) -> Option<T> {
     // xz (`lzma` in django-redis) is not supported.
     if value.starts_with(b"\xfd7zXZ\0") {
         return None;
@@ -186,12 +208,18 @@ fn decode<T>(value: &[u8], scan: &Scan, visit: impl Fn(Format, Fields) -> T) -> 
         return formats::read(&content, scan)
             .map(|(_, fields)| visit(Format::PickledString, fields));
     }
-    let visit = |(format, fields): (Format, Fields)| visit(format, fields);
-    let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(visit);
+    let visit_pair = |(format, fields): (Format, Fields)| visit(format, fields);
+    let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(visit_pair);
+    let read_any = |content: &[u8]| match formats::read(content, scan) {
+        Some((format, fields)) if format != Format::CacheEntry && fields.root_count() > 0 => {
+            Some(visit(format, fields))
+        }
+        outer => decode_wrapped(content, scan, visit).or_else(|| outer.map(visit_pair)),
+    };
     // phpredis writes LZ4 and LZF without a signature. Try LZ4 first: it starts with a length,
     // which a user could manipulate to resemble another format's signature.
     compression::lz4(value, scan)
         .and_then(read_php)
-        .or_else(|| formats::read(&unpack::unpack(value, scan), scan).map(visit))
+        .or_else(|| read_any(&unpack::unpack(value, scan)))
         .or_else(|| compression::lzf(value, scan, formats::php::looks_like_php).and_then(read_php))
 }

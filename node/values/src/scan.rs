@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use curfew_model::codec::{NESTED_VALUES_LEVEL, NEWEST_LEVEL};
+use curfew_model::codec::{NESTED_VALUES_LEVEL, NEWEST_LEVEL, WRAPPED_VALUES_LEVEL};
 
 use crate::field_names::{is_framework_name, is_in_path};
 use crate::paths;
@@ -42,6 +42,8 @@ pub(crate) struct Scan<'n> {
     /// The total size of the serialized fields parsed so far.
     nested_bytes: Cell<usize>,
     is_too_large: Cell<bool>,
+    /// The number of serialized strings around the session.
+    pub(crate) wrappers: Cell<usize>,
 }
 
 impl<'n> Scan<'n> {
@@ -62,6 +64,7 @@ impl<'n> Scan<'n> {
             level: NEWEST_LEVEL,
             nested_bytes: Cell::new(0),
             is_too_large: Cell::new(false),
+            wrappers: Cell::new(0),
         }
     }
 
@@ -79,6 +82,7 @@ impl<'n> Scan<'n> {
             level: self.level,
             nested_bytes: self.nested_bytes.clone(),
             is_too_large: self.is_too_large.clone(),
+            wrappers: self.wrappers.clone(),
             ..Self::all_fields()
         };
         let result = read(&full_scan);
@@ -99,6 +103,10 @@ impl<'n> Scan<'n> {
 
     pub(crate) fn has_nested_values_level(&self) -> bool {
         self.level >= NESTED_VALUES_LEVEL
+    }
+
+    pub(crate) fn has_wrapped_values_level(&self) -> bool {
+        self.level >= WRAPPED_VALUES_LEVEL
     }
 
     pub(crate) fn is_relevant(&self, name: &[u8]) -> bool {

@@ -5,6 +5,7 @@
 use super::admin::applications::APPLICATION_SCOPES;
 use super::health::{self, may_see_details};
 use super::sessions::store_report::StoreReport;
+use super::user_check::{check_user, encrypted_users_finding};
 use crate::request::call::{Call, HandlerResult};
 use actix_web::HttpResponse;
 use curfew_consensus::raft::{ClusterStatus, MemberEndpoints, is_loopback};
@@ -78,6 +79,24 @@ pub struct ApiKeyDetails {
 
 /// `GET /v1/findings`
 pub(crate) async fn get_findings(call: Call) -> HandlerResult {
+    if let Some(user) = call.query.get("user_id") {
+        let cluster = &call.shared.cluster;
+        let findings = vec![check_user(&call, user).await?];
+        call.service().revalidate_caller()?;
+        let cluster_id = cluster
+            .view()
+            .read()
+            .cluster()
+            .map(|cluster| AsText(cluster.cluster_id));
+        return Ok(HttpResponse::Ok().json(Checkup {
+            node_id: cluster.node_id(),
+            cluster_id,
+            now: AsText(cluster.now()),
+            findings,
+            nodes: Vec::new(),
+            key: None,
+        }));
+    }
     let is_operator = call.caller.scopes.contains(ApiScope::AdminRead);
     let caller_application = call.caller.application();
     let (mut checkup, readiness_findings, status) =
@@ -144,6 +163,11 @@ pub(super) async fn check_application(
     let mut logout_gaps = Vec::from_iter(
         report.misclassified_logins_finding(service.count_non_session_logins(name).await?),
     );
+    let users = service.sample_users(name).await?;
+    if users.is_encrypted {
+        findings.retain(|finding| finding.name != Check::UsersSeen.name());
+        logout_gaps.push(encrypted_users_finding(name, &users.examples));
+    }
     if !was_rejected(RejectionKind::Copy) && service.has_database_backed_sessions(name).await? {
         let title = format!("{name}: Django keeps a copy of each session");
         logout_gaps.push(rejections::copied_sessions_finding(name, title));

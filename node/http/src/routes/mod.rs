@@ -14,3 +14,4 @@ pub(crate) mod revocations;
 mod scrape;
 pub(crate) mod sessions;
 pub(crate) mod table;
+mod user_check;

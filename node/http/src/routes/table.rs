@@ -19,6 +19,7 @@ use super::admin::cluster::{
 use super::admin::declarations::ApplyDeclaration;
 use super::admin::declarations::types::{
     Declaration, DeclarationResult, DeclaredApiKey, DeclaredApplication, DeclaredWebhook,
+    ExportedDeclaration,
 };
 use super::admin::fields::{FieldsRequest, FieldsView};
 use super::admin::import::{ImportRequest, ImportResponse, ImportedPage};
@@ -431,7 +432,7 @@ routes! {
         "Get a webhook": GET "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminRead), Read, []
             => admin::webhooks::show, returns 200 WebhookView, or [UnknownWebhook];
         /// Creates or updates a webhook. Repeating the request changes nothing, and a secret that
-        /// was replaced returns 409. Also requires the `revocations:read` scope.
+        /// is no longer valid returns 409. Also requires the `revocations:read` scope.
         "Declare a webhook": PUT "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<ApplyDeclaration>, takes DeclaredWebhook, returns 200 DeclarationResult, or [UnknownApplication];
         /// Removes a webhook and its queued messages.
@@ -502,7 +503,10 @@ routes! {
         ///
         /// A stale node also responds. Without `admin:read`, the response omits other applications,
         /// peer addresses, and the error messages reported by members.
-        "List findings": GET "/v1/findings" BOTH AnyKey, Immediate, []
+        ///
+        /// With `user_id`, which requires `sessions:read` and a quorum, the only finding says whether
+        /// that user has an active session.
+        "List findings": GET "/v1/findings" BOTH AnyKey, Immediate, ["user_id"]
             => checkup::get_findings, returns 200 Checkup;
 
         /// Returns the same response as `GET /v1/findings`, without `key` or the findings about
@@ -685,11 +689,16 @@ routes! {
         /// Declares the policy, applications, API keys, providers, and webhooks together.
         ///
         /// Everything is validated before anything changes, and nothing is deleted. If the request
-        /// is interrupted, send it again. Your key also needs `admin:read` and the scopes that each
-        /// object's own route requires. While any member runs an earlier release, all declarations
-        /// return 503.
-        "Apply a configuration": POST "/admin/v1/apply" ADMIN Needs(AdminWrite), StrictWrite, []
+        /// is interrupted, send it again. A dry run needs only `admin:read`. Otherwise, your key also
+        /// needs `admin:write`, and the scopes that the route of each changed object requires. While
+        /// any member runs an earlier release, a declaration may return 503.
+        "Apply a configuration": POST "/admin/v1/apply" ADMIN Needs(AdminRead), StrictWrite, []
             => write::<ApplyDeclaration>, takes Declaration, up to Batch, returns 200 DeclarationResult, or [UnknownApplication];
+
+        /// Returns a declaration that matches the cluster. It omits secrets, and fields that have
+        /// their default value.
+        "Export the configuration": GET "/admin/v1/apply" ADMIN Needs(AdminRead), Read, ["consistency"]
+            => read::<admin::declarations::ExportDeclaration>, returns 200 ExportedDeclaration;
 
         /// The response's `connection` contains `YOUR_API_KEY` in place of the key.
         "Get an application": GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
@@ -705,8 +714,8 @@ routes! {
         /// Returns an application's field settings and the field names found in its stored
         /// sessions.
         ///
-        /// The response never includes field values. The application does not have to be
-        /// registered.
+        /// The response includes no field values other than `example_users`. The application does
+        /// not have to be registered.
         "Get field settings": GET "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminRead), Read, []
             => admin::fields::show, returns 200 FieldsView, or [UnknownApplication];
 

@@ -1,12 +1,16 @@
 //! Surveys the keys and fields of an application's stored sessions.
 
 use crate::call::ServiceCall;
+use crate::caller::Access;
 use crate::error::{Problem, problems};
 use crate::provider::link::{UnlinkedToken, find_unlinked_token};
+use crate::scope::ApiScope;
 use crate::service::Service;
 use curfew_model::domain::Session;
 use curfew_state::SessionData;
-use curfew_values::{Survey, SurveyReport, extract_text, has_database_fallback, inspect};
+use curfew_values::{
+    Survey, SurveyReport, extract_text, has_database_fallback, inspect, looks_encrypted,
+};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -18,7 +22,36 @@ const SAMPLE_MAX: u64 = 10_000;
 const UNLINKED_READ_MAX: u64 = 1_000;
 const UNLINKED_KINDS_MAX: usize = 4;
 
+/// Maximum logins whose user IDs are examined.
+const USERS_READ_MAX: usize = 200;
+const EXAMPLE_USERS_MAX: usize = 3;
+
+/// What the user IDs in an application's stored sessions look like.
+#[derive(Default)]
+pub struct UserSample {
+    /// A few of the IDs. Empty if the caller may not read the application's sessions.
+    pub examples: Vec<String>,
+    /// Whether several IDs look like ciphertext, and none of those has a second session.
+    pub is_encrypted: bool,
+}
+
 impl ServiceCall<'_> {
+    /// Examines the user IDs of the application's oldest logins.
+    ///
+    /// # Errors
+    /// If the node is stopping.
+    pub async fn sample_users(self, application: &str) -> Result<UserSample, Problem> {
+        let (service, name) = (self.service.clone(), application.to_owned());
+        let sample = tokio::task::spawn_blocking(move || service.sample_users(&name)).await;
+        let mut sample = sample.map_err(|_| problems::unexpected_outcome("survey"))?;
+        if !self.caller.scopes.contains(ApiScope::SessionsRead)
+            || !self.caller.can_access(Access::Sessions, application, &[])
+        {
+            sample.examples.clear();
+        }
+        Ok(sample)
+    }
+
     /// Reports key patterns, field names, and the fields that appear to identify the user and
     /// device.
     ///
@@ -145,6 +178,33 @@ impl ServiceCall<'_> {
 }
 
 impl Service {
+    fn sample_users(&self, application: &str) -> UserSample {
+        let (view, now) = (self.cluster.view(), self.cluster.now());
+        let total = view.read().application_stored_counts(application).with_user;
+        let limit = USERS_READ_MAX.min(usize::try_from(total).unwrap_or(usize::MAX));
+        let is_login =
+            |session: &Session| session.client_id == application && session.user_id.is_some();
+        let (mut users, mut next) = (Vec::new(), Some(0));
+        while let Some(from) = next.filter(|_| users.len() < limit) {
+            let page;
+            (page, next) =
+                (view.read()).stored_sessions_page(is_login, now, from, limit - users.len());
+            users.extend(page.iter().map(|(session, _)| session.user().to_owned()));
+        }
+        let users: BTreeSet<_> = users.into_iter().collect();
+        let repeats = |user: &&String| {
+            view.read()
+                .list_user_sessions(user, true, now, None, 2)
+                .len()
+                > 1
+        };
+        let encoded: Vec<_> = users.iter().filter(|user| looks_encrypted(user)).collect();
+        UserSample {
+            is_encrypted: encoded.len() > 1 && !encoded.iter().any(repeats),
+            examples: users.into_iter().take(EXAMPLE_USERS_MAX).collect(),
+        }
+    }
+
     fn visit_sample(
         &self,
         application: &str,

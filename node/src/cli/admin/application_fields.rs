@@ -154,6 +154,7 @@ fn format_settings(view: &FieldsView) -> String {
     let format_non_empty = |items: &Vec<String>| (!items.is_empty()).then(|| format_value(items));
     render::optional_fields([
         ("user", Some(user)),
+        ("user IDs look like", format_non_empty(&view.example_users)),
         ("browser", Some(format_value(&view.browser))),
         ("address", Some(format_value(&view.address))),
         ("in no session", format_non_empty(&view.unmatched)),

@@ -26,6 +26,10 @@ pub(crate) struct DoctorArgs {
     /// cluster's CA]
     #[arg(long, value_name = "FILE", conflicts_with = "env_file")]
     pub(crate) ca_file: Option<PathBuf>,
+    /// Check that Curfew can revoke this user, who must be logged in. Repeat the flag for each kind
+    /// of account
+    #[arg(long, value_name = "USER_ID")]
+    pub(crate) user: Vec<String>,
     /// Print the findings as JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -6,7 +6,7 @@ use crate::cli::error::CliError;
 use crate::cli::terminal::render::escape_text;
 use bytes::{Buf as _, Bytes};
 pub(crate) use curfew_http::percent_encode as encode_segment;
-use curfew_http::types::ProblemDocument;
+use curfew_http::types::{Checkup, Finding, ProblemDocument};
 use curfew_platform::random;
 use curfew_verifier::{TlsFault, tls_fault};
 use reqwest::header::CONTENT_TYPE;
@@ -147,6 +147,12 @@ impl NodeClient {
 
     pub(crate) fn get(&self, path: &str) -> Result<NodeResponse, CliError> {
         self.get_with_headers(path, &[])
+    }
+
+    /// Returns the finding that says whether the user has a session, and which IDs exist otherwise.
+    pub(crate) fn check_user(&self, user: &str) -> Result<Vec<Finding>, CliError> {
+        let path = format!("/v1/findings?user_id={}", encode_segment(user));
+        Ok(self.get(&path)?.parse::<Checkup>()?.findings)
     }
 
     pub(crate) fn get_with_headers(

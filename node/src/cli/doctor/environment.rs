@@ -160,6 +160,10 @@ impl Variables {
 }
 
 impl ApplicationEnvironment {
+    pub(super) fn api_key(&self) -> Option<String> {
+        self.key.clone().or_else(|| self.redis_api_key())
+    }
+
     pub(super) fn read(variables: &Variables) -> Result<Self, SettingError> {
         if !variables.has_server_address() {
             return Err(format!("None of {URL}, {REDIS_URL} and {SENTINELS} is set"));
@@ -227,11 +231,10 @@ impl ApplicationEnvironment {
     }
 
     pub(super) fn probe_targets(&self) -> Vec<ProbeTarget> {
-        let key = || self.key.clone().or_else(|| self.redis_api_key());
         let mut targets: Vec<_> = self
             .urls
             .iter()
-            .map(|server| ProbeTarget::Http(server.clone(), key()))
+            .map(|server| ProbeTarget::Http(server.clone(), self.api_key()))
             .collect();
         if let Some(redis) = &self.redis {
             targets.extend(

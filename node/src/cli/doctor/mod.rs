@@ -56,7 +56,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
         }
     };
     results.extend(match variables {
-        Some(variables) => check_application(&variables),
+        Some(variables) => check_application(&variables, &args.user),
         None => check_node(args)?,
     });
     // Both the node and this command check when an operator's own key expires.
@@ -78,7 +78,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
 
 /// Probes an application's HTTP, Redis, and Sentinel endpoints, and the masters that the Sentinels
 /// report.
-fn check_application(variables: &Variables) -> Vec<Finding> {
+fn check_application(variables: &Variables, users: &[String]) -> Vec<Finding> {
     let application = match ApplicationEnvironment::read(variables) {
         Ok(application) => application,
         Err(error) => return vec![diagnose::invalid_setting(&error)],
@@ -95,6 +95,13 @@ fn check_application(variables: &Variables) -> Vec<Finding> {
         let issuer = issuer::find(best_probe, &probes, &url.trust);
         results.extend(issuer.and_then(|issuer| issuer::check(&issuer, best_probe, &url.trust)));
     }
+    let best = diagnose::best_response(&probes);
+    let mut servers = application.urls.iter();
+    let server = servers.find(|server| best.is_some_and(|probe| probe.address == server.url));
+    results.extend(check_users(
+        users,
+        server.zip(application.api_key().as_deref()),
+    ));
     redact_secrets(results, &application.secrets())
 }
 
@@ -155,6 +162,10 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
     }
     let mut results = diagnose::node_findings(&admin_probe, &probes, has_ca_file);
     results.extend(additional);
+    results.extend(check_users(
+        &args.user,
+        key.as_deref().map(|key| (&admin, key)),
+    ));
     let missing_service = results
         .iter_mut()
         .find(|finding| finding.name == Check::ServiceMissing.name());
@@ -164,6 +175,28 @@ fn check_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
         ));
     }
     Ok(redact_secrets(results, key.as_slice()))
+}
+
+/// Asks a node whether it can find each user's sessions.
+fn check_users(users: &[String], node: Option<(&ListenerUrl, &str)>) -> Vec<Finding> {
+    let check = |user: &String| {
+        let (server, key) =
+            node.ok_or("it needs a node that responds, and an API key".to_owned())?;
+        let client = NodeClient::with_timeout(probe::TIMEOUT, server.clone(), key.to_owned());
+        client.check_user(user).map_err(|error| error.to_string())
+    };
+    let unchecked = |user: &String, reason: String| {
+        let title = format!("The user {user:?} was not checked: {reason}");
+        let finding =
+            Check::NotChecked.finding(title, "A revocation may miss this user's sessions.");
+        vec![
+            finding
+                .step("Use an API key with the sessions:read scope, and a node of 0.6.0 or later."),
+        ]
+    };
+    (users.iter())
+        .flat_map(|user| check(user).unwrap_or_else(|reason| unchecked(user, reason)))
+        .collect()
 }
 
 /// Whether the local node advertises ports that a container runtime publishes on its host's

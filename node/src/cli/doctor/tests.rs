@@ -390,7 +390,7 @@ fn setting_errors_do_not_leak_api_key() {
             ApplicationEnvironment::read(&variables).is_err(),
             "{invalid}"
         );
-        let findings = check_application(&variables);
+        let findings = check_application(&variables, &[]);
         let (name, _) = invalid.split_once('=').unwrap();
         assert!(
             findings[0].title.contains(name) && !format!("{findings:?}").contains("hush"),
@@ -470,7 +470,7 @@ fn suggests_fixes_for_loopback_address_and_missing_ca_file() {
     assert!(report(unreachable_probe("https://127.0.0.1:7400")).contains("--advertise"));
     assert!(!report(unreachable_probe("https://n1:7400")).contains("--advertise"));
     let without_ca = Variables::from_file(&format!("{SETTINGS}CURFEW_CA_FILE=/no/such/file"));
-    assert!(check_application(&without_ca)[0].remedy[0].contains("curfew ca show --pem"));
+    assert!(check_application(&without_ca, &[])[0].remedy[0].contains("curfew ca show --pem"));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::scan::Scan;
 const BOOL: i64 = 1;
 const INT: i64 = 2;
 const UINT: i64 = 3;
+const BYTES: i64 = 5;
 const STRING: i64 = 6;
 const INTERFACE: i64 = 8;
 
@@ -45,6 +46,16 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
         return None;
     }
     (stream.reader.is_empty() && stream.trailing_bytes == 0).then_some(fields)
+}
+
+/// Reads a stream that consists of one string or byte slice.
+pub(super) fn read_string(value: &[u8]) -> Option<Value<'_>> {
+    let mut stream = Reader::new(value);
+    let mut reader = Reader::new(read_bytes(&mut stream).filter(|_| stream.is_empty())?);
+    matches!(read_int(&mut reader)?, BYTES | STRING).then_some(())?;
+    reader.expect(&[0])?;
+    let text = read_bytes(&mut reader).filter(|_| reader.is_empty())?;
+    Some(Value::Bytes(text))
 }
 
 /// A sequence of length-prefixed messages. Every type definition ends a message, even in the middle

@@ -5,7 +5,10 @@ use crate::reader::Reader;
 use crate::scan::Scan;
 use crate::tree::{GroupKind, Tree};
 
-pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
+pub(super) fn read_root<'a, 'n>(
+    value: &'a [u8],
+    scan: &'n Scan<'n>,
+) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut parser = MarshalParser {
         reader: Reader::new(value),
         tree: Tree::new(scan),
@@ -21,7 +24,11 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
             break;
         }
     }
-    let (root, mut fields) = parser.tree.finish().filter(|_| parser.reader.is_empty())?;
+    parser.tree.finish().filter(|_| parser.reader.is_empty())
+}
+
+pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
+    let (root, mut fields) = read_root(value, scan)?;
     if !matches!(root, Value::Group(_)) && !fields.is_blank(root) {
         fields.mark_incomplete();
     } else if value.starts_with(CACHE_ENTRY) {

@@ -6,14 +6,20 @@ use crate::scan::Scan;
 use crate::tree::{GroupKind, Tree};
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
+    read_root(value, scan).map(|(_, fields)| fields)
+}
+
+pub(super) fn read_root<'a, 'n>(
+    value: &'a [u8],
+    scan: &'n Scan<'n>,
+) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut reader = Reader::new(value);
     let mut tree = Tree::new(scan);
     loop {
         read_element(&mut reader, &mut tree)?;
         tree.close_full_groups();
         if tree.depth() == 0 {
-            let (_, fields) = tree.finish()?;
-            return reader.is_empty().then_some(fields);
+            return tree.finish().filter(|_| reader.is_empty());
         }
     }
 }
@@ -36,7 +42,10 @@ fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<
         0xc0 | 0xc2 => Value::Null,
         // True.
         0xc3 => Value::Other,
-        byte @ 0xc4..=0xc6 => skip(reader.take_prefixed(1 << (byte - 0xc4)))?,
+        byte @ 0xc4..=0xc6 => match reader.take_prefixed(1 << (byte - 0xc4))? {
+            bytes if tree.scan().has_wrapped_values_level() => Value::Bytes(bytes),
+            _ => Value::Other,
+        },
         // An extension: length, type, and data.
         byte @ 0xc7..=0xc9 => {
             let length = reader.read_uint_be(1 << (byte - 0xc7))?;

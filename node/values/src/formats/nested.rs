@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{java, json, php, pickle};
+use super::{gob, igbinary, java, json, marshal, msgpack, php, pickle, wrapper};
 use crate::compression;
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::scan::Scan;
@@ -51,9 +51,16 @@ pub(crate) fn read<T>(
         _ if is_attribute => (read_jackson, NestedError::Unreadable),
         [b'{', b'"', ..] => (json::read_with_root, NestedError::Unreadable),
         [b'{' | b'[', ..] => (json::read_with_root, unknown),
+        [0x80, ..] if wrapper::read(text, scan).is_some() => (read_string, unknown),
         [0x80, 2..=5, ..] | [b'(', b'd', b'p', ..] => (read_pickle, NestedError::Unreadable),
         [b'a' | b'O', b':', b'0'..=b'9', ..] => (php::read_serialized, NestedError::Unreadable),
         _ if php::starts_with_variable(text) => (php::read_variables, NestedError::Unreadable),
+        _ if !scan.has_wrapped_values_level() => return Err(unknown),
+        _ if wrapper::read(text, scan).is_some() => (read_string, unknown),
+        [0, 0, 0, 1 | 2, ..] => (igbinary::read, NestedError::Unreadable),
+        [4, 8, ..] => (marshal::read_root, NestedError::Unreadable),
+        [0x80..=0x8f | 0xde | 0xdf, ..] => (msgpack::read_root, unknown),
+        [_, 0x7f | 0xf8..=0xff, ..] => (read_gob, unknown),
         _ => return Err(unknown),
     };
     if compressed.is_none() {
@@ -93,6 +100,14 @@ fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
 
 fn read_pickle<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     pickle::read(text, scan).filter(|(root, _)| *root == Value::Group(ROOT))
+}
+
+fn read_string<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
+    Some((wrapper::read(text, scan)?, Fields::new(scan)))
+}
+
+fn read_gob<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
+    gob::read(text, scan).map(|fields| (Value::Group(fields.top()), fields))
 }
 
 /// Parses JSON from Jackson, and strips type wrappers: `["java.lang.Long", 7]` becomes `7`.

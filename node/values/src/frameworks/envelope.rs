@@ -70,7 +70,7 @@ const ENVELOPES: &[Envelope] = &[
     Envelope {
         session: TOWER,
         formats: &[Format::Msgpack],
-        marker: ("0", |value| value == Value::Other),
+        marker: ("0", |value| matches!(value, Value::Other | Value::Bytes(_))),
         optional_fields: &["2"],
     },
 ];

@@ -22,9 +22,23 @@ use lookup::Lookup;
 pub(crate) use php::is_firewall;
 pub(crate) use user_id::parse_user_id;
 
-use crate::fields::{Fields, GroupId, ROOT};
+use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::formats::Format;
 use crate::{Inspection, ParseStatus, Writer};
+
+type Mark = fn(&Fields) -> bool;
+
+/// How each framework marks a login that it has restored from a remember-me cookie.
+const REMEMBER_ME_MARKS: [(Framework, Mark); 3] = [
+    // Flask-Login also clears `_fresh` when the browser's address changes, but such a session has
+    // the `_id` from its password login.
+    (Framework::Flask, |fields| {
+        let top = fields.top();
+        fields.get(top, "_fresh") == Some(Value::Null) && !fields.has(top, "_id")
+    }),
+    (Framework::Spring, spring::is_remembered),
+    (Framework::Symfony, php::is_remembered),
+];
 
 pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
     let (framework, roots) = enter_session(format, &mut fields);
@@ -39,11 +53,8 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         Lookup::Absent if fields.is_incomplete() => ParseStatus::Unreadable,
         _ => ParseStatus::Parsed,
     };
-    let is_remembered = match (&user, framework) {
-        (Lookup::Found(_), Framework::Spring) => spring::is_remembered(&fields),
-        (Lookup::Found(_), Framework::Symfony) => php::is_remembered(&fields),
-        _ => false,
-    };
+    let is_remembered = matches!(user, Lookup::Found(_))
+        && (REMEMBER_ME_MARKS.iter()).any(|(owner, is_set)| *owner == framework && is_set(&fields));
     Inspection {
         writer: classify_writer(framework, format, &fields, &user),
         user: user.into_option(),

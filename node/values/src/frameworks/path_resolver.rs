@@ -17,7 +17,7 @@ pub(super) fn find(fields: &Fields, roots: &[GroupId], read: ReadLeaf) -> Lookup
         let scan = fields.scan();
         scan.paths.iter().enumerate().map(move |(index, path)| {
             let resolve = |path, read| {
-                let mut resolver = PathResolver::new(fields, read, 0);
+                let mut resolver = PathResolver::new(fields, read, scan.wrappers.get());
                 resolver.is_guess = index + scan.guessed_paths >= scan.paths.len();
                 resolver.find_in_group(root, path)
             };

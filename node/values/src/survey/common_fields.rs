@@ -19,7 +19,7 @@ const SPRING_PRINCIPAL: &str = "springsecuritycontextauthenticationprincipal";
 /// Whole paths that hold a user ID, best first. Fields inside forms or flash messages don't match.
 const USER_IDS: &str = "userid iduser useruserid uid useruid useruuid userpk usersub sub \
     accountid memberid customerid identityid authid loginid adminid staffid personid loggedinas \
-    glpiid aiohttpsecurity user account member";
+    glpiid aiohttpsecurity contextactorid user account member";
 /// Paths that hold a username. MediaWiki needs `metadata.userName`: its anonymous `userId` is 0.
 const USER_NAMES: &str = "userusername userlocalusername userlogin useremail username accountusername accountemail \
     metadatausername dollogin ipamusername";

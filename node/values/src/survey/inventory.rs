@@ -44,7 +44,7 @@ pub(super) fn collect_fields(format: Format, mut fields: Fields) -> Option<Field
         format,
         remaining_fields: FIELDS_PER_VALUE_MAX,
     };
-    inventory.add_layer(&fields, data, Vec::new(), 0);
+    inventory.add_layer(&fields, data, Vec::new(), fields.scan().wrappers.get());
     Some(inventory)
 }
 

@@ -1,11 +1,11 @@
 //! Chooses the user paths to propose. A proposal must not find a user in an anonymous session.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::candidates::UserCandidate;
 use super::common_fields::UserRank;
 use super::key_groups::KeySample;
-use crate::check_path;
+use crate::{check_path, looks_encrypted};
 
 pub(super) struct UserProposal<'s> {
     pub(super) path: &'s str,
@@ -76,11 +76,16 @@ fn evaluate<'s>(occurrences: &[(&'s KeySample, &'s UserCandidate)]) -> Option<Us
     // If the framework already stores the user, this field is redundant or may survive a logout.
     let is_unsafe =
         (logins.iter()).any(|(session, field)| session.has_login || field.is_placeholder);
-    (!is_unsafe && !logins.is_empty() && check_path(&setting).is_ok()).then(|| UserProposal {
-        path,
-        setting,
-        rank: *rank,
-        logins: logins.len(),
-        is_needed: (logins.iter()).any(|(session, _)| session.candidates[0].path == *path),
+    let ids: BTreeSet<_> = logins.iter().map(|(_, field)| &field.id).collect();
+    let is_encrypted =
+        ids.len() > 1 && ids.len() == logins.len() && ids.iter().all(|id| looks_encrypted(id));
+    (!is_unsafe && !is_encrypted && !logins.is_empty() && check_path(&setting).is_ok()).then(|| {
+        UserProposal {
+            path,
+            setting,
+            rank: *rank,
+            logins: logins.len(),
+            is_needed: (logins.iter()).any(|(session, _)| session.candidates[0].path == *path),
+        }
     })
 }

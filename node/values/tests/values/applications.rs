@@ -209,3 +209,54 @@ fn detects_symfony_remember_me_login() {
     assert!(inspect_with_paths(&value, &[]).is_remembered);
     assert!(!inspect_with_paths(&sample("symfony"), &[]).is_remembered);
 }
+
+#[test]
+fn flask_login_is_remembered_only_if_no_password_login_started_the_session() {
+    for (fields, is_remembered) in [
+        (r#""_user_id":"7","_fresh":false"#, true),
+        (r#""_user_id":"7","_fresh":true,"_id":"a1""#, false),
+        (r#""_user_id":"7","_fresh":false,"_id":"a1""#, false),
+        (r#""_fresh":false"#, false),
+    ] {
+        let session = format!(r#"{{"_permanent":true,{fields}}}"#);
+        let inspection = inspect_with_paths(session.as_bytes(), &[]);
+        assert_eq!(inspection.is_remembered, is_remembered, "{fields}");
+    }
+}
+
+#[test]
+fn proposes_the_field_that_every_kind_of_medusa_account_has() {
+    let mut survey = Survey::default();
+    for (id, metadata) in [("user_01J", "user_id"), ("cus_01K", "customer_id")] {
+        let session = format!(
+            r#"{{"cookie":{{"httpOnly":true}},"auth_context":{{"actor_id":"{id}","auth_identity_id":"authid_{id}","app_metadata":{{"{metadata}":"{id}"}}}}}}"#
+        );
+        survey.add(format!("sess:{id}").as_bytes(), session.as_bytes(), true);
+    }
+    assert_eq!(survey.finish().user_fields, ["auth_context.actor_id"]);
+}
+
+#[test]
+fn only_long_encoded_ids_look_encrypted() {
+    let bytes: Vec<_> = (0..48_u8).map(|n| n.wrapping_mul(167)).collect();
+    let base64 = STANDARD.encode(&bytes);
+    for id in [
+        STANDARD.encode(&base64),
+        base64.clone(),
+        "9f".repeat(16) + ":" + &"e4".repeat(16),
+    ] {
+        assert!(curfew_values::looks_encrypted(&id), "{id}");
+    }
+    let uuid = "3F2504E0-4F89-41d3-9A0C-0305e82c3301";
+    for id in [
+        uuid,
+        &format!("{uuid}.{uuid}"),
+        &base64[..43],
+        &format!("{base64}@example.org"),
+        &format!("https://example.org/{base64}"),
+        "cn=Ada Lovelace,ou=Analytical Engines,dc=example,dc=org",
+        "user_01JGQ4T8W2X5Y7Z9A1B3C5D7E9",
+    ] {
+        assert!(!curfew_values::looks_encrypted(id), "{id}");
+    }
+}

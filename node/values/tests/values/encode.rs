@@ -51,6 +51,22 @@ impl Encoder {
         self.encode_session(&fields)
     }
 
+    /// Encodes a value that is only a string, as a cache does with data that is already serialized.
+    pub(super) fn wrap(self, content: &[u8]) -> Vec<u8> {
+        let text = self.encode_string(content);
+        match self {
+            Self::Django => [b"\x80\x05B", &text[1..], b"."].concat(),
+            Self::Flask => [b"\xc6", &text[1..]].concat(),
+            Self::Gorilla => {
+                let message = [b"\x0a\0", &gob_length(content.len())[..], content].concat();
+                [gob_length(message.len()), message].concat()
+            }
+            Self::Igbinary => [&[0, 0, 0, 2], &text[..]].concat(),
+            Self::Rails => [&[4, 8], &text[..]].concat(),
+            Self::Express | Self::Laravel | Self::Php | Self::PhpBinary => text,
+        }
+    }
+
     fn encode_login(self, user: &str) -> (String, Vec<u8>) {
         let text = self.encode_string(user.as_bytes());
         match self {

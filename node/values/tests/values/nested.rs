@@ -1,9 +1,10 @@
-//! Fields that are compressed or opaque, as in Magento's sessions.
+//! Sessions and fields that are serialized again, compressed, or opaque.
 
 use curfew_values::{ParseStatus, StoredHash, inspect_at_level};
 use miniz_oxide::deflate::compress_to_vec_zlib;
 use proptest::prelude::*;
 
+use super::encode::{CUSTOM_FIELD, ENCODERS, Encoder};
 use super::{find_user, inspect_with_paths};
 
 const PATH: &str = "data.customer_base.id";
@@ -73,5 +74,60 @@ proptest! {
         *index.get_mut(&mut data) = byte;
         let inspection = inspect_with_paths(&session(&data), &[PATH]);
         prop_assert!(inspection.user.as_deref() == Some("7") || inspection.status == ParseStatus::Unreadable);
+    }
+}
+
+#[test]
+fn session_is_read_inside_a_string_of_any_format() {
+    for (inner, outer) in ENCODERS
+        .iter()
+        .flat_map(|inner| ENCODERS.iter().map(move |outer| (inner, outer)))
+    {
+        let session = inner.encode(&[], Some("ada"), 0);
+        // A JSON string can't contain binary data.
+        if matches!(outer, Encoder::Express) && !session.is_ascii() {
+            continue;
+        }
+        let user = find_user(
+            &outer.wrap(&session),
+            &[CUSTOM_FIELD, "passport.user", "_user_id"],
+        );
+        assert_eq!(user.as_deref(), Some("ada"), "{inner:?} in {outer:?}");
+    }
+}
+
+#[test]
+fn wrappers_need_level_26_and_share_the_depth_limit() {
+    let mut value = Encoder::Flask.encode(&[], Some("ada"), 0);
+    for is_read in [true, true, true, false] {
+        value = Encoder::Django.wrap(&value);
+        assert_eq!(find_user(&value, &[]).is_some(), is_read);
+        assert_eq!(inspect_at_level(25, b"session", &value, &[]).user, None);
+    }
+    assert_ne!(
+        inspect_at_level(26, b"session", &value, &[]).status,
+        ParseStatus::Parsed
+    );
+}
+
+#[test]
+fn path_descends_into_a_field_of_any_format() {
+    for (encoder, field) in [
+        (Encoder::Django, "_auth_user_id"),
+        (Encoder::Flask, "_user_id"),
+        (Encoder::Gorilla, CUSTOM_FIELD),
+        (Encoder::Igbinary, CUSTOM_FIELD),
+        (Encoder::Php, CUSTOM_FIELD),
+        (Encoder::Rails, "warden.user.user.key.0.0"),
+    ] {
+        let inner = encoder.encode(&[], Some("ada"), 0);
+        for content in [
+            Encoder::Django.wrap(&inner),
+            Encoder::Flask.wrap(&inner),
+            inner,
+        ] {
+            let user = find_user(&session(&content), &[&format!("data.{field}")]);
+            assert_eq!(user.as_deref(), Some("ada"), "{encoder:?}");
+        }
     }
 }

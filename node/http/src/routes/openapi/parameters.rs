@@ -148,7 +148,7 @@ fn describe_query_param(route: &Route, name: &str) -> (Value, &'static str) {
         ),
         "user_id" => (
             json!({"type": "string", "minLength": 1}),
-            "List the sessions of this user.",
+            "Only the sessions of this user are considered.",
         ),
         "ip_address" => (
             json!({"type": "string", "minLength": 1}),

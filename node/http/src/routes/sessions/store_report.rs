@@ -184,7 +184,7 @@ return primary.remedy.iter().fold(finding, Finding::step);
             format!("Check that only a login sets this field, and run `{command}`")
         } else if self.unreadable > 0 && self.unreadable == self.sessions {
             format!(
-                "The values are encrypted or in an unknown format, so `curfew applications fields {name}` has no fields to show. Turn off the application's session encryption, or switch it to a supported serializer"
+                "The values are encrypted or in an unknown format, so `curfew applications fields {name}` has no fields to show. If the application can turn off session encryption or use a supported serializer, do that. Otherwise, only `curfew session revoke --application` works"
             )
         } else {
             format!(
