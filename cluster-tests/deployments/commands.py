@@ -1,5 +1,6 @@
 """Runs commands and waits for conditions."""
 
+import os
 import subprocess
 import time
 from collections.abc import Callable
@@ -8,7 +9,7 @@ from pathlib import Path
 from typing import TypeVar
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-HANG_TIMEOUT_SECONDS = 120
+HANG_TIMEOUT_SECONDS = int(os.environ.get("CURFEW_HANG_TIMEOUT_SECONDS", "120"))
 
 T = TypeVar("T")
 

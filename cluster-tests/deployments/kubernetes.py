@@ -16,7 +16,7 @@ class Kubernetes:
         self.routed_ports: set[int] = set()
 
     def apply(self, resources: list[Document]) -> None:
-        """Creates and deletes the StatefulSet's pods, but doesn't restart any."""
+        """Creates the StatefulSet's pods, but doesn't restart any."""
         for resource in resources:
             name = resource["metadata"]["name"]
             if resource["kind"] == "ConfigMap":
@@ -26,24 +26,12 @@ class Kubernetes:
         self.stateful_set = find(resources, "StatefulSet")
         self.services = [resource for resource in resources if resource["kind"] == "Service"]
         replicas = self.stateful_set["spec"]["replicas"]
-        while len(self.pods) > replicas:
-            self.delete_pod(self.pods.pop())
         for pod in self.pods:
             pod.update_files()
         created = [self.create_pod(offset) for offset in range(len(self.pods), replicas)]
         self.pods += created
         for pod in created:
             pod.start()
-
-    def roll_out(self) -> None:
-        for offset in reversed(range(len(self.pods))):
-            self.replace_pod(offset)
-
-    def replace_pod(self, offset: int) -> None:
-        self.delete_pod(self.pods[offset])
-        self.pods[offset] = self.create_pod(offset)
-        self.pods[offset].start()
-        eventually(self.pods[offset].check_health)
 
     def run_job(self, resources: list[Document]) -> str:
         job = find(resources, "Job")
@@ -70,10 +58,6 @@ class Kubernetes:
                 for port in service["spec"]["ports"]:
                     self.route(port)
         return pod
-
-    def delete_pod(self, pod: Pod) -> None:
-        pod.kill()
-        self.host.set_names(pod.address, [])
 
     def route(self, port: Document) -> None:
         if port["port"] not in self.routed_ports:

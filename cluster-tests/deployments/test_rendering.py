@@ -93,6 +93,7 @@ def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Pa
     for name in ("service", "serviceAccount", "securityContext", "podSecurityContext", "podLabels", "extraEnv"):
         del values[name]
     del values["imagePullSecrets"], values["commonLabels"]
+    del values["recovery"]
     del values["declaration"], values["apply"], values["ipv6"], values["initialReplicas"], values["tls"]["ca"]
     (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
     assert render({}, chart=tmp_path) == render({})
@@ -109,6 +110,13 @@ def test_job_name_changes_only_with_values() -> None:
     variants: list[Document] = [DECLARED, DECLARED, DECLARED | {"declaration": {"applications": {"blog": {}}}}]
     first, same, changed = (find(render(values), "Job")["metadata"]["name"] for values in variants)
     assert first == same != changed
+
+
+@pytest.mark.parametrize(("tag", "has_owner"), [("", True), ("0.5.0", False)])
+def test_declaration_names_an_owner_if_the_image_supports_it(tag: str, has_owner: bool) -> None:
+    resources = render(DECLARED | {"image": {"repository": "curfew", "tag": tag}})
+    (declaration,) = (item for item in resources if item["metadata"]["name"] == "curfew-declaration")
+    assert ('owner = "helm"' in declaration["data"]["declaration.toml"]) == has_owner
 
 
 def test_pinned_earlier_image_gets_only_settings_that_it_supports() -> None:
@@ -161,6 +169,7 @@ def test_null_removes_default_requests() -> None:
         ({"replicas": 1, "initialReplicas": 3}, "would lose the quorum"),
         (EARLIER_IMAGE | {"replicas": 5, "initialReplicas": 3}, "upgrade image.tag"),
         (EARLIER_IMAGE | DECLARED, "upgrade image.tag"),
+        ({"recovery": {"id": "today"}}, "cannot find the volumes"),
         (DECLARED | {"tls": {}}, "cannot generate a certificate"),
         (DECLARED | {"settings": {"policy": {"sessions_max": 9}}}, "move it to declaration.policy"),
         (DECLARED | {"declaration": {"policy": {"voters": 5}}}, "set replicas instead"),

@@ -61,12 +61,12 @@ services:
       CURFEW__SENTINEL__ADVERTISE: 127.0.0.1:7437
     ports: ["127.0.0.1:7430:7400", "127.0.0.1:7431:7401", "127.0.0.1:7436:7406", "127.0.0.1:7437:7407"]
     volumes: ["node-3:/data"]
-  # `docker compose run --rm apply` starts the nodes and applies declaration.toml. This service has a profile because
-  # `docker compose up --wait` treats a container that exits as a failure.
+  # `docker compose run --rm apply` applies declaration.toml. This service has a profile because `docker compose up
+  # --wait` treats a container that exits as a failure. It has no `depends_on`, because Compose would then recreate all
+  # nodes at once whenever their image or settings have changed.
   apply:
     <<: *node
     profiles: [apply]
-    depends_on: [node-1, node-2, node-3]
     env_file: [cluster.env, keys.env]
     command: apply /declaration.toml --wait 5m --admin-url http://node-1:7401,http://node-2:7401,http://node-3:7401
     volumes: ["./declaration.toml:/declaration.toml:ro,z"]

@@ -164,3 +164,6 @@ report_steps() {
     rm -r "$steps_folder"
     exit "$code"
 }
+
+# Prints the commit of the last release in the compatibility table.
+previous_release() { sed -nE 's/^\| `([0-9a-f]{7})` \| [0-9]+\..*/\1/p' docs/run/upgrade.md | tail -n 1; }

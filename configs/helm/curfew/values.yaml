@@ -32,6 +32,9 @@ initialReplicas: 0
 # each install, upgrade, and rollback. It never deletes anything. Write a secret as { file: ENTRY }, where ENTRY is in
 # your Secret. A `key` defaults to the object's name followed by .key, such as shop.key.
 #
+# The `owner` defaults to helm, so a field that you remove returns to its default. With `helm template` or Argo CD, set
+# the owner explicitly, because an empty declaration has no Job there.
+#
 #   declaration:
 #     policy: { session_ttl_seconds: 86400 }
 #     applications:
@@ -138,6 +141,18 @@ backup:
   existingSecret: ""
   # Instead of a bucket: a PersistentVolumeClaim that all pods can mount (ReadWriteMany).
   existingClaim: ""
+
+# Replaces a stopped cluster with a restored or recovered one. See docs/run/containers.md for the steps.
+recovery:
+  # A name for this recovery, such as its date. Each name runs only once, so you can leave it in your values.
+  id: ""
+  # A backup file or destination to restore, other than your own. The old cluster isn't fenced unless you add --replace.
+  # Default: the destination in `backup`.
+  source: ""
+  # To run `curfew recover quorum` instead of a restore: the number of the pod whose volume survived, from 1 to 3.
+  survivor: 0
+  # Additional flags for the command, such as [--cluster, 7f3ac210].
+  flags: []
 
 # Additional settings from configs/reference.toml, by section. Write a table as a string: "{ within_seconds = 60 }". The
 # node validates them. If one is invalid, the first updated pod fails to start and the others keep their settings.

@@ -2,7 +2,7 @@
 //! one node, either after quorum loss or from just before a log entry that crashes every node.
 
 use super::Console;
-use super::args::{RecoverArgs, RecoverClockArgs, RecoverCommand, RecoverQuorumArgs};
+use super::args::{RecoverArgs, RecoverClockArgs, RecoverCommand, RecoverQuorumArgs, SetAsideArgs};
 use super::error::CliError;
 use super::interrupt::{self, HangupAction};
 use super::restore::{
@@ -19,7 +19,7 @@ use curfew_server::boot::{
 };
 use curfew_server::config::{Config, JoinSettings};
 use std::net::{TcpStream, ToSocketAddrs as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), Cl
     let args = match args.command {
         RecoverCommand::Clock(args) => args,
         RecoverCommand::Quorum(args) => return recover_quorum(console, &args),
+        RecoverCommand::SetAside(args) => return set_aside(console, &args),
     };
     let config = args.serve.load_file_config()?;
     recover_clock(
@@ -42,6 +43,23 @@ pub(super) fn run(console: &mut Console<'_>, args: RecoverArgs) -> Result<(), Cl
         RESPONSE_TIMEOUT,
         || interrupt::listen("the command was interrupted", HangupAction::Interrupt),
     )
+}
+
+fn set_aside(console: &mut Console<'_>, args: &SetAsideArgs) -> Result<(), CliError> {
+    let data_dir: PathBuf = args.data_dir.components().collect();
+    let now = Timestamp(Clock::system().wall_ms()).to_string();
+    let mut target = data_dir.clone().into_os_string();
+    target.push(format!("-before-{}", now.replace([':', '.'], "")));
+    let replacement = args.replace_with.as_deref();
+    let existed = curfew_store::set_aside(&data_dir, target.as_ref(), replacement);
+    console.print(&match existed.map_err(BootError::from)? {
+        true => format!("moved {} to {}", data_dir.display(), target.display()),
+        false => format!("{} did not exist", data_dir.display()),
+    })?;
+    replacement.map_or(Ok(()), |replacement| {
+        let (from, to) = (replacement.display(), data_dir.display());
+        console.print(&format!("moved {from} to {to}"))
+    })
 }
 
 fn recover_clock(

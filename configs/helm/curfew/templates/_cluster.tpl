@@ -31,6 +31,15 @@
 {{- $replicas -}}
 {{- end -}}
 
+{{- define "curfew.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.storage.className }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: { storage: {{ .Values.storage.size }} }
+{{- end -}}
+
 {{- define "curfew.podChecksum" -}}
 {{ include "curfew.nodePod" . | fromYaml | toJson | sha256sum }}
 {{- end -}}
@@ -47,7 +56,7 @@
   {{- fail (printf "scaling from %d nodes to %d would lose the quorum: keep more than half of the nodes in each upgrade" $current $replicas) -}}
 {{- else if and (gt $current $replicas) (ne (dig "metadata" "annotations" "curfew/pod-checksum" "" $set) (include "curfew.podChecksum" .)) -}}
   {{- fail (printf "restarting pods while scaling down could lose the quorum: upgrade with replicas=%d first, and then change only replicas" $current) -}}
-{{- else if not $current -}}
+{{- else if not (or $current (include "curfew.isRecovering" .)) -}}
   {{- range include "curfew.volumes" . | fromJsonArray -}}
     {{- if ge (int .) (mul 2 $replicas) -}}
       {{- fail (printf "replicas is %d, but the volume data-%s-%d belongs to an additional node: set replicas to the number of nodes in this cluster, or delete the claim if that node was removed" $replicas $name (int .)) -}}

@@ -27,10 +27,4 @@ spec:
         name: data
         annotations:
           curfew/replicas: {{ include "curfew.initialReplicas" . | quote }}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: { storage: {{ .Values.storage.size }} }
+      spec: {{- include "curfew.claimSpec" . | nindent 8 }}

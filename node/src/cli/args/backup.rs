@@ -184,7 +184,7 @@ pub(crate) enum RecoverCommand {
     /// every signing key. With --accept, the cluster only resumes following the clock. Run it on a
     /// node whose clock is correct.
     Clock(RecoverClockArgs),
-    /// Form a new cluster from this node after permanently losing the quorum
+    /// Form a new cluster from this node after a permanent quorum loss
     ///
     /// This revokes EVERY session. Stop the surviving node and run the command on its machine. The
     /// command shows what the node's data contains and asks for confirmation.
@@ -192,6 +192,20 @@ pub(crate) enum RecoverCommand {
     /// With --before, the command instead recovers from a log entry that crashes every node, and it
     /// keeps the sessions.
     Quorum(RecoverQuorumArgs),
+    /// Rename a stopped node's data directory so that it starts empty
+    ///
+    /// This deletes nothing. It is meant for containers, which have no shell.
+    SetAside(SetAsideArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetAsideArgs {
+    /// Data directory to rename
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: PathBuf,
+    /// Another data directory to move into its place, such as a restored one
+    #[arg(long, value_name = "DIR")]
+    pub(crate) replace_with: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -31,7 +31,7 @@ pub(crate) use audit::{AuditArgs, AuditCommand};
 pub(crate) use backup::{
     BackupArgs, BackupCommand, BackupSettingsArgs, ExportArgs, PassphraseArgs, RecoverArgs,
     RecoverClockArgs, RecoverCommand, RecoverQuorumArgs, RestoreArgs, RevocationsArgs,
-    RevocationsCommand,
+    RevocationsCommand, SetAsideArgs,
 };
 pub(crate) use cluster::{ClusterArgs, ClusterCommand, InvitationsCommand, InviteArgs};
 pub(crate) use command::{Args, CurfewCommand};

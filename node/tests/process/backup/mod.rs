@@ -7,6 +7,7 @@ mod point_in_time;
 mod rollback;
 mod s3;
 mod s3_faults;
+mod set_aside;
 mod shared_destination;
 
 use crate::node::{
