@@ -1,5 +1,5 @@
 /** Sends HTTP requests to one node. Redirects are not followed, and proxy environment variables are ignored. */
-import type { Agent, IncomingHttpHeaders, IncomingMessage } from "node:http";
+import type { Agent, ClientRequest, IncomingHttpHeaders, IncomingMessage } from "node:http";
 import type { Agent as HttpsAgent } from "node:https";
 import { http, https, urlToHttpOptions } from "../builtins.js";
 import { secureContext } from "./certificates.js";
@@ -60,9 +60,9 @@ export class HttpClient {
 
   /** Reads the entire response. Rejects with {@link NodeError} or the signal's abort reason. */
   async send(request: HttpRequest, maxBytes: number): Promise<HttpResponse> {
-    const deadline = createDeadline(request);
+    const deadline = new Deadline(request);
     try {
-      const response = await this.#sendRequest(request, deadline.signal);
+      const response = await this.#sendRequest(request, deadline);
       return { status: response.statusCode ?? 0, headers: response.headers, body: await readBody(response, maxBytes) };
     } catch (error) {
       throw deadline.mapError(error);
@@ -73,9 +73,9 @@ export class HttpClient {
 
   /** Resolves as soon as the response headers arrive. */
   async open(request: HttpRequest): Promise<IncomingMessage> {
-    const deadline = createDeadline(request);
+    const deadline = new Deadline(request);
     try {
-      return await this.#sendRequest(request, deadline.signal);
+      return await this.#sendRequest(request, deadline);
     } catch (error) {
       throw deadline.mapError(error);
     } finally {
@@ -83,7 +83,7 @@ export class HttpClient {
     }
   }
 
-  #sendRequest(request: HttpRequest, signal: AbortSignal): Promise<IncomingMessage> {
+  #sendRequest(request: HttpRequest, deadline: Deadline): Promise<IncomingMessage> {
     const { node, path, method = "GET", headers, body } = request;
     const isHttps = node.protocol === "https:";
     return new Promise((resolve, reject) => {
@@ -93,63 +93,83 @@ export class HttpClient {
         this.#trustedCa = ca;
       }
       const agent = isHttps ? (this.#https ?? undefined) : this.#http;
-      const options = { ...urlToHttpOptions(node), path, method, headers, signal, agent };
+      const { hostname, port } = urlToHttpOptions(node);
+      const options = { hostname, port, path, method, headers, agent };
       const outgoing = isHttps ? https.request(options) : http.request(options);
       if (this.#isBackground) outgoing.once("socket", (socket) => socket.unref());
       outgoing.once("response", resolve);
       outgoing.on("error", (error: NodeJS.ErrnoException) => {
         // Retry if the node closed a keep-alive connection just as it was reused.
         const isStaleConnection =
-          outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !signal.aborted;
+          outgoing.reusedSocket && (error.code === "ECONNRESET" || error.code === "EPIPE") && !deadline.hasPassed;
         const hasNewCa = CERTIFICATE_ERROR.test(error.code ?? "") && this.#ca.reload(ca);
-        if (isStaleConnection || hasNewCa) resolve(this.#sendRequest(request, signal));
+        if (isStaleConnection || hasNewCa) resolve(this.#sendRequest(request, deadline));
         else reject(error);
       });
-      outgoing.end(body);
+      if (deadline.watch(outgoing)) outgoing.end(body);
     });
   }
 }
 
-async function readBody(response: IncomingMessage, maxBytes: number): Promise<Buffer> {
-  const chunks: Buffer[] = [];
-  let length = 0;
-  for await (const chunk of response as AsyncIterable<Buffer>) {
-    length += chunk.length;
-    if (length > maxBytes) throw new NodeError(`the response is longer than ${maxBytes} bytes`);
-    chunks.push(chunk);
+function readBody(response: IncomingMessage, maxBytes: number): Promise<Buffer> {
+  return new Promise((resolve, reject) => {
+    const chunks: Buffer[] = [];
+    let length = 0;
+    response.on("data", (chunk: Buffer) => {
+      length += chunk.length;
+      if (length > maxBytes) response.destroy(new NodeError(`the response is longer than ${maxBytes} bytes`));
+      else chunks.push(chunk);
+    });
+    response.on("end", () => {
+      resolve(Buffer.concat(chunks));
+    });
+    response.on("error", reject);
+    response.on("close", () => {
+      if (!response.readableEnded) reject(new NodeError("it closed the connection"));
+    });
+  });
+}
+
+/**
+ * Cancels a request when its timeout expires or its caller aborts it. Passing an `AbortSignal` to `node:http` would do
+ * the same, but costs about as much CPU time as the rest of the request.
+ */
+class Deadline {
+  hasPassed = false;
+  readonly #request: HttpRequest;
+  readonly #timer: NodeJS.Timeout;
+  #outgoing: ClientRequest | undefined;
+
+  readonly #cancel = (): void => {
+    this.hasPassed = true;
+    this.#outgoing?.destroy(new Error("canceled"));
+  };
+
+  constructor(request: HttpRequest) {
+    this.#request = request;
+    this.#timer = setTimeout(this.#cancel, request.timeoutMs).unref();
+    request.signal?.addEventListener("abort", this.#cancel, { once: true });
+    this.hasPassed = request.signal?.aborted === true;
   }
-  return Buffer.concat(chunks);
-}
 
-interface Deadline {
-  readonly signal: AbortSignal;
-  clear(): void;
-  mapError(error: unknown): unknown;
-}
+  /** Returns whether there is still time to send the request. */
+  watch(outgoing: ClientRequest): boolean {
+    this.#outgoing = outgoing;
+    if (this.hasPassed) this.#cancel();
+    return !this.hasPassed;
+  }
 
-/** Combines a request's timeout with its abort signal. */
-function createDeadline({ timeoutMs, signal }: HttpRequest): Deadline {
-  const controller = new AbortController();
-  const abort = (): void => {
-    controller.abort();
-  };
-  const timer = setTimeout(abort, timeoutMs).unref();
-  signal?.addEventListener("abort", abort, { once: true });
-  if (signal?.aborted === true) abort();
-  return {
-    signal: controller.signal,
-    clear: () => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", abort);
-    },
-    mapError: (error) => {
-      if (signal?.aborted === true) return signal.reason as unknown;
-      if (error instanceof NodeError) return error;
-      return new NodeError(
-        controller.signal.aborted ? `no response within ${Math.ceil(timeoutMs)} ms` : describeError(error),
-      );
-    },
-  };
+  clear(): void {
+    clearTimeout(this.#timer);
+    this.#request.signal?.removeEventListener("abort", this.#cancel);
+  }
+
+  mapError(error: unknown): unknown {
+    const { signal, timeoutMs } = this.#request;
+    if (signal?.aborted === true) return signal.reason as unknown;
+    if (this.hasPassed) return new NodeError(`no response within ${Math.ceil(timeoutMs)} ms`);
+    return error instanceof NodeError ? error : new NodeError(describeError(error));
+  }
 }
 
 /** Uses only the error code, to avoid leaking addresses, headers, or bodies. */
