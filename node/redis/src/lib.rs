@@ -26,3 +26,5 @@ mod session_lock;
 mod socket;
 mod stats;
 mod transaction;
+
+pub use request::describe_requests;

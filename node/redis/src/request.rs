@@ -94,6 +94,25 @@ pub(crate) struct OwnedArgs {
     ranges: Vec<Range<u32>>,
 }
 
+/// Parses input that arrives in `chunks`, and describes each request and any final error. For the
+/// fuzz targets.
+#[doc(hidden)]
+pub fn describe_requests<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
+    let (mut reader, mut results) = (RequestReader::default(), Vec::new());
+    for chunk in chunks {
+        reader.read_buffer().extend_from_slice(chunk);
+        while let Some(result) = reader.next(&RequestLimits::UNAUTHENTICATED).transpose() {
+            let request =
+                result.map(|args| (Vec::from_iter(args.iter_from(0)), args.exceeded_limit));
+            results.push(format!("{request:?}"));
+            if result.is_err() {
+                return results;
+            }
+        }
+    }
+    results
+}
+
 impl RequestReader {
     /// Reserves space for the next read and returns the buffer.
     pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {

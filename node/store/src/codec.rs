@@ -66,11 +66,14 @@ pub(crate) fn write_with_checksum(record: &mut Vec<u8>, key: &[u8], body: &[&[u8
         .for_each(|chunk| record.extend_from_slice(chunk));
 }
 
+/// A fuzzer can't guess checksums, so they would hide the rest of each parser from it.
+pub(crate) const IGNORES_CHECKSUMS: bool = cfg!(fuzzing);
+
 /// Returns the record's body, or `None` if its checksum doesn't match.
 pub(crate) fn verify_checksum<'a>(key: &[u8], record: &'a [u8]) -> Option<&'a [u8]> {
     let mut reader = FieldReader(record);
     let crc = reader.u32()?;
-    (crc == checksum(key, reader.0)).then_some(reader.0)
+    (crc == checksum(key, reader.0) || IGNORES_CHECKSUMS).then_some(reader.0)
 }
 
 fn checksum(key: &[u8], body: &[u8]) -> u32 {

@@ -48,7 +48,7 @@ mod tests;
 pub use archive::{ArchivedStore, undo_interrupted_recovery};
 pub use builder::StoreBuilder;
 pub use directory::{
-    Identity, REJOIN_DIR, belongs_to_cluster, check_owner, check_vacant, retire_store,
+    Identity, REJOIN_DIR, belongs_to_cluster, check_owner, check_vacant, retire_store, set_aside,
 };
 pub use disk::{DataSyncer, Syncer};
 pub use entry::LogPos;
@@ -57,7 +57,7 @@ pub use error::{DiskFull, OpenError, StoreError};
 pub use files::is_in_use;
 pub use health::{Health, RESERVED_BYTES, Stats};
 pub use history::HistoryFile;
-pub use log::{Log, LogBounds};
+pub use log::{Log, LogBounds, read_segments};
 pub use row::MEMBERSHIP_BYTES_MAX;
 pub use row::{SnapshotMeta, TablesMeta};
 pub use settings::DataSettings;

@@ -1253,6 +1253,7 @@ fn level_22_commands() -> Vec<Command> {
             plain_quota_bytes: Some(4_096),
             new_key_at_login: Some(true),
             quarantine_ms: None,
+            resets_new_key_at_login: false,
         },
     }));
     let conversion = SessionConversion {
@@ -1617,6 +1618,15 @@ fn level_25_shares_and_maximum_age_match_golden_bytes() {
 }
 
 fn level_26_commands() -> Vec<Command> {
+    let key = |secret: u8| CreateApiKey {
+        id: ApiKeyId([95; 12]),
+        name: "rotated".to_owned(),
+        application: "rotated".to_owned(),
+        scopes: u32::from(secret),
+        hash: SecretHash([secret; 32]),
+        expires_at: None,
+        created_by: "root".to_owned(),
+    };
     vec![
         Command::RaiseLevel(26),
         Command::SetMemory(512 << 20),
@@ -1644,6 +1654,13 @@ fn level_26_commands() -> Vec<Command> {
             reason: Some("logout".to_owned()),
             revoked_by: "shop".to_owned(),
         }),
+        Command::Declare(Declare::Owner((
+            "git".to_owned(),
+            [("policy".to_owned(), ["leeway_seconds".to_owned()].into())].into(),
+        ))),
+        Command::Declare(Declare::ApiKey(key(95))),
+        Command::Declare(Declare::ApiKeyUpdate((key(96), 60_000))),
+        Command::Declare(Declare::ApiKeyUpdate((key(97), 60_000))),
     ]
 }
 
@@ -2042,7 +2059,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq(1..=40),
+        (0..=u8::MAX).filter(is_known).eq(1..=41),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

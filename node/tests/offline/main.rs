@@ -8,6 +8,7 @@ mod key_rotation;
 mod links;
 mod log_targets;
 mod monitoring;
+mod quoted_messages;
 mod reference;
 mod replay;
 mod tidy;

@@ -110,7 +110,7 @@ function lastBackup(known) {
       'p',
       { class: 'quiet state' },
       h('i', { class: `dot ${state}` }),
-      h('span', {}, text, !newest && [' Run ', code('curfew backup --out FILE'), '.']),
+      h('span', {}, text, !newest && [' Set ', code('backup.directory'), ' on every node for continuous backup.']),
     ),
   );
 }

@@ -422,6 +422,34 @@ pub fn check_vacant(data_dir: &Path) -> Result<(), OpenError> {
     check_no_unrelated_files(data_dir)
 }
 
+/// Renames a data directory that no node is using, and puts `replacement` in its place. Returns
+/// whether there was a directory to rename.
+///
+/// # Errors
+/// Fails if a node is running, `target` exists, or `replacement` contains no store.
+pub fn set_aside(
+    data_dir: &Path,
+    target: &Path,
+    replacement: Option<&Path>,
+) -> Result<bool, OpenError> {
+    if let Some(replacement) = replacement {
+        let header = replacement.join("FORMAT");
+        (header.metadata()).map_err(|error| OpenError::io("read", &header, error))?;
+    }
+    let rename = |from: &Path, to: &Path| {
+        let _lock = lock(from)?;
+        // A rename would replace an empty directory, but never one that contains data.
+        let result = disk::rename(from, to).and_then(|()| disk::sync_parent(to));
+        result.map_err(|error| OpenError::io("move the data directory to", to, error))
+    };
+    let exists = data_dir.exists();
+    if exists {
+        rename(data_dir, target)?;
+    }
+    replacement.map_or(Ok(()), |replacement| rename(replacement, data_dir))?;
+    Ok(exists)
+}
+
 #[must_use]
 pub fn belongs_to_cluster(data_dir: &Path) -> bool {
     data_dir.join("cluster").exists()

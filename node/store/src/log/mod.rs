@@ -339,3 +339,17 @@ impl Drop for LogInner {
         }
     }
 }
+
+/// Reads every entry in a directory of segments, as a node does at startup. For the fuzz targets.
+#[doc(hidden)]
+pub fn read_segments(
+    dir: &std::path::Path,
+    store_id: curfew_model::domain::StoreUuid,
+) -> Result<Vec<LogEntry>, Box<dyn std::error::Error>> {
+    let segments = segments::Segments::empty(dir.to_owned());
+    segments::SegmentScan::scan(&segments, store_id)?;
+    let first = segments.first_index().unwrap_or_default();
+    Ok(segments
+        .entries(first..u64::MAX)
+        .collect::<Result<_, _>>()?)
+}

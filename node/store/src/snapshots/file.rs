@@ -12,6 +12,7 @@ use super::super::error::StoreError;
 use super::super::row::{
     MEMBERSHIP_BYTES_MAX, ROW_KEY_BYTES_MAX, ROW_VALUE_BYTES_MAX, SnapshotMeta, check_sizes,
 };
+use crate::codec::IGNORES_CHECKSUMS;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
@@ -358,7 +359,9 @@ fn read_header(reader: &mut impl Read) -> io::Result<(SnapshotMeta, u32)> {
         .ok_or_else(|| invalid_data("its header is too long"))?;
     let mut body = vec![0; len];
     reader.read_exact(&mut body)?;
-    if crc != Some(crc32c::crc32c_append(crc32c::crc32c(&prefix[8..14]), &body)) {
+    if crc != Some(crc32c::crc32c_append(crc32c::crc32c(&prefix[8..14]), &body))
+        && !IGNORES_CHECKSUMS
+    {
         return Err(invalid_data("its header has a wrong checksum"));
     }
     let meta = SnapshotMeta::decode(&body)
@@ -381,7 +384,7 @@ fn read_row(reader: &mut impl Read, crc: &mut u32) -> io::Result<(Vec<u8>, Vec<u
     let mut value = vec![0; value_len];
     reader.read_exact(&mut key)?;
     reader.read_exact(&mut value)?;
-    if prefix != encode_row_prefix(&key, &value) {
+    if prefix != encode_row_prefix(&key, &value) && !IGNORES_CHECKSUMS {
         return Err(invalid_data("a row has a wrong checksum"));
     }
     *crc = [&prefix[..], &key, &value]
@@ -394,7 +397,7 @@ fn read_trailer(reader: &mut impl Read, count: u64, crc: u32) -> io::Result<()> 
     let mut trailer = [0; TRAILER_LEN];
     reader.read_exact(&mut trailer)?;
     let mut fields = FieldReader(&trailer);
-    if fields.u64() != Some(count) || fields.u32() != Some(crc) {
+    if fields.u64() != Some(count) || fields.u32() != Some(crc) && !IGNORES_CHECKSUMS {
         return Err(invalid_data("its trailer does not match its rows"));
     }
     if reader.read(&mut [0])? > 0 {

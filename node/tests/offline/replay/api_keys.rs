@@ -68,6 +68,7 @@ impl ApiKeys {
             expires_at,
             last_used_at,
             created_by,
+            earlier: Vec::new(),
         });
         Outcome::Done
     }
@@ -87,6 +88,7 @@ impl ApiKeys {
             Some(PreviousApiKey {
                 hash: old,
                 until: now.plus_ms(rotate.overlap_ms),
+                scopes: None,
             })
         };
         key.rotated_at = Some(now);

@@ -445,6 +445,7 @@ impl Generator<'_> {
                 plain_quota_bytes: self.one_in(4).then(|| self.random_below(4_000)),
                 new_key_at_login: self.one_in(4).then(|| self.one_in(2)),
                 quarantine_ms: self.one_in(2).then(|| self.random_below(3) * 1_000),
+                resets_new_key_at_login: false,
             },
         }
     }
