@@ -39,7 +39,8 @@ def namespace(kubernetes: None) -> Iterator[None]:
     """)
     real_kubernetes.add_volumes(9)
     yield
-    print(shell("kubectl get pods; kubectl logs --all-containers --prefix --tail 15 --ignore-errors -l batch.kubernetes.io/job-name || true"))
+    job_logs = "kubectl logs --all-containers --prefix --tail 15 --ignore-errors -l batch.kubernetes.io/job-name"
+    print(shell(f"kubectl get pods; {job_logs} || true"))
     shell(f"kubectl delete statefulsets --all && kubectl delete namespace {name} --wait=false")
 
 
@@ -61,11 +62,11 @@ def connect() -> Client:
 
 
 def expect_voters(count: int) -> None:
-    """Waits until every pod is a ready voter, and there are no other members."""
+    """Waits until every pod is a ready voter, and no other member votes."""
 
     def check() -> None:
         members = curfew("status")["members"]
-        assert [member["voter"] and member["reachable"] for member in members] == [True] * count, members
+        assert [member["reachable"] for member in members if member["voter"]] == [True] * count, members
         assert get("statefulset curfew")["status"].get("readyReplicas") == count
 
     eventually(check)
@@ -114,7 +115,9 @@ def test_memory_limit_rejects_logins_before_a_pod_is_killed() -> None:
     def fill() -> None:
         try:
             for _ in range(10_000):
-                send(next(client.urls) + "/v1/sessions", client.key, client.ca, login | {"user_id": secrets.token_hex(8)})
+                send(
+                    next(client.urls) + "/v1/sessions", client.key, client.ca, login | {"user_id": secrets.token_hex(8)}
+                )
         except HTTPError as error:
             assert "memory" in error.read().decode()
         else:
@@ -148,7 +151,9 @@ def test_restore_and_recovery() -> None:
     expect_voters(5)
 
     shell("helm uninstall curfew --wait --cascade foreground && kubectl delete jobs --all --cascade=foreground")
-    shell(f"kubectl delete pvc data-curfew-{{1..5}} && helm install curfew {CHART} {values} --set recovery.id=reinstall")
+    shell(
+        f"kubectl delete pvc data-curfew-{{1..5}} && helm install curfew {CHART} {values} --set recovery.id=reinstall"
+    )
     expect_voters(3)
     assert is_active(kept)
 

@@ -3,7 +3,6 @@
 from base64 import b64decode
 
 from chart import Document, find
-from commands import eventually
 from host import Host
 from pods import Files, Pod
 

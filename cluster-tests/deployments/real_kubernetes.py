@@ -54,7 +54,11 @@ def start_control_plane() -> None:
     """)
     server = {"server": f"https://{ADDRESS}:6443", "certificate-authority": str(DIRECTORY / "api.crt")}
     config: Document = {"apiVersion": "v1", "kind": "Config", "current-context": "test"}
-    for kind, value in {"cluster": server, "user": {"token": token}, "context": {"cluster": "test", "user": "test"}}.items():
+    for kind, value in {
+        "cluster": server,
+        "user": {"token": token},
+        "context": {"cluster": "test", "user": "test"},
+    }.items():
         config[f"{kind}s"] = [{"name": "test", kind: value}]
     write_json(KUBECONFIG.name, config).chmod(0o600)
     start_daemon("etcd --unsafe-no-fsync")
@@ -135,5 +139,8 @@ def add_volumes(count: int, mode: str = "ReadWriteOnce") -> None:
     for name in (f"volume-{secrets.token_hex(4)}" for _ in range(count)):
         (DIRECTORY / name).mkdir()
         anywhere = {"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}
-        location = {"local": {"path": str(DIRECTORY / name)}, "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}}}
+        location = {
+            "local": {"path": str(DIRECTORY / name)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
+        }
         create("PersistentVolume", name, {"accessModes": [mode], "capacity": {"storage": "10Gi"}} | location)

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// How long a returned or remembered login is reported, even if its session has ended.
 const EVIDENCE_MS: u64 = 24 * 3_600_000;
 const EVIDENCE_NOTE: &str = "Even after those sessions end, this finding remains until a day after the last such login, or until you change the application's user field or late-save settings.";
-const BLIND_SPOTS: &str = "Curfew cannot see other cookies (such as remember-me cookies), earlier session IDs that the application keeps, or open WebSockets. To check those, log a test user out and replay each cookie that the browser had. Then repeat the test with a revocation.";
+const BLIND_SPOTS: &str = "Curfew cannot see other cookies (such as remember-me cookies), tokens that the application issues, earlier session IDs that the application keeps, or open WebSockets. To check those, log a test user out and replay each cookie that the browser had. Then repeat the test with a revocation.";
 const REPLACE_REMEMBER_ME: &str = "Replace the remember-me cookie with a long-lived session. In Spring, use `SpringSessionRememberMeServices`. In Flask-Login, stop passing `remember=True`";
 
 /// An application's late-save settings and observed behavior.
@@ -81,7 +81,7 @@ impl<'a> LogoutEvidence<'a> {
                     false => {
                         "The old session ID was logged in again, so an old cookie may work. The cause is a real login, a late save, or a remember-me cookie."
                     }
-                    true => "A remember-me cookie logged a revoked user back in.",
+                    true => "A remember-me cookie logged a user in after a revocation.",
                 },
                 self.next_fix(is_remembered),
             )

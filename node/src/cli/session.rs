@@ -314,7 +314,10 @@ fn show_revoked(
         print_escape_hint(console, user_id);
         // This is only a hint, which a key without `sessions:read` doesn't get. The last step is
         // general advice.
-        for finding in client.check_user(user_id).unwrap_or_default() {
+        for finding in client
+            .check_user(user_id, args.selector.application.as_deref())
+            .unwrap_or_default()
+        {
             let examples = finding.remedy.split_last().map(|(_, examples)| examples);
             (examples.into_iter().flatten())
                 .for_each(|line| console.eprint(&render::escape_text(line)));

@@ -8,7 +8,7 @@ use curfew_model::domain::{
     NonSessionContent, SealedSecret, Timestamp, TokenHash, non_session_slot,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The approximate memory overhead of a value, in addition to its key and content. It must not
@@ -88,7 +88,7 @@ pub struct NonSessionCounts {
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct NonSessionIndex {
-    by_slot: HashMap<TokenHash, u64>,
+    by_slot: BTreeMap<TokenHash, u64>,
     /// `(era, expiry, id)` tuples. Values with an outdated `era` have expired, so they sort first.
     by_expiry: BTreeSet<(u64, Timestamp, u64)>,
     counts: BTreeMap<String, NonSessionCounts>,

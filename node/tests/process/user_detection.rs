@@ -123,10 +123,20 @@ fn doctor_approves_only_user_ids_that_it_has_seen_work() {
         "{output}"
     );
 
+    assert!(!run("session revoke --user ada --application blog").contains(&first));
+
     log_in("sess:3", &first);
     let output = run(&format!("doctor --env-file shop.env --user {first}"));
     assert!(
         output.contains("can revoke in: shop") && !output.contains("look encrypted"),
         "{output}"
     );
+
+    // The logins that the removed path found are no evidence for the remaining ones.
+    run("applications fields shop --clear");
+    run("session revoke --application shop --yes");
+    log_in("sess:4", &first);
+    wait_until("doctor sees no user", || {
+        run("doctor").contains("cannot identify any users")
+    });
 }

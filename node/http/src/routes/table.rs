@@ -506,7 +506,7 @@ routes! {
         ///
         /// With `user_id`, which requires `sessions:read` and a quorum, the only finding says whether
         /// that user has an active session.
-        "List findings": GET "/v1/findings" BOTH AnyKey, Immediate, ["user_id"]
+        "List findings": GET "/v1/findings" BOTH AnyKey, Immediate, ["user_id" "application"]
             => checkup::get_findings, returns 200 Checkup;
 
         /// Returns the same response as `GET /v1/findings`, without `key` or the findings about

@@ -21,7 +21,10 @@ pub(crate) async fn check_user(call: &Call, user: &str) -> Result<Finding, Probl
     call.caller.require_scope(ApiScope::SessionsRead)?;
     let service = call.service();
     service.catch_up().await?;
-    let is_visible = |name: &String| call.caller.can_access(Access::Sessions, name, &[]);
+    let only = call.query.get("application");
+    let is_visible = |name: &String| {
+        only.is_none_or(|only| only == name) && call.caller.can_access(Access::Sessions, name, &[])
+    };
     let sessions =
         (service.state()).list_user_sessions(user, true, service.now(), None, SESSIONS_MAX);
     let applications = sessions.iter().map(|session| session.client_id.clone());

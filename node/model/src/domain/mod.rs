@@ -44,7 +44,7 @@ pub use idempotency::Idempotency;
 pub use impersonation::{Actor, IMPERSONATION_TTL_MAX_MS};
 pub use keys::api_key::{
     APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS,
-    PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME,
+    PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME, limit_scopes,
 };
 pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, SecondaryCa, Validity};
 pub use keys::invitation::{Invitation, InvitationId, InvitationRejection};

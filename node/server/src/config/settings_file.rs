@@ -23,7 +23,13 @@ pub fn read_config_file(path: &Path) -> Result<String, ConfigError> {
             "is larger than {CONFIG_FILE_MAX_BYTES} bytes"
         )));
     }
-    decode(&bytes).map_err(|error| to_error(error.to_string()))
+    let text = decode(&bytes).map_err(|error| to_error(error.to_string()))?;
+    match text.contains('\r') && !text.contains('\n') {
+        true => Err(to_error(
+            "has CR line endings, which TOML doesn't allow; save it with LF or CRLF".to_owned(),
+        )),
+        false => Ok(text),
+    }
 }
 
 pub(super) fn file_error(path: &Path, message: String) -> ConfigError {

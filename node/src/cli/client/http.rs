@@ -150,8 +150,13 @@ impl NodeClient {
     }
 
     /// Returns the finding that says whether the user has a session, and which IDs exist otherwise.
-    pub(crate) fn check_user(&self, user: &str) -> Result<Vec<Finding>, CliError> {
-        let path = format!("/v1/findings?user_id={}", encode_segment(user));
+    pub(crate) fn check_user(
+        &self,
+        user: &str,
+        application: Option<&str>,
+    ) -> Result<Vec<Finding>, CliError> {
+        let mut path = format!("/v1/findings?user_id={}", encode_segment(user));
+        path.extend(application.map(|name| format!("&application={}", encode_segment(name))));
         Ok(self.get(&path)?.parse::<Checkup>()?.findings)
     }
 

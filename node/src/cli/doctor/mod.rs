@@ -183,7 +183,9 @@ fn check_users(users: &[String], node: Option<(&ListenerUrl, &str)>) -> Vec<Find
         let (server, key) =
             node.ok_or("it needs a node that responds, and an API key".to_owned())?;
         let client = NodeClient::with_timeout(probe::TIMEOUT, server.clone(), key.to_owned());
-        client.check_user(user).map_err(|error| error.to_string())
+        client
+            .check_user(user, None)
+            .map_err(|error| error.to_string())
     };
     let unchecked = |user: &String, reason: String| {
         let title = format!("The user {user:?} was not checked: {reason}");

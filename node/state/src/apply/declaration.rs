@@ -7,7 +7,9 @@ use crate::rows::{DeclarationOwner, StoredOutcome, UsedSecret};
 use crate::{API_KEY_OVERLAP_MAX_MS, State};
 use curfew_model::codec::{DECLARATIONS_LEVEL, KEY_ROLLBACK_LEVEL};
 use curfew_model::command::{CreateApiKey, Declare, Event, OwnedFields, Rejection, RotateApiKey};
-use curfew_model::domain::{ApiKey, ApiKeyStatus, PreviousApiKey, SecretHash, StateLimit};
+use curfew_model::domain::{
+    ApiKey, ApiKeyStatus, PreviousApiKey, SecretHash, StateLimit, limit_scopes,
+};
 use std::collections::BTreeSet;
 
 impl State {
@@ -163,7 +165,8 @@ impl State {
                 .expires_at
                 .map_or(secret.until, |at| at.min(secret.until));
             if self.has_level(KEY_ROLLBACK_LEVEL) {
-                secret.scopes.get_or_insert(old.scopes);
+                let limit = secret.scopes.unwrap_or(old.scopes);
+                secret.scopes = Some(limit_scopes(key.scopes, limit));
             } else if old.is_widened_by(key.scopes) && entry.at < secret.until {
                 return Err(Rejection::PreviousSecretValid);
             }

@@ -70,6 +70,9 @@ pub struct ObservedBehavior {
     /// When a new key could last have been either a regenerated session ID or a new login.
     #[serde(with = "Since::<26>")]
     pub age_uncertain_at: Option<Timestamp>,
+    /// The log index at which user paths were last replaced or removed.
+    #[serde(with = "Since::<26>")]
+    pub paths_replaced_at: Option<LogIndex>,
 }
 
 /// A count of dropped saves, with details about the most recent one.

@@ -269,3 +269,42 @@ fn unchanged_entries_block_nothing_and_the_audit_log_has_only_the_plan() {
     assert!(targets.len() > 1, "the plan is longer than one record");
     assert_eq!(recorded, lines);
 }
+
+#[test]
+fn replaced_secret_does_not_regain_a_scope() {
+    let (node, _stop) = start_with_receivers("plans-regain");
+    let [first, second] = ["first", "second"].map(secret);
+    let wide = json!(["sessions:read", "sessions:write"]);
+    for (key, scopes) in [
+        (&first, &wide),
+        (&second, &json!(["sessions:write"])),
+        (&second, &wide),
+    ] {
+        apply(
+            node,
+            &json!({"api_keys": {"edge": {"key": key, "scopes": scopes}}}),
+        );
+    }
+    assert_eq!(
+        [&first, &second].map(|key| read_status(node, key)),
+        [403, 200]
+    );
+}
+
+#[test]
+fn plan_warns_before_it_changes_a_field_of_another_owner() {
+    let (node, _stop) = start_with_receivers("plans-conflict");
+    apply(
+        node,
+        &json!({"owner": "git", "policy": {"leeway_seconds": 7}}),
+    );
+    let result = apply(
+        node,
+        &json!({"owner": "helm", "policy": {"leeway_seconds": 8}}),
+    );
+    assert!(
+        result["warnings"]
+            .to_string()
+            .contains("the owner git also sets leeway_seconds")
+    );
+}

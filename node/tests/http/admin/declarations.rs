@@ -86,6 +86,13 @@ fn key_that_was_declared_before_its_application_is_restricted_to_it() {
     let worker = json!({"key": key, "application": "blog", "scopes": ["sessions:revoke"]});
     put(node, "api-keys/worker", &worker).expect(200, "");
     put(node, "applications/blog", &json!({})).expect(200, "");
+    let exported = node.post(APPLY, &node.get(APPLY).body).body;
+    assert_eq!(exported["changes"], json!({}));
+    assert!(
+        exported["warnings"][0]
+            .to_string()
+            .contains("api_keys.worker: the key predates")
+    );
     let restriction = json!({"api_keys.worker": [
         r#"access: "every application" -> "only the application blog""#,
         "own_sessions: false -> true",
@@ -245,6 +252,10 @@ fn generated_secret_of_a_removed_webhook_stays_dead() {
         .expect(200, "");
     let webhook = json!({"url": url, "secret": added.json_string("/secret")});
     put(node, "webhooks/crm", &webhook).expect(409, "conflict");
+    put(node, "webhooks/renamed", &webhook).expect(409, "conflict");
+    for name in ["webhooks/first", "webhooks/second"] {
+        put(node, name, &json!({"url": url, "secret": secret("shared")})).expect(200, "");
+    }
 }
 
 #[test]

@@ -37,6 +37,7 @@ fn file_is_applied_once_and_mistakes_name_their_line() {
         let output = apply(&FILE.replace(from, to), &["--wait", "1h"], 2);
         assert!(output.contains(&format!("line {line}: ")), "{output}");
     }
+    assert!(apply(&FILE.replace('\n', "\r"), &[], 2).contains("CR line endings"));
     for flags in [&["--dry-run"][..], &[]] {
         let output = apply(FILE, flags, 0);
         assert!(

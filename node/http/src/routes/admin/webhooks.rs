@@ -267,16 +267,19 @@ pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Prob
     Ok(webhook)
 }
 
-/// The hash includes the name, because several webhooks may share a secret.
-pub(super) fn hash_secret(name: &str, secret: &[u8]) -> SecretHash {
-    hash_api_key(&format!("{name} {}", encode_secret(secret)))
+/// The hashes by which the state remembers a secret: for this webhook, and for any webhook. They
+/// differ because webhooks may share a secret while it is valid.
+pub(super) type SecretHashes = [SecretHash; 2];
+
+pub(super) fn hash_secret(name: &str, secret: &[u8]) -> SecretHashes {
+    [name, ""].map(|name| hash_api_key(&format!("{name} {}", encode_secret(secret))))
 }
 
 /// Returns each of the webhook's secrets that this node can decrypt, with its hash.
 pub(super) fn hashed_secrets<'a>(
     call: &Call,
     webhook: &'a Webhook,
-) -> Vec<(SecretHash, &'a WebhookSecret)> {
+) -> Vec<(SecretHashes, &'a WebhookSecret)> {
     let owner = Owner::WebhookSecret(webhook.name.clone());
     let hash = |secret: &'a WebhookSecret| {
         let plaintext = call.shared.secrets.decrypt(&owner, &secret.sealed).ok()?;
@@ -289,7 +292,10 @@ pub(super) fn hashed_secrets<'a>(
 /// stop the caller, because dropping a leaked secret matters more.
 pub(crate) async fn remember_secrets(call: &Call, webhook: &Webhook) {
     let service = call.service().without_idempotency();
-    for (hash, _) in hashed_secrets(call, webhook) {
+    for hash in hashed_secrets(call, webhook)
+        .into_iter()
+        .flat_map(|(hashes, _)| hashes)
+    {
         let is_new =
             |state: &State| state.has_level(DECLARATIONS_LEVEL) && !state.is_secret_used(&hash);
         let command = Command::Declare(Declare::WebhookSecret(hash));

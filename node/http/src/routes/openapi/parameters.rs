@@ -146,6 +146,10 @@ fn describe_query_param(route: &Route, name: &str) -> (Value, &'static str) {
             one_of(&["active", "ended"]),
             "Which sessions to list. The default is `active`.",
         ),
+        "application" if route.pattern == "/v1/findings" => (
+            json!({"type": "string"}),
+            "With `user_id`, only the sessions of this application are considered.",
+        ),
         "user_id" => (
             json!({"type": "string", "minLength": 1}),
             "Only the sessions of this user are considered.",

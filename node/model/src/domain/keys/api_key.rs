@@ -163,7 +163,8 @@ impl ApiKey {
 }
 
 /// Removes from `scopes` whatever `limit` doesn't allow.
-fn limit_scopes(scopes: u32, limit: u32) -> u32 {
+#[must_use]
+pub fn limit_scopes(scopes: u32, limit: u32) -> u32 {
     (scopes & (limit | RESTRICTIONS | NEW_KEY_AT_LOGIN)) | (limit & RESTRICTIONS)
 }
 
@@ -173,7 +174,8 @@ fn limit_scopes(scopes: u32, limit: u32) -> u32 {
 pub struct PreviousApiKey {
     pub hash: SecretHash,
     pub until: Timestamp,
-    /// The key's scopes when the secret was replaced. `None` if they have not changed since.
+    /// The scopes that the key has had at all times since the secret was replaced. `None` if they
+    /// have not changed.
     #[serde(with = "Since::<26>")]
     pub scopes: Option<u32>,
 }

@@ -69,9 +69,12 @@ impl State {
         };
         // A migration ends sessions whose keys were reclassified as non-session data. Those may
         // never have been logins, so they say nothing about how the application logs users out.
+        // Neither does a login that only an earlier user path may have identified.
         if self
             .application_store(&session.client_id)
-            .is_some_and(|store| store.is_migrating())
+            .is_some_and(|store| {
+                store.is_migrating() || Some(session.rev) < store.behavior.paths_replaced_at
+            })
         {
             return;
         }

@@ -11,6 +11,7 @@ use crate::queries::late_saves::key_record;
 use crate::rows::{
     ApplicationStore, KeyMigration, ObservedBehavior, Reindex, StoredOutcome, Watermarks,
 };
+use curfew_model::codec::WRAPPED_VALUES_LEVEL;
 use curfew_model::command::{
     Event, LISTED_SESSIONS_MAX, Outcome, ReindexedSession, Rejection, Reread, SetFields,
 };
@@ -28,6 +29,7 @@ impl State {
         entry: Entry,
         set: SetFields,
     ) -> Result<CommandResult, Rejection> {
+        let index = Some(entry.index).filter(|_| self.has_level(WRAPPED_VALUES_LEVEL));
         self.update_store(entry, &set.application, |store| {
             if set
                 .user
@@ -36,6 +38,7 @@ impl State {
             {
                 store.behavior = ObservedBehavior {
                     has_stored_session: store.behavior.has_stored_session,
+                    paths_replaced_at: index.filter(|_| !store.fields.user.is_empty()),
                     ..ObservedBehavior::default()
                 };
             }

@@ -147,10 +147,14 @@ pub(super) fn add_api_key(
 
     let seconds = declared.overlap_seconds.unwrap_or(DEFAULT_OVERLAP_SECONDS);
     let overlap_ms = seconds * 1000;
-    let overlap_end = match seconds {
-        0 => "stops working now".to_owned(),
-        _ => format!("stops working in {seconds} s"),
+    let overlap_end = match old.expires_at.filter(|at| *at < now.plus_ms(overlap_ms)) {
+        _ if seconds == 0 => "stops working now".to_owned(),
+        Some(at) => format!("stops working at {at}"),
+        None => format!("stops working in {seconds} s"),
     };
+    if seconds == 0 && declared.key.as_deref() == Some("") {
+        plan.warn("if the secret has changed, the current one stops working at once");
+    }
     let valid = old.previous_secrets().filter(|secret| now < secret.until);
     let others: Vec<_> = valid.filter(|secret| secret.hash != new.hash).collect();
     if new.hash != old.hash {

@@ -184,6 +184,11 @@ fn is_application_key(key: &ApiKey) -> bool {
         && ApiScopes::from_bits(key.scopes).names() == APPLICATION_SCOPES.map(ApiScope::name)
 }
 
+/// Returns whether the key was created before its application, and has not been restricted to it.
+pub(super) fn is_unrestricted(state: &State, key: &ApiKey) -> bool {
+    !key.is_application_scoped() && state.application(&key.application).is_some()
+}
+
 /// Lists the objects that a declaration can contain, other than the policy.
 pub(super) fn list_objects(state: &State) -> Vec<String> {
     let mut keys = state.api_keys_after(None, usize::MAX);
@@ -226,6 +231,13 @@ pub(super) fn export(state: &State) -> ExportedDeclaration {
             declaration.policy = fields;
             continue;
         };
+        // Declaring such a key would restrict it.
+        let key = state
+            .api_key_by_name(name)
+            .filter(|_| section == "api_keys");
+        if key.is_some_and(|key| is_unrestricted(state, key)) {
+            continue;
+        }
         let values = description.values.into_iter();
         fields.extend(values.filter(|(field, _)| REQUIRED.contains(&field.as_str())));
         let objects = declaration.objects.entry(section.to_owned()).or_default();

@@ -7,7 +7,7 @@ use super::types::DeclaredWebhook;
 use crate::routes::admin::delivery_status::check_name;
 use crate::routes::admin::providers::AddProvider;
 use crate::routes::admin::webhook_messages::{encrypt_headers, validate_headers};
-use crate::routes::admin::webhooks::{hash_secret, hashed_secrets};
+use crate::routes::admin::webhooks::{SecretHashes, hash_secret, hashed_secrets};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_model::codec::KEY_ROLLBACK_LEVEL;
@@ -15,7 +15,7 @@ use curfew_model::command::{
     ChangeWebhook, Command, Declare, NewWebhook, Rejection, WebhookChange,
 };
 use curfew_model::domain::{
-    Owner, PREVIOUS_SECRETS_MAX, Provider, SealedSecret, SecretHash, Webhook, WebhookHeaders,
+    Owner, PREVIOUS_SECRETS_MAX, Provider, SealedSecret, Webhook, WebhookHeaders,
 };
 use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
@@ -145,11 +145,13 @@ fn change_webhook(plan: &mut Plan<'_>, name: &str, change: WebhookChange) -> Res
     plan.push(Command::ChangeWebhook(ChangeWebhook { name, change }))
 }
 
-fn remember_secret(plan: &mut Plan<'_>, hash: SecretHash) -> Result<(), Problem> {
-    match plan.draft.is_secret_used(&hash) {
-        true => Ok(()),
-        false => plan.push(Command::Declare(Declare::WebhookSecret(hash))),
+fn remember_secret(plan: &mut Plan<'_>, hashes: SecretHashes) -> Result<(), Problem> {
+    for hash in hashes {
+        if !plan.draft.is_secret_used(&hash) {
+            plan.push(Command::Declare(Declare::WebhookSecret(hash)))?;
+        }
     }
+    Ok(())
 }
 
 fn encrypt(plan: &Plan<'_>, name: &str, secret: &[u8]) -> SealedSecret {
@@ -157,9 +159,18 @@ fn encrypt(plan: &Plan<'_>, name: &str, secret: &[u8]) -> SealedSecret {
     (plan.call.shared.secrets).encrypt(&owner, secret, random::bytes())
 }
 
-/// Encrypts a secret, which the webhook must never have had.
+/// Encrypts a secret, which must be new, or still valid for a different webhook.
 fn add_secret(plan: &Plan<'_>, name: &str, secret: &[u8]) -> Result<SealedSecret, Problem> {
-    match plan.draft.is_secret_used(&hash_secret(name, secret)) {
+    let [own, any] = hash_secret(name, secret);
+    let now = plan.call.service().now();
+    let is_shared = || {
+        let mut secrets =
+            (plan.draft.webhooks()).flat_map(|other| hashed_secrets(plan.call, other));
+        secrets.any(|(hashes, secret)| {
+            hashes[1] == any && secret.until.is_none_or(|until| now < until)
+        })
+    };
+    match plan.draft.is_secret_used(&own) || plan.draft.is_secret_used(&any) && !is_shared() {
         true => Err(problems::from_rejection(Rejection::SecretReused)),
         false => Ok(encrypt(plan, name, secret)),
     }

@@ -2,7 +2,7 @@
 //! so a mistake anywhere is found before anything is written. The plan that the caller sees is the
 //! difference between each object's description before and after its commands.
 
-use super::describe::{Description, Fields, POLICY, insert_field, list_objects};
+use super::describe::{Description, Fields, POLICY, insert_field, is_unrestricted, list_objects};
 use super::types::DeclarationResult;
 use crate::request::call::Call;
 use crate::routes::admin::policy::{self, PRESET_SETTINGS};
@@ -116,17 +116,21 @@ impl<'a> Plan<'a> {
         }
         self.released.clear();
         for (field, default) in self.before.iter().flat_map(|before| &before.defaults) {
-            let owners = self.draft.declaration_owners().filter(|(_, owned)| {
-                (owned.get(&self.object)).is_some_and(|fields| fields.contains(field))
-            });
-            let owners: Vec<_> = owners.map(|(owner, _)| Some(owner)).collect();
-            if owners == [self.owner] && !names.contains(field) {
+            if self.owners(field).map(Some).eq([self.owner]) && !names.contains(field) {
                 insert_field(&mut declared, field, default.clone());
                 self.released.insert(field.clone());
             }
         }
         self.declared.insert(self.object.clone(), names);
         declared
+    }
+
+    /// Returns the owners that have set this field of the current object.
+    fn owners(&self, field: &str) -> impl Iterator<Item = &str> {
+        let owners = self.draft.declaration_owners().filter(move |(_, owned)| {
+            (owned.get(&self.object)).is_some_and(|fields| fields.contains(field))
+        });
+        owners.map(|(owner, _)| owner)
     }
 
     pub(super) fn is_released(&self, field: &str) -> bool {
@@ -151,16 +155,25 @@ impl<'a> Plan<'a> {
         }
         declared.retain(|field| after.values.contains_key(field));
         let old = self.before.as_ref().map(|before| &before.values);
-        let mut lines = Vec::new();
+        let (mut lines, mut conflicts) = (Vec::new(), Vec::new());
         lines.extend((old.is_none() && !after.values.is_empty()).then(|| "create".to_owned()));
         for (field, value) in &after.values {
             match old.and_then(|old| old.get(field)) {
                 Some(old) if old == value => {}
-                Some(old) => lines.push(format!("{field}: {} -> {}", show(old), show(value))),
+                Some(old) => {
+                    lines.push(format!("{field}: {} -> {}", show(old), show(value)));
+                    let others = self
+                        .owners(field)
+                        .filter(|owner| Some(*owner) != self.owner);
+                    conflicts.extend(others.map(|owner| {
+                        format!("the owner {owner} also sets {field}, and may change it back")
+                    }));
+                }
                 None if after.defaults.get(field) == Some(value) => {}
                 None => lines.push(format!("{field}: {}", show(value))),
             }
         }
+        conflicts.iter().for_each(|conflict| self.warn(conflict));
         lines.extend(self.result.changes.remove(&self.label).unwrap_or_default());
         if !lines.is_empty() {
             self.result.changes.insert(self.label.clone(), lines);
@@ -235,6 +248,12 @@ impl<'a> Plan<'a> {
     /// Lists the undeclared objects, and records the fields that the owner now sets. An undeclared
     /// object keeps its fields and their owner, because their defaults could give it more access.
     pub(super) fn add_remainder(&mut self) -> Result<(), Problem> {
+        for key in self.draft.api_keys_after(None, usize::MAX) {
+            if is_unrestricted(&self.draft, &key) {
+                self.label = format!("api_keys.{}", key.name);
+                self.warn("the key predates its application, so it can access other applications too; declare it to restrict it");
+            }
+        }
         let mut undeclared = list_objects(&self.draft);
         undeclared.retain(|object| !self.declared.contains_key(object));
         let owner = (self.draft.declaration_owners()).find(|(name, _)| Some(*name) == self.owner);
