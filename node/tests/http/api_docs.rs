@@ -5,7 +5,7 @@ use crate::node::{HttpNode, ROOT_KEY, node, start_with_default_timers};
 use curfew_http::{ROUTES, RouteAccess};
 use curfew_service::error::Kind;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use test_support::http::HttpResponse;
 use test_support::openapi::inline_refs;
 
@@ -243,7 +243,8 @@ fn root_of_each_listener_links_to_the_reference() {
     }
 }
 
-/// The routes that have an example response. Later examples depend on earlier ones.
+/// The examples that work on a single new node. Later ones depend on earlier ones.
+/// `scripts/check-deployments` checks all of them.
 const EXAMPLES: &[(&str, &str)] = &[
     ("POST", "/v1/sessions"),
     ("POST", "/v1/sessions/authenticate"),
@@ -317,17 +318,24 @@ fn example_request(operation: &Value, method: &str, pattern: &str) -> String {
 }
 
 #[test]
-fn example_list_is_complete() {
+fn every_json_operation_has_an_example_response() {
     let document = fetch_openapi();
-    let routes = ROUTES
-        .iter()
-        .map(|route| (route.method.as_str(), route.pattern));
-    let with_example: BTreeSet<_> = routes
-        .filter(|(method, pattern)| {
-            example_response(operation(&document, method, pattern)).is_some()
-        })
-        .collect();
-    assert_eq!(with_example, EXAMPLES.iter().copied().collect());
+    for route in ROUTES {
+        let operation = operation(&document, route.method.as_str(), route.pattern);
+        let mut responses = operation["responses"]
+            .as_object()
+            .expect("responses")
+            .iter();
+        let returns_json = responses.any(|(status, response)| {
+            status.starts_with('2') && response["content"].get("application/json").is_some()
+        });
+        let has_example = example_response(operation).is_some();
+        assert_eq!(
+            has_example, returns_json,
+            "{} {}",
+            route.method, route.pattern
+        );
+    }
 }
 
 #[test]
@@ -341,8 +349,13 @@ fn responses_match_documented_examples() {
             // The first session has ended, and the examples from here on need an active one.
             substitutions.insert(
                 "cft_...",
-                node.create_session_with(&json!({"user_id": "eve"})).token,
+                node.create_session_with(&json!({"user_id": "eve", "claims": {"role": "admin"}}))
+                    .token,
             );
+        }
+        if *pattern == "/v1/sessions/revoke" {
+            // A revocation has a receipt only if it ends a session.
+            node.create_session_with(&json!({"user_id": "ada"}));
         }
         let operation = operation(&document, method, pattern);
         let request = substitutions.iter().fold(

@@ -55,8 +55,7 @@ pub(super) fn build_document(routes: &[Route], groups: &[(&str, &str)]) -> Value
         let mut operation = build_operation(route, &mut schemas);
         let example = &examples[format!("{} {}", route.method, route.pattern)];
         add_example(&mut operation, route.status, example);
-        let command = curl::command(route, &operation, &example["curl"]);
-        operation["x-codeSamples"] = json!([{"lang": "shell", "label": "curl", "source": command}]);
+        operation["x-codeSamples"] = code_samples(route, &operation, example);
         components::extract(&mut operation, &mut components);
         let path = paths.entry(route.pattern).or_default();
         path.insert(route.method.as_str().to_lowercase(), operation);
@@ -294,9 +293,33 @@ fn headers(route: &Route, status: u16) -> Map<String, Value> {
     route.headers(status).into_iter().map(header).collect()
 }
 
-/// Loads the example requests and responses. An integration test runs these requests.
+/// Loads the example requests, and adds the responses that `scripts/check-deployments --record` saved.
 fn load_examples() -> Value {
-    serde_json::from_str(include_str!("examples.json")).expect("examples.json is valid JSON")
+    let [mut examples, responses]: [Value; 2] = [
+        include_str!("examples.json"),
+        include_str!("responses.json"),
+    ]
+    .map(|text| serde_json::from_str(text).expect("the examples are valid JSON"));
+    for (operation, response) in responses.as_object().into_iter().flatten() {
+        examples[operation]["response"] = response.clone();
+    }
+    examples
+}
+
+fn code_samples(route: &Route, operation: &Value, example: &Value) -> Value {
+    const NODE: &str = "import { Client } from \"curfew\";\n\nconst client = new Client();";
+    const PYTHON: &str = "from curfew import Client\n\nclient = Client()";
+    let command = curl::command(route, operation, &example["curl"]);
+    let mut samples = vec![json!({"lang": "shell", "label": "curl", "source": command})];
+    for (key, lang, label, setup) in [
+        ("node", "javascript", "Node.js", NODE),
+        ("python", "python", "Python", PYTHON),
+    ] {
+        let source = example[key].as_str().map(|call| format!("{setup}\n{call}"));
+        samples
+            .extend(source.map(|source| json!({"lang": lang, "label": label, "source": source})));
+    }
+    samples.into()
 }
 
 fn add_example(operation: &mut Value, status: u16, example: &Value) {
