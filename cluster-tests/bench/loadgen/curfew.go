@@ -41,6 +41,10 @@ func newCurfew(nodes []string, key string, clients int) *curfew {
 	return &curfew{nodes, key, &http.Client{Transport: transport}}
 }
 
+func (c *curfew) throughFollower() system {
+	return &curfew{[]string{c.nodes[1], c.nodes[1]}, c.key, c.client}
+}
+
 func (c *curfew) login(ctx context.Context) (session, error) {
 	response, err := c.write(ctx, "/v1/sessions", curfewRequest{UserID: rand.Text()})
 	return session{response.Session.ID, response.Token}, err

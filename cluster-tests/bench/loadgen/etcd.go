@@ -56,6 +56,12 @@ func dialEtcd(node string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Endpoints: []string{node}})
 }
 
+func (e *etcd) throughFollower() system {
+	follower := &etcd{nodes: e.nodes, leader: e.follower, follower: e.follower}
+	follower.lastID.Store(e.lastID.Load())
+	return follower
+}
+
 func (e *etcd) login(ctx context.Context) (session, error) {
 	id := strconv.FormatInt(e.lastID.Add(1), 10)
 	_, err := e.leader.Put(ctx, sessionPrefix+id, sessionValue)

@@ -34,6 +34,8 @@ type session struct {
 
 // A system is a cluster that stores sessions. Writes go to its leader, and reads go to a follower.
 type system interface {
+	// throughFollower returns a system that sends writes to the follower too.
+	throughFollower() system
 	login(ctx context.Context) (session, error)
 	// read is linearizable, and fails if the session doesn't exist.
 	read(ctx context.Context, s session) error
@@ -89,6 +91,8 @@ func (j job) measure(ctx context.Context, target system) (result, error) {
 		return measureReads(ctx, target, j.Clients, duration, j.File)
 	case "login":
 		return measureLogins(ctx, target, j.Clients, duration)
+	case "steady":
+		return measureSteadyLoad(ctx, target.throughFollower(), duration)
 	case "revoke":
 		return measureRevocations(ctx, target, j.Clients, duration)
 	}

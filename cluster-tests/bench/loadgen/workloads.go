@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,8 @@ const (
 	// The pause before each revocation lets the cluster finish its earlier work.
 	basePause          = 5 * time.Millisecond
 	pausePerSubscriber = 50 * time.Microsecond
+	// The steady load sends a login and two reads in every three requests.
+	steadyRequestsPerSecond = 1_500
 )
 
 type result struct {
@@ -24,6 +27,8 @@ type result struct {
 	PerSecond  float64 `json:"per_second"`
 	P50        float64 `json:"p50_ms"`
 	P99        float64 `json:"p99_ms"`
+	// ReadP99 is set only for the steady load, whose other percentiles describe its logins.
+	ReadP99 float64 `json:"read_p99_ms"`
 }
 
 func summarize(latencies []time.Duration, elapsed time.Duration) (result, error) {
@@ -33,7 +38,7 @@ func summarize(latencies []time.Duration, elapsed time.Duration) (result, error)
 	}
 	slices.Sort(latencies)
 	percentile := func(p int) float64 { return float64(latencies[(count-1)*p/100]) / float64(time.Millisecond) }
-	return result{count, float64(count) / elapsed.Seconds(), percentile(50), percentile(99)}, nil
+	return result{count, float64(count) / elapsed.Seconds(), percentile(50), percentile(99), 0}, nil
 }
 
 // runClients numbers the operations from zero, and runs one at a time on each client for as long as more is true.
@@ -109,6 +114,39 @@ func measureLogins(ctx context.Context, target system, clients int, duration tim
 		_, err := target.login(ctx)
 		return err
 	})
+}
+
+// measureSteadyLoad sends requests on a fixed schedule, however slow the responses are. It times each request from when
+// it was due, so that a pause counts against every request that it delays.
+func measureSteadyLoad(ctx context.Context, target system, duration time.Duration) (result, error) {
+	s, err := target.login(ctx)
+	if err != nil {
+		return result{}, err
+	}
+	count := int(duration * steadyRequestsPerSecond / time.Second)
+	logins, reads := make([]time.Duration, (count+2)/3), make([]time.Duration, count-(count+2)/3)
+	failures := make([]error, count)
+	var group sync.WaitGroup
+	start := time.Now()
+	for index := range count {
+		due := start.Add(time.Duration(index) * time.Second / steadyRequestsPerSecond)
+		time.Sleep(time.Until(due))
+		group.Go(func() {
+			if index%3 == 0 {
+				_, failures[index] = target.login(ctx)
+				logins[index/3] = time.Since(due)
+			} else {
+				failures[index] = target.read(ctx, s)
+				reads[index-index/3-1] = time.Since(due)
+			}
+		})
+	}
+	group.Wait()
+	elapsed := time.Since(start)
+	login, loginErr := summarize(logins, elapsed)
+	read, readErr := summarize(reads, elapsed)
+	measured := result{count, login.PerSecond + read.PerSecond, login.P50, login.P99, read.P99}
+	return measured, cmp.Or(cmp.Or(failures...), loginErr, readErr)
 }
 
 // measureRevocations times each revocation from the request until it is acknowledged and every subscriber has it.

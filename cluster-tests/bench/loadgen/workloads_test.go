@@ -1,11 +1,13 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -53,13 +55,36 @@ func TestRevocationMustReachEverySubscriber(t *testing.T) {
 	}
 }
 
+// slowReads holds every read until the last one has been sent.
+type slowReads struct {
+	system
+	unsent *sync.WaitGroup
+}
+
+func (slowReads) login(context.Context) (session, error) { return session{}, nil }
+
+func (s slowReads) read(context.Context, session) error {
+	s.unsent.Done()
+	s.unsent.Wait()
+	return nil
+}
+
+func TestSteadyLoadDoesNotWaitForResponses(t *testing.T) {
+	var unsent sync.WaitGroup
+	unsent.Add(100)
+	got, err := measureSteadyLoad(t.Context(), slowReads{unsent: &unsent}, 100*time.Millisecond)
+	if err != nil || got.Operations != 150 || got.ReadP99 < 90 {
+		t.Fatalf("got %v, %v, want 150 operations and reads that waited for the last one", got, err)
+	}
+}
+
 func TestSummaryHasRateAndPercentiles(t *testing.T) {
 	var latencies []time.Duration
 	for index := range 100 {
 		latencies = append(latencies, time.Duration(100-index)*time.Millisecond)
 	}
 	got, err := summarize(latencies, 4*time.Second)
-	if want := (result{100, 25, 50, 99}); err != nil || got != want {
+	if want := (result{100, 25, 50, 99, 0}); err != nil || got != want {
 		t.Fatalf("got %v, %v, want %v", got, err, want)
 	}
 }

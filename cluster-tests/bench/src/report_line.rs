@@ -34,6 +34,9 @@ struct PeerResult {
     /// Curfew's result divided by the peer's. Computed per round, so that changes in machine speed
     /// cancel out.
     ratio: Summary,
+    /// The round that the table shows, so that the figures in a row agree.
+    #[serde(skip)]
+    shown_round: usize,
 }
 
 impl ReportLine {
@@ -51,12 +54,24 @@ impl ReportLine {
     pub(crate) fn with_peer(mut self, name: &'static str, rounds: Vec<f64>) -> Self {
         let pairs = self.curfew.rounds.iter().zip(&rounds);
         let ratio = summarize(pairs.map(|(curfew, peer)| curfew / peer).collect());
+        let mut by_ratio: Vec<usize> = (0..ratio.rounds.len()).collect();
+        by_ratio.sort_by(|left, right| ratio.rounds[*left].total_cmp(&ratio.rounds[*right]));
         self.peer = Some(PeerResult {
+            shown_round: by_ratio[(by_ratio.len() - 1) / 2],
             name,
             figure: summarize(rounds),
             cpu_us_per_operation: None,
             ratio,
         });
+        self
+    }
+
+    /// Shows the same round as `other`, which has the same baseline, instead of the one with the
+    /// median ratio.
+    pub(crate) fn showing_round_of(mut self, other: &Self) -> Self {
+        if let Some((peer, other)) = self.peer.as_mut().zip(other.peer.as_ref()) {
+            peer.shown_round = other.shown_round;
+        }
         self
     }
 
@@ -75,17 +90,14 @@ impl ReportLine {
         let curfew = unit.format(self.curfew.median);
         match &self.peer {
             Some(peer) => {
-                // Show the round with the median ratio, so that the figures in the row agree.
                 let Summary {
                     rounds: ratios,
                     min,
                     max,
                     ..
                 } = &peer.ratio;
-                let mut rounds: Vec<usize> = (0..ratios.len()).collect();
-                rounds.sort_by(|left, right| ratios[*left].total_cmp(&ratios[*right]));
-                let round = rounds[(rounds.len() - 1) / 2];
-                let median = ratios[round];
+                let round = peer.shown_round;
+                let ratio = ratios[round];
                 let name = peer.name;
                 let cell = |figure: &Summary, cpu: Option<&Summary>| {
                     let figure = unit.format(figure.rounds[round]);
@@ -97,7 +109,7 @@ impl ReportLine {
                 let curfew = cell(&self.curfew, self.cpu_us_per_operation.as_ref());
                 let value = cell(&peer.figure, peer.cpu_us_per_operation.as_ref());
                 format!(
-                    "| {label} | {curfew} | {name}: {value} | {median:.2} ({min:.2} to {max:.2}) |"
+                    "| {label} | {curfew} | {name}: {value} | {ratio:.2} ({min:.2} to {max:.2}) |"
                 )
             }
             None if self.curfew.rounds.len() == 1 => format!("| {label} | {curfew} | | |"),

@@ -3,6 +3,7 @@
 use super::{BenchError, parallel};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster_tests::clock::now_us;
 use cluster_tests::conditions::wait_for;
 use cluster_tests::load::raw_http::{RawConnection, RawResponse, encode_post};
 use serde_json::{Value, json};
@@ -62,7 +63,7 @@ impl NodeApi<'_> {
             .into_bytes()
     }
 
-    /// Starts one session for each of `count` users, and returns an evenly spaced sample.
+    /// Logs each of `count` users in with an idempotency key, as the SDKs do, and returns an evenly spaced sample.
     pub(crate) fn start_sessions(
         self,
         user_prefix: &str,
@@ -70,9 +71,12 @@ impl NodeApi<'_> {
         sample_size: u64,
     ) -> Result<Vec<Credentials>, BenchError> {
         let start = |connection: &mut RawConnection, index: u64| {
-            let request = self.build_request(
+            let user_id = format!("{user_prefix}-{index:09}");
+            let idempotency_key = format!("{}-{user_id}", now_us());
+            let request = self.build_idempotent_request(
                 START,
-                &json!({"user_id": format!("{user_prefix}-{index:09}")}),
+                &json!({"user_id": user_id}),
+                &idempotency_key,
             );
             let response = send_with_retry(connection, &request)?;
             let is_sampled = index.is_multiple_of(count.div_ceil(sample_size));

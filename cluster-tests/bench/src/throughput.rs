@@ -58,7 +58,7 @@ impl CpuMeter {
     }
 }
 
-fn total_cpu_us(pids: &[u32]) -> Result<u64, BenchError> {
+pub(crate) fn total_cpu_us(pids: &[u32]) -> Result<u64, BenchError> {
     let total: Option<u64> = pids.iter().map(|pid| cpu_us(*pid)).sum();
     total.ok_or(BenchError::failed(
         "/proc does not show a server's CPU time",

@@ -47,12 +47,12 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         })?;
         Ok::<_, BenchError>(rounds.throughput_line(label))
     };
-    let label = format!("actix-web: pages for logged-in users, {CLIENTS} clients");
+    let label = format!("actix-web pages for logged-in users: {CLIENTS} clients");
     Ok(vec![
-        compare(&label, "no sessions", &start("none")?, &requests)?,
+        compare(&label, "Without sessions", &start("none")?, &requests)?,
         compare(
             "The same pages",
-            "actix-session on Redis",
+            "actix-session on a local Redis",
             &with_redis,
             &with_redis.requests("/me"),
         )?,

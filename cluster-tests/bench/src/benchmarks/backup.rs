@@ -19,7 +19,7 @@ use serde_json::json;
 use std::process::Command;
 use std::time::Duration;
 
-const PEER: &str = "no backups";
+const PEER: &str = "Without backups";
 const STORED_SESSIONS: u64 = 20_000;
 /// Lengthens each trial so that it spans several archive segments.
 const DURATION_FACTOR: u64 = 2;
@@ -73,12 +73,13 @@ pub(super) fn measure_archive(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
             &[api.build_idempotent_request(START, &body, &idempotency_key)],
         )
     })?;
-    let label = format!(
-        "Three nodes with a backup directory: saves of {DATA_BYTES} bytes, {CLIENTS} clients"
-    );
+    let label =
+        format!("Throughput of {DATA_BYTES}-byte saves with continuous backup: {CLIENTS} clients");
     Ok(vec![
         saves.throughput_line(&label),
-        logins.throughput_line(&format!("The same nodes: logins, {LOGIN_CLIENTS} clients")),
+        logins.throughput_line(&format!(
+            "Login throughput with continuous backup: {LOGIN_CLIENTS} `wrk` connections"
+        )),
     ])
 }
 
@@ -109,13 +110,13 @@ pub(super) fn measure_restore(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
     // Verify that the sessions were restored.
     leader_api(&nodes).fetch_jwts(&sample)?;
     let label = format!(
-        "Restore of {} sessions from a directory",
+        "Time for `curfew restore` to read {} sessions from a continuous backup",
         format_thousands(sessions)
     );
     Ok(vec![
         ReportLine::new(label, Unit::Milliseconds, vec![restored_ms]),
         ReportLine::new(
-            "The same restore, until the node is ready",
+            "Time from the start of that restore until the node is ready",
             Unit::Milliseconds,
             vec![ready_ms],
         ),

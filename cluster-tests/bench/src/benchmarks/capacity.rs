@@ -25,7 +25,7 @@ pub(super) fn measure_restart(
     // Verify that the sessions survived the restarts.
     api.fetch_jwts(&node.sample)?;
     let sessions = format_thousands(bench.options.sessions());
-    let label = format!("Restart of a node with {sessions} sessions, until it is ready");
+    let label = format!("Time to restart a node that holds {sessions} sessions");
     Ok(vec![ReportLine::new(label, Unit::Milliseconds, times_ms)])
 }
 
@@ -37,15 +37,12 @@ pub(super) fn measure_memory(
     let with_data = sessions.min(ANONYMOUS_SESSIONS_MAX);
     Ok(vec![
         ReportLine::new(
-            format!("Memory of one of {} sessions", format_thousands(sessions)),
+            "Memory per login, including its idempotency record",
             Unit::Bytes,
             vec![node.bytes_per_session],
         ),
         ReportLine::new(
-            format!(
-                "Memory of one of {} sessions with {DATA_BYTES} bytes of data",
-                format_thousands(with_data)
-            ),
+            format!("Memory per stored session with {DATA_BYTES} bytes of data"),
             Unit::Bytes,
             vec![bytes_per_session_with_data(bench, with_data)?],
         ),

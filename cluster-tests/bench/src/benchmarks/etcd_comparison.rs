@@ -13,19 +13,40 @@ use crate::{BenchError, child_process};
 
 pub(super) const LOGIN_CLIENTS: u64 = 256;
 
-pub(super) fn measure_login(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
-    let rounds = ClusterPair::start(bench)?.compare("etcd PUT", Workload::Login, LOGIN_CLIENTS)?;
+/// Both logins and reads go to a follower, at a fixed rate.
+pub(super) fn measure_steady_load(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
+    let rounds = ClusterPair::start(bench)?.compare("etcd", Workload::Steady, LOGIN_CLIENTS)?;
     Ok(vec![
-        rounds.throughput_line(&format!("Logins: three nodes, {LOGIN_CLIENTS} clients")),
-        rounds.line("The same, p99", Unit::Milliseconds, |trial| {
+        rounds.line("Server CPU time per request", Unit::Microseconds, |trial| {
+            trial.cpu_us_per_operation
+        }),
+        rounds.line("Login latency (p99)", Unit::Milliseconds, |trial| {
             trial.load.p99_ms
         }),
+        rounds.line(
+            "`strict` validation latency (p99)",
+            Unit::Milliseconds,
+            |trial| trial.load.read_p99_ms,
+        ),
+    ])
+}
+
+pub(super) fn measure_login(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
+    let rounds =
+        ClusterPair::start(bench)?.compare("etcd writes", Workload::Login, LOGIN_CLIENTS)?;
+    Ok(vec![
+        rounds.throughput_line(&format!("Login throughput: {LOGIN_CLIENTS} clients")),
+        rounds.line(
+            &format!("Login latency (p99): {LOGIN_CLIENTS} clients"),
+            Unit::Milliseconds,
+            |trial| trial.load.p99_ms,
+        ),
     ])
 }
 
 pub(super) fn measure_revocation(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
-    let rounds = ClusterPair::start(bench)?.compare("etcd PUT", Workload::Revoke, 0)?;
-    let label = "One revocation: three nodes, 1 client, p50";
+    let rounds = ClusterPair::start(bench)?.compare("etcd write", Workload::Revoke, 0)?;
+    let label = "Time to acknowledge one revocation (median)";
     Ok(vec![rounds.line(label, Unit::Milliseconds, |trial| {
         trial.load.p50_ms
     })])
@@ -36,7 +57,7 @@ pub(super) fn measure_watch(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchE
     let rounds =
         ClusterPair::start(bench)?.compare("etcd watches", Workload::Revoke, subscribers)?;
     let subscribers = format_thousands(subscribers);
-    let label = format!("From a revocation request until {subscribers} subscribers have it, p50");
+    let label = format!("Time from the request until {subscribers} subscribers have it (median)");
     Ok(vec![rounds.line(&label, Unit::Milliseconds, |trial| {
         trial.load.p50_ms
     })])
@@ -47,8 +68,8 @@ pub(super) fn measure_strict_reads(bench: &Bench<'_>) -> Result<Vec<ReportLine>,
     for side in [Side::Curfew, Side::Peer] {
         clusters.run(side, Workload::Fill, CLIENTS, 0)?;
     }
-    let rounds = clusters.compare("etcd linearizable range", Workload::Read, CLIENTS)?;
-    let label = format!("Strict authenticate at a follower of three nodes, {CLIENTS} clients");
+    let rounds = clusters.compare("etcd linearizable reads", Workload::Read, CLIENTS)?;
+    let label = format!("`strict` validation on a follower: {CLIENTS} clients");
     Ok(vec![rounds.throughput_line(&label)])
 }
 
@@ -80,7 +101,9 @@ impl<'a> ClusterPair<'a> {
         let servers = [self.nodes.pids(), self.etcd.pids()];
         self.bench.alternate_load(peer_name, &servers, |trial| {
             let seconds = match workload {
-                Workload::Login if trial.round > 0 => self.bench.sustained_seconds(),
+                Workload::Login | Workload::Steady if trial.round > 0 => {
+                    self.bench.sustained_seconds()
+                }
                 _ => trial.seconds,
             };
             self.run(trial.side, workload, clients, seconds)

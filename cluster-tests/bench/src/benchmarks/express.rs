@@ -53,7 +53,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
             [nodes.pids(), vec![own.process.pid()]].concat(),
             vec![redis.process.pid(), peer.process.pid()],
         ];
-        let rounds = bench.alternate_load("one Redis", &servers, |trial| {
+        let rounds = bench.alternate_load("Single Redis", &servers, |trial| {
             let application = [own, &peer][trial.side as usize];
             wrk.run(trial, application.address, &application.requests(path))
         })?;
@@ -61,16 +61,17 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     };
     let mut lines = Vec::new();
     for (name, own) in [
-        ("Express", &with_store),
-        ("Express with the SDK", &with_sdk),
+        ("Express pages", &with_store),
+        ("Express SDK pages", &with_sdk),
     ] {
-        let label = format!("{name}: pages that read their session, {CLIENTS} clients");
+        let label = format!("{name} that read their session: {CLIENTS} clients");
         // These pages extend their session's expiration, for which Curfew rarely waits on a disk.
         redis.set_appendfsync(nodes.root_key(), "everysec")?;
         lines.push(measure_page(own, "/account", &label)?);
         redis.set_appendfsync(nodes.root_key(), "always")?;
         wrk.run(bench.sustained_trial(), own.address, &own.requests("/"))?;
-        lines.push(measure_page(own, "/", "The same: pages that change it")?);
+        let label = format!("{name} that modify their session: {CLIENTS} clients");
+        lines.push(measure_page(own, "/", &label)?);
     }
     Ok(lines)
 }

@@ -11,7 +11,8 @@ pub(super) fn measure(bench: &Bench<'_>) -> Vec<ReportLine> {
     let nodes = BenchCluster::launch(bench.options, NODES);
     let kills = bench.options.rounds() * bench.options.size(4, 2);
     let times_ms = (0..kills).map(|_| measure_failover_ms(&nodes)).collect();
-    let label = format!("From the kill of the leader to the next write, {kills} kills");
+    let label =
+        format!("Time from killing the leader until the next successful write: {kills} kills");
     vec![ReportLine::new(label, Unit::Milliseconds, times_ms)]
 }
 

@@ -83,6 +83,7 @@ fn run_benchmark(
     // Flush earlier logs so that writeback doesn't distort sync latency.
     rustix::fs::sync();
     match benchmark {
+        Benchmark::Steady => etcd_comparison::measure_steady_load(bench),
         Benchmark::Authenticate => {
             authenticate::measure(bench, get_or_start_node(bench, populated_node)?)
         }

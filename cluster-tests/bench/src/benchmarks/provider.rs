@@ -69,11 +69,12 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         medians.push(times_ms[times_ms.len() / 2]);
         slowest.extend(times_ms.last());
     }
-    let label = "From a provider's logout token until the feeds of three nodes have it, p50";
+    let label =
+        "Time for an identity provider logout to reach the feeds of all three nodes (median)";
     Ok(vec![
         ReportLine::new(label, Unit::Milliseconds, medians),
         ReportLine::new(
-            "The same, the slowest of a round",
+            "The same time (slowest in a round)",
             Unit::Milliseconds,
             slowest,
         ),

@@ -45,7 +45,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
 
     let mut log_entries = Vec::new();
     let mut last_used_us = [now_us(); 2];
-    let rounds = bench.alternate("authenticate", &nodes.pids(), |trial| {
+    let rounds = bench.alternate("`authenticate`", &nodes.pids(), |trial| {
         let last_used_us = &mut last_used_us[trial.side as usize];
         let unused_for = Duration::from_micros(now_us() - *last_used_us);
         sleep(JWT_REUSE_TIME.saturating_sub(unused_for));
@@ -59,7 +59,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         *last_used_us = now_us();
         Ok(result.throughput)
     })?;
-    let throughput = "Refresh without rotation: one node, a new JWT for every request";
+    let throughput = "Refreshes that don't rotate the token: one node";
     let entries = format!(
         "Log entries written during {} refreshes",
         format_thousands(count)

@@ -76,14 +76,20 @@ fn measure_with_latency(
         nodes.start(leader);
     }
     let line = |label: &str, times_ms| {
-        let label = format!("Nodes {round_trip_ms} ms apart: {label}");
+        let label = format!("{label}: {round_trip_ms} ms RTT");
         ReportLine::new(label, Unit::Milliseconds, times_ms)
     };
     let network_ms = |fraction: f64| vec![round_trip_ms as f64 * fraction; rounds];
     [
-        line("a `strict` check at a follower", reads).with_peer("a round trip", network_ms(1.0)),
-        line("from a commit to a follower's feed", revocations)
-            .with_peer("one way", network_ms(0.5)),
-        line("from the kill of the leader to the next write", failovers),
+        line("`strict` validation on a follower", reads).with_peer("RTT", network_ms(1.0)),
+        line(
+            "Time from a commit until the revocation is in a follower's feed",
+            revocations,
+        )
+        .with_peer("One-way delay", network_ms(0.5)),
+        line(
+            "Time from killing the leader until the next successful write",
+            failovers,
+        ),
     ]
 }

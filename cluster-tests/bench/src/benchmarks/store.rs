@@ -7,7 +7,6 @@ use crate::cluster::BenchCluster;
 use crate::machine::disk_usage::{rows_bytes, tables_bytes};
 use crate::machine::procfs::{cpu_us, resident_bytes, written_bytes};
 use crate::peers::redis::Redis;
-use crate::progress::format_thousands;
 use crate::report_line::{ReportLine, Unit};
 use crate::rounds::{Bench, Rounds, Side, ms_since};
 use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, session_key};
@@ -16,7 +15,7 @@ use crate::{BenchError, child_process};
 use cluster_tests::clock::{now_us, sleep};
 use std::time::Duration;
 
-const PEER: &str = "one Redis";
+const PEER: &str = "Single Redis";
 const SESSIONS: u64 = 20_000;
 const LARGE_DATA_BYTES: usize = 5_000;
 /// The throughput estimate that determines the warm-up's request count.
@@ -46,19 +45,20 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     stores.fill()?;
     let large = stores.measure_writes(bench)?;
 
-    let label = format!(
-        "Session store at a follower of three nodes: read {DATA_BYTES} bytes, 1 client, p50"
-    );
+    let label = "Read latency (median): one client";
     let rate = |rounds: Rounds<Throughput>, label| {
-        let label = format!("The same store: {label}, {CLIENTS} clients");
+        let label = format!("{label}: {CLIENTS} clients");
         rounds.throughput_line(&label)
     };
     let mut lines = vec![
-        read_latency.line(&label, Unit::Milliseconds, |ms| *ms),
-        rate(reads, "reads"),
-        rate(writes, "writes of changed sessions"),
-        rate(replicated, "the same writes"),
-        rate(large, "writes of changed sessions of 5 kB"),
+        read_latency.line(label, Unit::Milliseconds, |ms| *ms),
+        rate(reads, "Read throughput"),
+        rate(writes, "Write throughput for modified sessions"),
+        rate(
+            replicated,
+            "Write throughput compared with replicated Redis",
+        ),
+        rate(large, "Write throughput for modified 5 kB sessions"),
     ];
     lines.extend(costs);
     Ok(lines)
@@ -143,28 +143,27 @@ impl StorePair {
         );
 
         let megabytes = |bytes: u64| vec![bytes as f64 / 1e6];
-        let sessions = format_thousands(SESSIONS);
-        let seconds = trial.seconds;
-        let label = format!(
-            "{sessions} sessions of {DATA_BYTES} bytes change for {seconds} s: a node writes for a save"
-        );
+        let label =
+            format!("Data that a node writes to disk for each save of a {DATA_BYTES}-byte session");
         let mut lines = vec![
             ReportLine::new(label, Unit::Bytes, vec![per_save]),
             ReportLine::new(
-                "The same load: peak memory of a node",
+                format!(
+                    "Peak memory of a node while it continuously saves {DATA_BYTES}-byte sessions"
+                ),
                 Unit::Megabytes,
                 megabytes(memory),
             ),
             ReportLine::new(
-                "The same load: peak size of its tables",
+                "Peak size of that node's tables on disk",
                 Unit::Megabytes,
                 megabytes(tables),
             )
-            .with_peer("their rows", megabytes(rows)),
+            .with_peer("Data size", megabytes(rows)),
         ];
         for (index, (_, role)) in roles.iter().enumerate() {
             let per_save = (cpu_after[index] - cpu_before[index]) as f64 / saves as f64;
-            let label = format!("The same load: CPU time per save on {role}");
+            let label = format!("CPU time per save: {role}");
             lines.push(ReportLine::new(label, Unit::Microseconds, vec![per_save]));
         }
         Ok(lines)
@@ -174,9 +173,9 @@ impl StorePair {
         let leader = self.nodes.wait_leader();
         let receiver = self.nodes.any_follower();
         let role = |id| match id {
-            _ if id == leader => (id, "the leader"),
-            _ if id == receiver => (id, "the follower that serves the clients"),
-            _ => (id, "the other follower"),
+            _ if id == leader => (id, "Leader"),
+            _ if id == receiver => (id, "Follower that serves the clients"),
+            _ => (id, "Other follower"),
         };
         self.nodes.running().into_iter().map(role).collect()
     }

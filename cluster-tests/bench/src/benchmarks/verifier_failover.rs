@@ -33,12 +33,12 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
         stale.push(status.went_stale as f64);
     }
     let label = format!(
-        "From the kill of the leader, with a third of {} verifiers, until all follow another node",
+        "Time for the leader's verifiers to switch nodes after the leader is killed: {} verifiers",
         format_thousands(verifiers)
     );
     Ok(vec![
         ReportLine::new(label, Unit::Milliseconds, times_ms),
-        ReportLine::new("Verifiers that became stale meanwhile", Unit::Count, stale),
+        ReportLine::new("Verifiers that became stale", Unit::Count, stale),
     ])
 }
 

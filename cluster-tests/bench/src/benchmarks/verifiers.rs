@@ -15,7 +15,7 @@ const DURATION_FACTOR: u64 = 2;
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let verifiers = bench.options.size(1_000, 100);
     let nodes = BenchCluster::launch(bench.options, NODES);
-    let rounds = bench.alternate("bare sockets", &nodes.pids(), |trial| {
+    let rounds = bench.alternate("Raw sockets", &nodes.pids(), |trial| {
         let seconds = trial.seconds * DURATION_FACTOR;
         match trial.side {
             Side::Curfew => revocations::run(bench.options, &nodes, verifiers, seconds),
@@ -27,12 +27,12 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     })?;
     let verifiers = format_thousands(verifiers);
     let label = format!(
-        "From an acknowledged revocation until the last of {verifiers} verifiers refuses, p50"
+        "Time from the acknowledgment until all {verifiers} verifiers reject the JWT (median)"
     );
     Ok(vec![
         rounds.line(&label, Unit::Milliseconds, |latency| latency.p50_ms),
         rounds.line(
-            "The same, the slowest of a round",
+            "The same time (slowest in a round)",
             Unit::Milliseconds,
             |latency| latency.max_ms,
         ),

@@ -19,6 +19,7 @@ pub(crate) enum Workload {
     Fill,
     Read,
     Login,
+    Steady,
     Revoke,
 }
 
@@ -39,6 +40,7 @@ pub(crate) struct JobResult {
     per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
+    pub(crate) read_p99_ms: f64,
 }
 
 impl Job {
