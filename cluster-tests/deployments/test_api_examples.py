@@ -6,6 +6,7 @@ import secrets
 import shutil
 import subprocess
 import sys
+from base64 import urlsafe_b64decode, urlsafe_b64encode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from urllib.request import ProxyHandler, Request, build_opener
@@ -80,10 +81,19 @@ def test_sdk_examples(host: Host) -> None:
 def log_in(recorder: Recorder) -> None:
     rotating = recorder.send("POST", f"{API}/v1/sessions", {"user_id": "ada", "rotation": True})
     login = recorder.record("POST /v1/sessions")
-    recorder.values |= {SESSION_ID: login["session"]["session_id"], "REFRESH_TOKEN": rotating["refresh_token"]}
+    recorder.values |= {
+        SESSION_ID: login["session"]["session_id"],
+        "REFRESH_TOKEN": backdate(rotating["refresh_token"]),
+    }
     recorder.values |= {"cft_...": login["session_token"], "$SESSION_TOKEN": login["session_token"]}
     recorder.values["eyJ..."] = login["session_jwt"]
     recorder.keep("POST /v1/sessions", login)
+
+
+def backdate(refresh_token: str) -> str:
+    """Zeroes the token's timestamp, which is its last 8 bytes, so that it is old enough to rotate."""
+    token = urlsafe_b64decode(refresh_token.removeprefix("cft_") + "==")
+    return "cft_" + urlsafe_b64encode(token[:-8] + bytes(8)).decode().rstrip("=")
 
 
 def record_sessions(recorder: Recorder) -> None:
@@ -134,7 +144,6 @@ def record_reads(recorder: Recorder) -> None:
 def record_applications(recorder: Recorder) -> None:
     application, key = "/admin/v1/applications/{application}", "/admin/v1/api-keys/{key_id}"
     recorder.record("POST /admin/v1/applications", "GET /admin/v1/applications", f"GET {application}")
-    recorder.values["KEY_ID"] = "prometheus"
     recorder.record(f"PUT {key}")
     recorder.values["KEY_ID"] = recorder.record("POST /admin/v1/api-keys")["api_key"]["id"]
     recorder.record("GET /admin/v1/api-keys", f"GET {key}", f"POST {key}/rotate", "POST /admin/v1/sessions/import")

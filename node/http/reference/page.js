@@ -52,6 +52,44 @@ function simplify(schema, named, hidesNull = false) {
   return result;
 }
 
+/**
+ * Gives an error response an example with its first code, instead of the renderer's placeholders.
+ * @param {string} status
+ * @param {Record<string, any>} response
+ */
+function withErrorExample(status, response) {
+  const [, code, title] = /^`(\w+)`: (.*?)\.(?: `|$)/.exec(response.description) ?? [];
+  const problem = response.content?.["application/problem+json"];
+  if (!problem || !code) return response;
+  const example = { type: `urn:curfew:problem:${code}`, title, status: Number(status), code, detail: "...", request_id: "..." };
+  return { ...response, content: { "application/problem+json": { ...problem, example } } };
+}
+
+/**
+ * Adds the examples that the renderer lacks or hides behind a tab.
+ * @param {Element} renderer
+ * @param {Record<string, any>} api
+ */
+function addExamples(renderer, api) {
+  for (const [path, operations] of Object.entries(api.paths)) {
+    for (const [method, { responses }] of Object.entries(operations)) {
+      for (const [status, response] of Object.entries(responses)) {
+        const named = api.components.responses[response.$ref?.split("/").pop()];
+        responses[status] = withErrorExample(status, named ?? response);
+        const example = response.content?.["application/json"]?.example;
+        if (!example) continue;
+        const figure = renderer.appendChild(document.createElement("figure"));
+        figure.className = "example-response";
+        figure.slot = `${method}-${path.replace(/[{}]/g, "-")}`;
+        figure.appendChild(document.createElement("figcaption")).textContent = `Example response: ${status}`;
+        const code = figure.appendChild(document.createElement("pre"));
+        code.textContent = JSON.stringify(example, null, 2);
+        code.tabIndex = 0;
+      }
+    }
+  }
+}
+
 async function loadDocument() {
   const response = await fetch("openapi.json", { cache: "no-cache" });
   if (!response.ok) throw new Error(`the node returned ${response.status}`);
@@ -69,7 +107,10 @@ async function loadDocument() {
 // Published links use this group's previous name.
 if (location.hash === "#tag--keys") location.replace("#tag--signing-keys");
 try {
-  await document.querySelector("rapi-doc").loadSpec(await loadDocument());
+  const renderer = document.querySelector("rapi-doc");
+  const api = await loadDocument();
+  addExamples(renderer, api);
+  await renderer.loadSpec(api);
 } catch (error) {
   document.body.textContent = `The API reference could not be loaded: ${error.message}. Reload the page to try again.`;
 }

@@ -34,6 +34,10 @@ fn api_reference_renders_without_external_requests() {
         ] {
             browser.wait_for_js(&format!("/{pattern}/s.test({PAGE_TEXT})"));
         }
+        browser.wait_for_js(
+            "[...document.querySelectorAll('.example-response')].some((figure) =>
+                figure.checkVisibility() && figure.textContent.includes('session_token'))",
+        );
         browser.wait_for_js(&format!("!{PAGE_TEXT}.includes('ANY OF')"));
         assert_eq!(browser.cross_origin_requests(), json!([]));
         assert_eq!(browser.console_errors(), Vec::<String>::new());
