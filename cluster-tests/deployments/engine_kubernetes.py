@@ -76,7 +76,7 @@ def follow_manual(heading: str) -> str:
     """Runs the shell blocks of a section, with a new name for the recovery."""
     (section,) = re.findall(rf"^#+ {heading}\n(.*?)(?=^#|\Z)", MANUAL, re.MULTILINE | re.DOTALL)
     script = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL))
-    return shell(re.sub(r"recovery\.id=[-\w]+", f"recovery.id=r{secrets.token_hex(3)}", script), cwd=REPOSITORY)
+    return shell(re.sub(r"20[-\d]{8}", f"r{secrets.token_hex(3)}", script), cwd=REPOSITORY)
 
 
 def is_active(session: Document) -> bool:

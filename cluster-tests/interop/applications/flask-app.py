@@ -50,8 +50,8 @@ def log_in():
 @app.get("/logout")
 def log_out():
     app.session_interface.regenerate(session)
-    logout_user()
     session.clear()
+    logout_user()
     # The message keeps the session from being empty, so Flask-Session does not delete it.
     flash("Bye")
     return "logged out"

@@ -144,7 +144,8 @@ backup:
 
 # Replaces a stopped cluster with a restored or recovered one. See docs/run/containers.md for the steps.
 recovery:
-  # A name for this recovery, such as its date. Each name runs only once, so you can leave it in your values.
+  # A name for this recovery, such as its date. Each name runs only once, so later Helm upgrades can keep it.
+  # `helm template` and Argo CD require it to be empty.
   id: ""
   # A backup file or destination to restore, other than your own. The old cluster isn't fenced unless you add --replace.
   # Default: the destination in `backup`.

@@ -81,6 +81,9 @@ fn apply(
         console.eprint(&escape_text(&format!("warning: {warning}")));
     }
     console.print(match (result.changes.is_empty(), args.dry_run) {
+        (true, _) if !result.not_compared.is_empty() => {
+            "no changes are needed, unless a secret that was not compared has changed"
+        }
         (true, _) => "no changes are needed",
         (false, true) => "dry run: no changes were made",
         (false, false) => "the changes were applied",

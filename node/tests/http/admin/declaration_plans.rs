@@ -147,14 +147,15 @@ fn omitted_field_returns_to_its_default_only_when_its_last_owner_drops_it() {
     for owner in ["git", "helm"] {
         apply(node, &json!({"owner": owner, "policy": limit}));
     }
-    for file in [
-        json!({}),
-        json!({"owner": "other"}),
-        json!({"owner": "git"}),
+    for (file, owner) in [
+        (json!({}), "git"),
+        (json!({"owner": "other"}), "git"),
+        (json!({"owner": "git"}), "helm"),
     ] {
         let result = apply(node, &file);
         assert_eq!(result["changes"], json!({}));
-        let kept = "sessions_per_user_max: 1 (the default is none)";
+        let kept =
+            format!("sessions_per_user_max: 1 (the default is none; the owner {owner} sets it)");
         assert!(
             result["kept"]["policy"]
                 .as_array()
@@ -289,6 +290,22 @@ fn replaced_secret_does_not_regain_a_scope() {
         [&first, &second].map(|key| read_status(node, key)),
         [403, 200]
     );
+}
+
+#[test]
+fn plan_says_that_a_new_expiry_shortens_the_overlap() {
+    let (node, _stop) = start_with_receivers("plans-expiry");
+    let key = json!({"key": secret("old"), "scopes": ["sessions:read"]});
+    apply(node, &json!({"api_keys": {"edge": key}}));
+    let expires_at = (jiff::Timestamp::now() + std::time::Duration::from_secs(600)).to_string();
+    let key = with(
+        with(key, "key", json!(secret("new"))),
+        "expires_at",
+        json!(expires_at),
+    );
+    let changes = apply(node, &json!({"api_keys": {"edge": key}}))["changes"].to_string();
+    let expected = format!("the current one stops working at {}", &expires_at[..19]);
+    assert!(changes.contains(&expected), "{changes}");
 }
 
 #[test]

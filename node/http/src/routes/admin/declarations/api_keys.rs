@@ -147,7 +147,8 @@ pub(super) fn add_api_key(
 
     let seconds = declared.overlap_seconds.unwrap_or(DEFAULT_OVERLAP_SECONDS);
     let overlap_ms = seconds * 1000;
-    let overlap_end = match old.expires_at.filter(|at| *at < now.plus_ms(overlap_ms)) {
+    let expires_at = old.expires_at.into_iter().chain(new.expires_at).min();
+    let overlap_end = match expires_at.filter(|at| *at < now.plus_ms(overlap_ms)) {
         _ if seconds == 0 => "stops working now".to_owned(),
         Some(at) => format!("stops working at {at}"),
         None => format!("stops working in {seconds} s"),

@@ -144,16 +144,23 @@ impl<'a> Plan<'a> {
 
     fn compare(&mut self, after: Option<Description>) -> Result<(), Problem> {
         let after = after.unwrap_or_default();
-        let declared = self.declared.entry(self.object.clone()).or_default();
+        let mut declared = self.declared.remove(&self.object).unwrap_or_default();
         for (field, value, default) in after.customized() {
             require_unchanged(field, !self.released.contains(field))?;
             if !declared.contains(field) {
                 let (value, default) = (show(value), show(default));
+                let other = self.owners(field).find(|owner| Some(*owner) != self.owner);
+                let owner = other.map_or(String::new(), |owner| {
+                    format!("; the owner {owner} sets it")
+                });
                 let kept = self.result.kept.entry(self.label.clone()).or_default();
-                kept.push(format!("{field}: {value} (the default is {default})"));
+                kept.push(format!(
+                    "{field}: {value} (the default is {default}{owner})"
+                ));
             }
         }
         declared.retain(|field| after.values.contains_key(field));
+        self.declared.insert(self.object.clone(), declared);
         let old = self.before.as_ref().map(|before| &before.values);
         let (mut lines, mut conflicts) = (Vec::new(), Vec::new());
         lines.extend((old.is_none() && !after.values.is_empty()).then(|| "create".to_owned()));
