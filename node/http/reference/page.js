@@ -61,31 +61,27 @@ function withErrorExample(status, response) {
   const [, code, title] = /^`(\w+)`: (.*?)\.(?: `|$)/.exec(response.description) ?? [];
   const problem = response.content?.["application/problem+json"];
   if (!problem || !code) return response;
-  const example = { type: `urn:curfew:problem:${code}`, title, status: Number(status), code, detail: "...", request_id: "..." };
-  return { ...response, content: { "application/problem+json": { ...problem, example } } };
+  const type = `urn:curfew:problem:${code}`;
+  const value = { type, title, status: Number(status), detail: "...", code, request_id: "..." };
+  return { ...response, content: { "application/problem+json": { ...problem, examples: { [code]: { value } } } } };
 }
 
 /**
- * Adds the examples that the renderer lacks or hides behind a tab.
- * @param {Element} renderer
- * @param {Record<string, any>} api
+ * Shows each example response, which the renderer would hide behind a tab, in its operation's slot.
+ * @param {Element & { resolvedSpec: Record<string, any> }} renderer
  */
-function addExamples(renderer, api) {
-  for (const [path, operations] of Object.entries(api.paths)) {
-    for (const [method, { responses }] of Object.entries(operations)) {
-      for (const [status, response] of Object.entries(responses)) {
-        const named = api.components.responses[response.$ref?.split("/").pop()];
-        responses[status] = withErrorExample(status, named ?? response);
-        const example = response.content?.["application/json"]?.example;
-        if (!example) continue;
-        const figure = renderer.appendChild(document.createElement("figure"));
-        figure.className = "example-response";
-        figure.slot = `${method}-${path.replace(/[{}]/g, "-")}`;
-        figure.appendChild(document.createElement("figcaption")).textContent = `Example response: ${status}`;
-        const code = figure.appendChild(document.createElement("pre"));
-        code.textContent = JSON.stringify(example, null, 2);
-        code.tabIndex = 0;
-      }
+function showExampleResponses(renderer) {
+  for (const { elementId, responses } of renderer.resolvedSpec.tags.flatMap((tag) => tag.paths)) {
+    for (const [status, { content }] of Object.entries(responses)) {
+      const example = content?.["application/json"]?.example;
+      if (!example) continue;
+      const figure = renderer.appendChild(document.createElement("figure"));
+      figure.className = "example-response";
+      figure.slot = elementId;
+      figure.appendChild(document.createElement("figcaption")).textContent = `Example response: ${status}`;
+      const code = figure.appendChild(document.createElement("pre"));
+      code.textContent = JSON.stringify(example, null, 2);
+      code.tabIndex = 0;
     }
   }
 }
@@ -101,6 +97,15 @@ async function loadDocument() {
   const named = api.components.schemas;
   api.components.schemas = Object.fromEntries(Object.keys(named).map((name) => [name, simplify(named[name], named)]));
   api.paths = reorder(api.paths, api.tags.flatMap((tag) => tag["x-path-order"]));
+  for (const { responses } of Object.values(api.paths).flatMap(Object.values)) {
+    for (const [status, response] of Object.entries(responses)) {
+      const shared = api.components.responses[response.$ref?.split("/").pop()];
+      responses[status] = withErrorExample(status, shared ?? response);
+      // The renderer's example tab ignores a single `example`.
+      const json = response.content?.["application/json"];
+      if (json?.example) json.examples = { success: { value: json.example } };
+    }
+  }
   return api;
 }
 
@@ -108,9 +113,8 @@ async function loadDocument() {
 if (location.hash === "#tag--keys") location.replace("#tag--signing-keys");
 try {
   const renderer = document.querySelector("rapi-doc");
-  const api = await loadDocument();
-  addExamples(renderer, api);
-  await renderer.loadSpec(api);
+  renderer.addEventListener("spec-loaded", () => showExampleResponses(renderer), { once: true });
+  await renderer.loadSpec(await loadDocument());
 } catch (error) {
   document.body.textContent = `The API reference could not be loaded: ${error.message}. Reload the page to try again.`;
 }
