@@ -24,14 +24,13 @@ impl Read for SlowReader {
     }
 }
 
-/// The entries that are read have consecutive indexes.
+/// The entries that are read have ascending indexes. An installed snapshot can leave a gap, so the
+/// store looks for missing entries only after the last purged one.
 pub(crate) fn segment(input: &[u8]) -> bool {
     let directory = tempfile::tempdir().expect("create a directory");
     fs::write(directory.path().join(format!("{:020}.seg", 0)), input).expect("write the segment");
     let entries = read_segments(directory.path(), STORE_ID).unwrap_or_default();
-    for pair in entries.windows(2) {
-        assert_eq!(pair[0].pos.index + 1, pair[1].pos.index);
-    }
+    assert!(entries.is_sorted_by(|left, right| left.pos.index < right.pos.index));
     !entries.is_empty()
 }
 
