@@ -409,8 +409,13 @@ impl LocalNode {
     }
 
     pub(crate) fn max_voter_rtt_ms(&self) -> u64 {
-        let voters = self.other_voters().into_iter();
-        let rtts = voters.filter_map(|id| self.round_trips.rtt_ms(id));
+        // Every read calls this, so avoid the set that `voter_ids` builds.
+        let Some(effective) = self.effective_membership() else {
+            return 0;
+        };
+        let voters = effective.membership().get_joint_config().iter().flatten();
+        let others = voters.filter(|id| **id != self.node_id());
+        let rtts = others.filter_map(|id| self.round_trips.rtt_ms(*id));
         rtts.max().unwrap_or(0)
     }
 
