@@ -85,14 +85,16 @@ def shorten(value: Any) -> Any:
     return value
 
 
-def differences(old: Any, new: Any, path: str) -> list[str]:
-    """Compares the names and types of fields. A null or an empty list matches anything."""
+def differences(old: Any, new: Any, path: str, optional: set[str]) -> list[str]:
+    """Compares field names and types. A null, an empty list, or an omitted optional field matches anything."""
     if isinstance(old, dict) and isinstance(new, dict):
-        renamed = [f"{path}.{name}" for name in old.keys() ^ new.keys()]
+        renamed = [f"{path}.{name}" for name in (old.keys() ^ new.keys()) - optional]
         return renamed + [
-            item for name in old.keys() & new.keys() for item in differences(old[name], new[name], f"{path}.{name}")
+            item
+            for name in old.keys() & new.keys()
+            for item in differences(old[name], new[name], f"{path}.{name}", optional)
         ]
     if isinstance(old, list) and isinstance(new, list):
-        return differences(old[0], new[0], f"{path}[0]") if old and new else []
+        return differences(old[0], new[0], f"{path}[0]", optional) if old and new else []
     kinds = {float if type(value) is int else type(value) for value in (old, new)}
     return [] if len(kinds) == 1 or type(None) in kinds else [path]

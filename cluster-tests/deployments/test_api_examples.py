@@ -54,7 +54,10 @@ def test_example_responses(host: Host) -> None:
             f"  {json.dumps(name)}: {json.dumps(response)}" for name, response in sorted(recorder.responses.items())
         )
         RESPONSES.write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    stale = differences(json.loads(RESPONSES.read_text()), recorder.responses, "")
+    # Whether a response has an optional field, such as a member's health, can depend on timing.
+    schemas = recorder.document["components"]["schemas"].values()
+    optional = {name for schema in schemas for name in schema.get("properties", {}).keys() - schema.get("required", [])}
+    stale = differences(json.loads(RESPONSES.read_text()), recorder.responses, "", optional)
     assert not stale, "run scripts/check-deployments --record, and then scripts/generate-docs"
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 from rows.data import BROWSER, GET_CART, LOGIN, SCRIPT, SET_CART, Browser, data_request, stored, with_cart
 from shop import FROM_STRANGER, Shop, bearer, row
 from wire import until
@@ -68,6 +70,27 @@ def write_that_a_login_has_overtaken_fails(shop: Shop) -> None:
         browser.run(("login", shop.user))
         earlier.ask(data_request(("set", "cart", "late"))).expect(401)
         assert browser.run(GET_CART) == "tea"
+
+
+def append_until_rejected(tab: Browser, saved: list[int]) -> None:
+    for number in range(1000):
+        if (response := tab.ask(data_request(("append", "list", number)))).status != 200:
+            response.expect(401)
+            return
+        saved.append(number)
+
+
+@row("sessions")
+def login_keeps_every_write_that_was_acknowledged_meanwhile(shop: Shop) -> None:
+    browser = with_cart(shop, shop.user)
+    for _ in range(5):
+        saved: list[int] = []
+        with ThreadPoolExecutor(1) as pool:
+            writer = pool.submit(append_until_rejected, browser.tab(), saved)
+            until("the other tab is writing", saved.copy)
+            browser.run(("login", shop.user))
+            writer.result()
+        assert browser.run(("remove", "list")) == saved
 
 
 @row("sessions")

@@ -25,6 +25,8 @@ fn covered_items(entry_point: EntryPoint) -> &'static [&'static str] {
             "routes/sessions/validation.rs",
             "routes/sessions/revocation_receipt.rs",
             "routes/sessions/lookup.rs",
+            // Only reads. node/tests/process/user_detection.rs tests its isolation.
+            "routes/user_check.rs",
             "routes/sessions/change_receipt.rs",
             "routes/revocations/",
             "routes/sessions/create.rs",

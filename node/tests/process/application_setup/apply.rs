@@ -46,7 +46,10 @@ fn file_is_applied_once_and_mistakes_name_their_line() {
         );
     }
     ApiClient::new(node.node.api, KEY).create_session("ada");
-    assert_eq!(apply(FILE, &[], 0), "no changes are needed\n");
+    assert_eq!(
+        apply(FILE, &[], 0),
+        "policy: not declared, keeps max_staleness_ms: 10000 (the default is 2000)\nno changes are needed\n"
+    );
     assert!(apply("", &[], 0).contains("applications.shop: not declared"));
     node.run(&["api-keys", "revoke", "shop"], 0);
     assert!(apply(FILE, &[], 1).contains("line 4: applications.shop: this secret was revoked"));
@@ -86,7 +89,7 @@ fn pull_request_sees_drift_without_secrets_and_an_export_has_none() {
         )
     };
     check(2);
-    let fields = "fields = { user = ['a\"b'], plain = { patterns = ['cache:*'] } }\n";
+    let fields = "fields = { user = ['uid'], plain = { patterns = ['\"cache\":*'] } }\n";
     fs::write(&path, format!("owner = 'git'\n{FILE}{fields}")).expect("write the file");
     assert!(check(1).contains("applications.shop.key: not compared"));
     fs::write(dir.path("shop.key"), KEY).expect("write the key");

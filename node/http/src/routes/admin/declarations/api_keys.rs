@@ -210,18 +210,20 @@ fn build_key(
     let is_lacking = (declared.key.as_ref()).is_some_and(|key| plan.lacks_secret("key", key));
     let hash = match (declared.key.as_ref().filter(|_| !is_lacking), old) {
         (Some(secret), _) if is_api_key(secret) && secret.len() >= API_KEY_MIN_BYTES => {
-            hash_api_key(secret)
+            Some(hash_api_key(secret))
         }
         (Some(_), _) => {
             return Err(Problem::invalid_field(format!(
                 "key must be {API_KEY_MIN_BYTES} to {API_KEY_MAX_BYTES} visible ASCII characters without commas; generate one with `openssl rand -hex 32`"
             )));
         }
-        (None, Some(old)) => old.hash,
-        (None, None) => hash_api_key(&encode_api_key(plan.generate_secret("key", is_lacking)?)),
+        (None, old) => old.map(|old| old.hash),
     };
     // With a new secret, an expired key starts over.
-    let old_expiry = old.and_then(|old| old.expires_at.filter(|at| now < *at || hash == old.hash));
+    let old_expiry = old.and_then(|old| {
+        old.expires_at
+            .filter(|at| now < *at || hash == Some(old.hash))
+    });
     let application = (declared.application.clone()).or(old.map(|old| old.application.clone()));
     // A key that was declared before its application gets the same access as on a new cluster.
     let registered = (plan.draft).application(application.as_deref().unwrap_or(name));
@@ -243,6 +245,10 @@ fn build_key(
     // in the future.
     let is_generated = old.is_none() && declared.key.is_none();
     let key = ValidatedApiKey::validate(request, if is_generated { now } else { Timestamp(0) })?;
+    let hash = match hash {
+        Some(hash) => hash,
+        None => hash_api_key(&encode_api_key(plan.generate_secret("key", is_lacking)?)),
+    };
     // The plan checks the caller's scopes later, and only if the key changes.
     let creator = Caller {
         scopes: ApiScopes::ALL,
