@@ -117,15 +117,15 @@ impl LeaseSimulation {
         }
     }
 
-    pub(crate) fn record_bound(&mut self, node_id: usize) {
+    /// Like `Hub::publish`, records every bound in a batch of entries, and not only the last.
+    pub(crate) fn record_bounds(&mut self, node_id: usize, last_index: LogIndex) {
         let boot = self.read_node_clock(node_id).boot;
-        let bound_ms = self
-            .history
-            .max_staleness_ms(self.nodes[node_id].visible_index);
-        self.nodes[node_id]
-            .confirmations
-            .bounds
-            .update(bound_ms, boot);
+        let node = &mut self.nodes[node_id];
+        for index in node.published_index + 1..=last_index {
+            if let EntryEffect::Policy(bound_ms) = self.history.effect(index) {
+                node.confirmations.bounds.update(bound_ms, boot);
+            }
+        }
     }
 
     /// Returns the largest bound that an outstanding lease may have.

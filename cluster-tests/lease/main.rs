@@ -73,6 +73,16 @@ fn run(seed: u64, config: SimulationConfig) -> (RunCounts, Option<String>) {
     (world.counts, world.violation)
 }
 
+/// In this schedule, a restarted node applies a higher and then a lower bound in one batch.
+#[test]
+fn confirmation_waits_for_a_bound_that_one_batch_raised_and_lowered() {
+    let config = SimulationConfig {
+        bug: None,
+        inject_faults: true,
+    };
+    assert_eq!(run(317_332_481, config).1, None);
+}
+
 #[test]
 fn staleness_bound_holds_under_faults() {
     let config = SimulationConfig {

@@ -493,8 +493,8 @@ impl LeaseSimulation {
     }
 
     fn publish(&mut self, node_id: usize, index: LogIndex) {
+        self.record_bounds(node_id, index);
         self.nodes[node_id].published_index = index;
-        self.record_bound(node_id);
         log_step!(self, "node {node_id} has published up to {index}");
         for position in 0..self.nodes[node_id].streams.len() {
             let stream = self.nodes[node_id].streams[position];

@@ -77,7 +77,12 @@ fn doctor_approves_only_user_ids_that_it_has_seen_work() {
     let admin = ApiClient::admin(&node);
     let run = |line: &str| {
         let mut command = curfew();
-        command.args(line.split(' ')).target_node(&node);
+        command.args(line.split(' '));
+        if !line.starts_with("doctor") {
+            command.target_node(&node);
+        } else if !line.contains("--env-file") {
+            command.args(["--admin-url", &format!("http://{}", node.admin)]);
+        }
         let output = command.current_dir(dir.path()).run();
         String::from_utf8([output.stdout, output.stderr].concat()).expect("valid UTF-8")
     };
@@ -88,8 +93,13 @@ fn doctor_approves_only_user_ids_that_it_has_seen_work() {
             .post("/admin/v1/sessions/import", &body)
             .expect(200, "");
     };
-    run("applications add shop --out shop.env");
-    run("applications add blog --out blog.env");
+    for name in ["shop", "blog"] {
+        let mut command = curfew();
+        command.args(["applications", "add", name]);
+        let output = command.target_node(&node).current_dir(dir.path()).run();
+        let path = dir.path().join(format!("{name}.env"));
+        std::fs::write(path, output.stdout).expect("write the settings");
+    }
     run("api-keys create viewer --scope admin:read --out viewer.key");
     let [first, second] = ["aB", "Cd"].map(|text| text.repeat(32));
     log_in("sess:1", &first);
@@ -97,7 +107,8 @@ fn doctor_approves_only_user_ids_that_it_has_seen_work() {
     assert!(!run("applications fields shop").contains("--user userId"));
     run("applications fields shop --user userId");
     wait_until("the sessions have users", || {
-        run("applications fields shop").contains(&first)
+        let output = run("applications fields shop");
+        output.contains(&first) && output.contains(&second)
     });
 
     for line in [
@@ -105,7 +116,8 @@ fn doctor_approves_only_user_ids_that_it_has_seen_work() {
         "session revoke --user ada",
         "doctor --env-file shop.env --user ada",
     ] {
-        assert!(run(line).contains(&first), "{line}");
+        let output = run(line);
+        assert!(output.contains(&first), "{line}: {output}");
     }
     for line in [
         "doctor --key-file viewer.key --user ada",

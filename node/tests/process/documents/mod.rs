@@ -35,6 +35,16 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "node/tests/process/application_setup/apply.rs applies it",
     ),
     (
+        "docs/run/apply.md",
+        "api_keys.prometheus: create",
+        "it is part of that file's plan",
+    ),
+    (
+        "docs/run/apply.md",
+        "--exit-code",
+        "node/tests/process/application_setup/apply.rs runs it",
+    ),
+    (
         "docs/run/install.md",
         "cargo install",
         "the test runs the binary that cargo built",
