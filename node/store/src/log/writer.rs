@@ -64,6 +64,7 @@ pub(super) struct LogWriter {
     purge: PurgeState,
     /// `None` in a format 3 store.
     segments: Option<SegmentWriter>,
+    sync_entries: metrics::Histogram,
 }
 
 /// The progress of a purge. It is `pending` until the tables are durable, and becomes `active` once
@@ -128,6 +129,7 @@ impl LogWriter {
             last: bounds.last,
             purge: PurgeState::default(),
             segments: None,
+            sync_entries: metrics::histogram!(curfew_telemetry::names::STORE_SYNC_ENTRIES),
         };
         if let Some(scan) = scan {
             writer.resume_segments(scan)?;
@@ -298,7 +300,7 @@ impl LogWriter {
         let entries = append_stats.entries;
         if entries > 0 {
             let count = f64::from(u32::try_from(entries).unwrap_or(u32::MAX));
-            metrics::histogram!(curfew_telemetry::names::STORE_SYNC_ENTRIES).record(count);
+            self.sync_entries.record(count);
             Stats::add(&stats.synced_entries, entries);
             Stats::add(&stats.synced_bytes, append_stats.payload_bytes);
             stats

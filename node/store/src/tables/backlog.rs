@@ -8,8 +8,8 @@ use bytes::Bytes;
 use curfew_platform::memory;
 use curfew_state::Row;
 use smallvec::SmallVec;
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The fixed cost of replaying one change, expressed as an equivalent number of row bytes.
@@ -56,7 +56,8 @@ pub(super) struct Checkpoint {
     /// The last entry included, or `None` if the checkpoint is empty.
     pub(super) applied: Option<LogPos>,
     pub(super) membership: Option<(LogPos, Bytes)>,
-    rows: HashMap<InlineKey, PendingValue, foldhash::fast::RandomState>,
+    /// A hash map would pause the Raft thread each time it grows.
+    rows: BTreeMap<InlineKey, PendingValue>,
     /// The disk space that these changes need.
     pub(super) bytes: u64,
     replay_bytes: u64,
@@ -96,12 +97,8 @@ impl Checkpoint {
     }
 
     /// Returns the changes in key order.
-    pub(super) fn sorted_changes(&self) -> Vec<RowChange<'_>> {
-        let mut changes: Vec<_> = (self.rows.iter())
-            .map(|(key, pending)| (&key[..], pending.value.as_deref()))
-            .collect();
-        changes.sort_unstable_by_key(|(key, _)| *key);
-        changes
+    pub(super) fn sorted_changes(&self) -> impl ExactSizeIterator<Item = RowChange<'_>> {
+        (self.rows.iter()).map(|(key, pending)| (&key[..], pending.value.as_deref()))
     }
 }
 
@@ -230,7 +227,7 @@ mod tests {
             push_change(&mut backlog, key, Some(2), final_value);
         }
         let expected: [RowChange<'_>; 2] = [(&[1], Some(&[9])), (&[2], None)];
-        assert_eq!(backlog.ready.sorted_changes(), expected);
+        assert_eq!(Vec::from_iter(backlog.ready.sorted_changes()), expected);
         assert_eq!(
             backlog.ready.bytes,
             stored_size(&[1], 1) + stored_size(&[2], 0)
@@ -247,7 +244,7 @@ mod tests {
         (3..=4).for_each(|key| push_change(&mut backlog, key, Some(1), None));
         backlog.requeue(checkpoint);
         let expected: [RowChange<'_>; 3] = [(&[1], Some(&[1])), (&[2], Some(&[2])), (&[4], None)];
-        assert_eq!(backlog.ready.sorted_changes(), expected);
+        assert_eq!(Vec::from_iter(backlog.ready.sorted_changes()), expected);
         assert_eq!(backlog.ready.applied, backlog.last);
     }
 

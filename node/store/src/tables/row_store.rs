@@ -90,7 +90,7 @@ impl RowStore {
 
     /// Verifies and visits every row in key order.
     pub(super) fn for_each_row(&self, visit: &mut RowVisitor<'_>) -> Result<(), StoreError> {
-        sorted_runs::for_each_row(&self.db, self.manifest.run_count, &[], visit)
+        sorted_runs::for_each_row(&self.db, self.manifest.run_count, std::iter::empty(), visit)
     }
 
     /// Returns whether the file would need compaction after adding a run of `added_bytes`.
@@ -122,14 +122,15 @@ impl RowStore {
             return Ok(());
         }
         let sorted = changes.sorted_changes();
-        sorted_runs::write(&self.db, self.manifest.run_count, &sorted)?;
+        let row_count = sorted.len();
+        sorted_runs::write(&self.db, self.manifest.run_count, sorted)?;
         self.db.sync()?;
         self.manifest.meta = self.meta_with_changes(changes);
         self.manifest.run_count += 1;
         self.manifest.commit_runs(&self.db)?;
         self.db.sync()?;
         Stats::add(&self.health.stats().table_batches, 1);
-        Stats::add(&self.health.stats().table_rows, sorted.len());
+        Stats::add(&self.health.stats().table_rows, row_count);
         self.publish()
     }
 
@@ -166,7 +167,7 @@ impl RowStore {
             sorted_runs::for_each_row(
                 &self.db,
                 self.manifest.run_count,
-                &changes.sorted_changes(),
+                changes.sorted_changes(),
                 &mut copy,
             )
         })

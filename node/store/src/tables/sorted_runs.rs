@@ -24,7 +24,11 @@ const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
 
 /// Writes a run, overwriting any unfinished one. It takes effect only once the manifest includes
 /// it.
-pub(super) fn write(db: &Database, run: u32, changes: &[RowChange<'_>]) -> Result<(), StoreError> {
+pub(super) fn write<'a>(
+    db: &Database,
+    run: u32,
+    changes: impl Iterator<Item = RowChange<'a>>,
+) -> Result<(), StoreError> {
     let mut loader = BulkLoader::new(db, UNSYNCED_BYTES_MAX);
     let mut chunk_index = 0;
     let mut write_chunk = |chunk: &[u8]| {
@@ -54,15 +58,15 @@ pub(super) fn write(db: &Database, run: u32, changes: &[RowChange<'_>]) -> Resul
 
 /// Visits every row in key order, merging the base, the first `run_count` runs, and the `pending`
 /// changes.
-pub(super) fn for_each_row(
-    db: &Database,
+pub(super) fn for_each_row<'a>(
+    db: &'a Database,
     run_count: u32,
-    pending: &[RowChange<'_>],
+    pending: impl Iterator<Item = RowChange<'a>> + 'a,
     visit: &mut RowVisitor<'_>,
 ) -> Result<(), StoreError> {
     let mut merge = MergedRuns {
         readers: (0..run_count).map(|run| RunReader::new(db, run)).collect(),
-        pending,
+        pending: Box::new(pending),
         heads: BinaryHeap::new(),
     };
     for run in 0..=merge.readers.len() {
@@ -94,7 +98,7 @@ struct RunHead {
 struct MergedRuns<'a> {
     readers: Vec<RunReader<'a>>,
     /// In-memory changes, treated as the latest run.
-    pending: &'a [RowChange<'a>],
+    pending: Box<dyn Iterator<Item = RowChange<'a>> + 'a>,
     heads: BinaryHeap<RunHead>,
 }
 
@@ -133,8 +137,9 @@ impl MergedRuns<'_> {
     fn read_head(&mut self, run: usize) -> Result<Option<RunHead>, StoreError> {
         let change = match self.readers.get_mut(run) {
             Some(reader) => reader.next_change()?,
-            None => (self.pending.split_off_first())
-                .map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))),
+            None => {
+                (self.pending.next()).map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
+            }
         };
         Ok(change.map(|(key, value)| RunHead {
             key: Reverse(key),
