@@ -2,7 +2,7 @@
 //! stored in chunks that copies share, and the first write to a shared chunk copies only that
 //! chunk.
 
-use curfew_model::domain::LogIndex;
+use curfew_model::domain::{LogIndex, Timestamp};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -10,31 +10,37 @@ use std::sync::Arc;
 
 const CHUNK_CAPACITY: usize = 64;
 
-/// A key that orders rows. Its bytes must sort in the same order as the key.
-pub(crate) trait RowKey: Ord + Copy + Debug {
-    fn append_to(self, bytes: &mut Vec<u8>);
+pub(crate) trait ChunkKey: Ord + Copy + Debug {
+    /// Returns an upper bound on the number of keys in `first..self`.
+    fn offset_from(self, _first: Self) -> usize {
+        usize::MAX
+    }
+}
 
-    /// Returns the number of possible keys in `first..self`.
-    fn offset_from(self, first: Self) -> usize;
+impl ChunkKey for () {}
+
+impl ChunkKey for (Timestamp, LogIndex) {}
+
+impl ChunkKey for LogIndex {
+    fn offset_from(self, first: Self) -> usize {
+        usize::try_from(self.saturating_sub(first)).unwrap_or(usize::MAX)
+    }
+}
+
+/// A key that orders rows. Its bytes must sort in the same order as the key.
+pub(crate) trait RowKey: ChunkKey {
+    fn append_to(self, bytes: &mut Vec<u8>);
 }
 
 /// The key of a single-row table.
 impl RowKey for () {
     fn append_to(self, _: &mut Vec<u8>) {}
-
-    fn offset_from(self, (): Self) -> usize {
-        0
-    }
 }
 
 /// Used for log indexes and node IDs.
 impl RowKey for LogIndex {
     fn append_to(self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.to_be_bytes());
-    }
-
-    fn offset_from(self, first: Self) -> usize {
-        usize::try_from(self.saturating_sub(first)).unwrap_or(usize::MAX)
     }
 }
 
@@ -47,7 +53,7 @@ pub(crate) struct ChunkedMap<K, V> {
     len: usize,
 }
 
-impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
+impl<K: ChunkKey, V: Clone> ChunkedMap<K, V> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -106,7 +112,9 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
             // full one.
             Err(CHUNK_CAPACITY) => return self.start_chunk(key, value),
             Err(_) => {
-                let upper = Arc::make_mut(chunk).split_off(CHUNK_CAPACITY / 2);
+                let lower = Arc::make_mut(chunk);
+                let upper = lower.split_off(CHUNK_CAPACITY / 2);
+                lower.shrink_to_fit();
                 self.chunks.insert(upper[0].0, Arc::new(upper));
                 return self.insert(key, value);
             }
@@ -137,6 +145,13 @@ impl<K: RowKey, V: Clone> ChunkedMap<K, V> {
     }
 }
 
+/// Compares only the entries, because the chunks depend on the order of insertion.
+impl<K: ChunkKey, V: Clone + PartialEq> PartialEq for ChunkedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
 impl<K, V> Default for ChunkedMap<K, V> {
     fn default() -> Self {
         Self {
@@ -148,7 +163,7 @@ impl<K, V> Default for ChunkedMap<K, V> {
 
 /// Searches a chunk for `key`, like `binary_search`. Keys are mostly consecutive, so this starts
 /// where the key would be without gaps and searches backward exponentially.
-fn search_chunk<K: RowKey, V>(chunk: &[(K, V)], key: K) -> Result<usize, usize> {
+fn search_chunk<K: ChunkKey, V>(chunk: &[(K, V)], key: K) -> Result<usize, usize> {
     let max_index = chunk
         .first()
         .map_or(0, |(first, _)| key.offset_from(*first));

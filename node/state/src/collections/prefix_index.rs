@@ -4,24 +4,48 @@
 //! would use more memory and would stall the log each time it doubled. A lookup in a tree of a
 //! million keys incurs several CPU cache misses, whereas this table incurs two.
 //!
-//! The index stores the first eight bytes of each key along with the session's start index. Two
-//! keys can occasionally share those bytes, so the caller must compare the full key.
+//! The index stores a four-byte fingerprint of each key along with the session's start index. Two
+//! keys can occasionally share a fingerprint, so the caller must compare the full key.
 
 use curfew_model::domain::LogIndex;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
 
 /// The maximum average number of entries per bucket.
 const BUCKET_ENTRIES: usize = 16;
 /// A full bucket grows by an eighth plus this many entries, to limit unused memory.
-const SPARE_ENTRIES: usize = 4;
+const SPARE_ENTRIES: usize = 2;
 
 /// The first eight bytes of a key, and the log index at which its session started.
 pub(crate) type PrefixEntry = (u64, LogIndex);
+
+/// Keeps a client that chooses its keys from giving them all the same fingerprint.
+static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+
+/// Packed, because padding would add a third to the size of the index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(C, packed(4))]
+struct Slot {
+    fingerprint: u32,
+    rev: LogIndex,
+}
+
+impl Slot {
+    fn new((prefix, rev): PrefixEntry) -> Self {
+        let fingerprint = fingerprint(prefix);
+        Self { fingerprint, rev }
+    }
+}
+
+fn fingerprint(prefix: u64) -> u32 {
+    (prefix ^ SEED.hash_one(prefix >> 32)) as u32
+}
 
 /// Maps key prefixes to session start indexes.
 #[derive(Clone)]
 pub(crate) struct PrefixIndex {
     /// Never empty. Each bucket is sorted.
-    buckets: Vec<Vec<PrefixEntry>>,
+    buckets: Vec<Vec<Slot>>,
     len: usize,
 }
 
@@ -34,17 +58,18 @@ impl Default for PrefixIndex {
 /// Compares only the entries, because the bucket count depends on past insertions.
 impl PartialEq for PrefixIndex {
     fn eq(&self, other: &Self) -> bool {
-        let other_contains = |entry: &PrefixEntry| {
-            other.buckets[bucket_index(entry.0, other.buckets.len())].contains(entry)
+        let other_contains = |entry: &Slot| {
+            other.buckets[bucket_index(entry.fingerprint, other.buckets.len())].contains(entry)
         };
         self.len == other.len && self.buckets.iter().flatten().all(other_contains)
     }
 }
 
 impl PrefixIndex {
-    pub(crate) fn from_entries(mut entries: Vec<PrefixEntry>) -> Self {
+    pub(crate) fn from_entries(entries: Vec<PrefixEntry>) -> Self {
+        let mut entries: Vec<_> = entries.into_iter().map(Slot::new).collect();
         let count = entries.len() / BUCKET_ENTRIES + 1;
-        let bucket_of = |(key, _): &PrefixEntry| bucket_index(*key, count);
+        let bucket_of = |entry: &Slot| bucket_index(entry.fingerprint, count);
         // Filling the buckets in random order would miss the CPU cache for every entry.
         entries.sort_unstable_by_key(bucket_of);
         let mut buckets = vec![Vec::new(); count];
@@ -59,8 +84,8 @@ impl PrefixIndex {
     }
 
     pub(crate) fn insert(&mut self, key: &[u8], rev: LogIndex) {
-        let entry = (key_prefix(key), rev);
-        let bucket = self.bucket_mut(entry.0);
+        let entry = Slot::new((key_prefix(key), rev));
+        let bucket = self.bucket_mut(entry.fingerprint);
         let position = bucket
             .binary_search(&entry)
             .expect_err("a session is added once");
@@ -75,8 +100,8 @@ impl PrefixIndex {
     }
 
     pub(crate) fn remove(&mut self, key: &[u8], rev: LogIndex) {
-        let entry = (key_prefix(key), rev);
-        let bucket = self.bucket_mut(entry.0);
+        let entry = Slot::new((key_prefix(key), rev));
+        let bucket = self.bucket_mut(entry.fingerprint);
         let position = bucket
             .binary_search(&entry)
             .expect("a stored session is in the index");
@@ -96,22 +121,25 @@ impl PrefixIndex {
         &self,
         key: &[u8],
     ) -> impl DoubleEndedIterator<Item = LogIndex> + use<'_> {
-        let key = key_prefix(key);
+        let key = fingerprint(key_prefix(key));
         let bucket = &self.buckets[bucket_index(key, self.buckets.len())];
-        let tail = &bucket[bucket.partition_point(|(other, _)| *other < key)..];
-        let count = tail.iter().take_while(|(other, _)| *other == key).count();
-        tail[..count].iter().map(|(_, rev)| *rev)
+        let tail = &bucket[bucket.partition_point(|other| other.fingerprint < key)..];
+        let count = tail
+            .iter()
+            .take_while(|other| other.fingerprint == key)
+            .count();
+        tail[..count].iter().map(|entry| entry.rev)
     }
 
-    /// Returns the sessions whose key prefix matches that of an older session.
+    /// Returns the sessions whose fingerprint matches that of an older session.
     pub(crate) fn collisions(&self) -> impl Iterator<Item = LogIndex> {
         let pairs = self.buckets.iter().flat_map(|bucket| bucket.windows(2));
         pairs
-            .filter(|pair| pair[0].0 == pair[1].0)
-            .map(|pair| pair[1].1)
+            .filter(|pair| pair[0].fingerprint == pair[1].fingerprint)
+            .map(|pair| pair[1].rev)
     }
 
-    fn bucket_mut(&mut self, key: u64) -> &mut Vec<PrefixEntry> {
+    fn bucket_mut(&mut self, key: u32) -> &mut Vec<Slot> {
         let index = bucket_index(key, self.buckets.len());
         &mut self.buckets[index]
     }
@@ -121,7 +149,7 @@ impl PrefixIndex {
         let new = self.buckets.len();
         let source = &mut self.buckets[new - (1 << new.ilog2())];
         let mut moved: Vec<_> = source
-            .extract_if(.., |(key, _)| bucket_index(*key, new + 1) == new)
+            .extract_if(.., |entry| bucket_index(entry.fingerprint, new + 1) == new)
             .collect();
         source.shrink_to(source.len() + SPARE_ENTRIES);
         moved.shrink_to(moved.len() + SPARE_ENTRIES);
@@ -130,7 +158,7 @@ impl PrefixIndex {
 }
 
 /// Selects a bucket by the key's low bits, using one bit fewer if that bucket doesn't exist yet.
-fn bucket_index(key: u64, buckets: usize) -> usize {
+fn bucket_index(key: u32, buckets: usize) -> usize {
     let modulus = buckets.next_power_of_two();
     let index = key as usize & (modulus - 1);
     if index < buckets {

@@ -14,6 +14,7 @@ use super::receipts::ReceiptIndex;
 use super::rows::{Cutoff, CutoffScope, OutcomeRecord, StateTables};
 use crate::capacity::usage::Usage;
 use crate::collections::application_sessions::ApplicationSessions;
+use crate::collections::chunked_map::ChunkedMap;
 use crate::collections::eviction_order::{AnonymousSessions, EvictionRank};
 use crate::collections::prefix_index::{PrefixEntry, PrefixIndex, key_prefix};
 pub(crate) use crate::collections::random_key_map::RandomKeyMap;
@@ -61,8 +62,8 @@ pub(crate) struct Indexes {
     pub(crate) stored: StoredIndex,
     /// Stale acceptance records by API key name.
     pub(crate) stale_acceptances: HashMap<String, LogIndex>,
-    /// Live sessions by deadline.
-    pub(crate) deadlines: BTreeSet<(Timestamp, LogIndex)>,
+    /// Live sessions by deadline. Deadlines mostly increase, which leaves a B-tree half empty.
+    pub(crate) deadlines: ChunkedMap<(Timestamp, LogIndex), ()>,
     /// Tombstones by end time.
     pub(crate) tombstones: BTreeSet<(Timestamp, LogIndex)>,
     /// Tombstones of stored sessions, retained longer to stop slow requests from undoing a logout.
@@ -197,7 +198,7 @@ impl Indexes {
             tokens,
             live,
             ended,
-            deadlines,
+            mut deadlines,
             tombstones,
             stored_tombstones,
             anonymous,
@@ -223,7 +224,10 @@ impl Indexes {
             self.by_token = PrefixIndex::from_entries(tokens);
         };
         let index_by_time = || {
-            self.deadlines = deadlines.into_iter().collect();
+            deadlines.sort_unstable();
+            for deadline in deadlines {
+                self.deadlines.insert(deadline, ());
+            }
             self.tombstones = tombstones.into_iter().collect();
             self.stored_tombstones = stored_tombstones.into_iter().collect();
             anonymous
@@ -447,7 +451,10 @@ impl Indexes {
                 .stored_tombstones
                 .insert((retention_start(end, key), rev)),
             (Some(end), None) => self.tombstones.insert((end.at, rev)),
-            (None, _) => self.deadlines.insert((session.deadline().at, rev)),
+            (None, _) => self
+                .deadlines
+                .insert((session.deadline().at, rev), ())
+                .is_none(),
         };
         if let Some(rank) = EvictionRank::for_session(session) {
             self.anonymous.insert(rank);
@@ -466,7 +473,10 @@ impl Indexes {
                 .stored_tombstones
                 .remove(&(retention_start(end, key), rev)),
             (Some(end), None) => self.tombstones.remove(&(end.at, rev)),
-            (None, _) => self.deadlines.remove(&(session.deadline().at, rev)),
+            (None, _) => self
+                .deadlines
+                .remove((session.deadline().at, rev))
+                .is_some(),
         };
         assert!(was_indexed, "session {rev} is missing from the time index");
         self.stored.remove(session);

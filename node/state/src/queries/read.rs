@@ -592,7 +592,7 @@ impl State {
             .deadlines
             .range(..=(now, LogIndex::MAX))
             .take(max)
-            .map(|(deadline, rev)| (*rev, *deadline))
+            .map(|((deadline, rev), ())| (*rev, *deadline))
             .collect()
     }
 
