@@ -13,12 +13,16 @@ use curfew_model::domain::{CommandId, Idempotency, LogIndex, SessionStatus, Time
 use curfew_platform::random;
 use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
+use std::sync::LazyLock;
 
 const LOG_TARGET: &str = "curfew_api::service::write";
 
 /// Timeout for a write to a stored key. `apply` starts rejecting the write before this elapses, so
 /// a timed-out write cannot overwrite a later one.
 const STORED_WRITE_TIMEOUT_MS: u64 = 2_000;
+
+static SESSIONS_STARTED: LazyLock<metrics::Counter> =
+    LazyLock::new(|| metrics::counter!(names::SESSIONS_STARTED_TOTAL));
 
 /// Proposes a command on the node's own behalf, without a caller's deadline or idempotency key.
 ///
@@ -64,7 +68,7 @@ impl ServiceCall<'_> {
         match applied.outcome {
             // Version 1 of a stored value means that a new session started.
             Outcome::Session(_) | Outcome::Count(1) if is_start => {
-                metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(1);
+                SESSIONS_STARTED.increment(1);
             }
             Outcome::Count(count) if is_revocation => {
                 metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(count);

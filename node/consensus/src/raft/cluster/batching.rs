@@ -7,21 +7,23 @@
 //! batch's callers would be too, so batching adds no latency and avoids the cost of many small
 //! batches.
 
-use curfew_platform::clock::wait::timeout;
+use curfew_platform::clock::wait::{Deadline, timeout_at};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// How long the next batch waits for the previous batch's results. With a slow disk or network,
+/// How long after sending a batch the next one waits for its results. With a slow disk or network,
 /// this timeout lets several batches be in flight at once.
 const RESULTS_WAIT_MAX: Duration = Duration::from_millis(5);
-/// How long the next batch waits for callers to receive those results.
-const DELIVERY_WAIT_MAX: Duration = Duration::from_millis(10);
+/// How long after sending a batch the next one waits for callers to receive those results.
+const DELIVERY_WAIT_MAX: Duration = Duration::from_millis(15);
 
 /// A batch that was proposed or forwarded.
 pub(super) struct InFlightBatch {
     results: oneshot::Receiver<Infallible>,
+    results_deadline: Deadline,
     deliveries: DeliveryTracker,
+    delivery_deadline: Deadline,
 }
 
 /// A guard that is held until all of a batch's results have been sent.
@@ -60,7 +62,9 @@ impl InFlightBatch {
         (
             Self {
                 results,
+                results_deadline: Deadline::after(RESULTS_WAIT_MAX),
                 deliveries,
+                delivery_deadline: Deadline::after(DELIVERY_WAIT_MAX),
             },
             delivery_guard,
             BatchGuard { _sender: sender },
@@ -69,8 +73,11 @@ impl InFlightBatch {
 
     /// Waits until the next batch may be sent.
     pub(super) async fn wait_for_delivery(mut self) {
-        if timeout(RESULTS_WAIT_MAX, self.results).await.is_ok() {
-            let _ = timeout(DELIVERY_WAIT_MAX, self.deliveries.wait()).await;
+        if timeout_at(self.results_deadline, self.results)
+            .await
+            .is_ok()
+        {
+            let _ = timeout_at(self.delivery_deadline, self.deliveries.wait()).await;
         }
     }
 }
@@ -78,6 +85,7 @@ impl InFlightBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use curfew_platform::clock::wait::timeout;
     use futures::FutureExt as _;
     use std::pin::pin;
 

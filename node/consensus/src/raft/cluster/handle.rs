@@ -676,11 +676,9 @@ impl Cluster {
         let Some(raft) = self.0.local.raft() else {
             return std::future::pending().await;
         };
-        // The full metrics change with every entry, so ignore them until openraft has stopped.
-        let mut server = raft.server_metrics();
-        while server.borrow_watched().state != openraft::ServerState::Shutdown
-            && server.changed().await.is_ok()
-        {}
+        // The metrics change with every entry, so ignore them until openraft has stopped, which
+        // closes this channel.
+        let _ = raft.watch_vote_progress().wait_until(|_| false).await;
         let mut metrics = raft.metrics();
         loop {
             if let Err(fatal) = &metrics.borrow_watched().running_state

@@ -19,7 +19,7 @@ use crate::raft::engine::Raft;
 use crate::raft::engine::consistency::ConsistencyGuard;
 use crate::raft::engine::dispute::Dispute;
 use crate::raft::engine::pending_writes::PendingWrites;
-use crate::raft::engine::types::{Member, TypeConfig, to_store_vote};
+use crate::raft::engine::types::{Member, TypeConfig};
 use arc_swap::ArcSwap;
 use curfew_crypto::secret::SecretRing;
 use curfew_model::codec::LAST_UNRECORDED_LEVEL;
@@ -448,10 +448,10 @@ impl LocalNode {
         }
     }
 
-    /// Returns this node's vote, or `None` if a disk rollback may have lost a later one.
-    pub(crate) async fn reliable_vote(&self) -> Option<Vote> {
-        let vote = self.read_raft_state(|state| to_store_vote(state.vote_ref()));
-        vote.await.filter(|_| !self.disks.is_rolled_back())
+    /// Returns this node's persisted vote, or `None` if a disk rollback may have lost a later one.
+    pub(crate) fn reliable_vote(&self) -> Option<Vote> {
+        self.running_raft()?;
+        (self.store.log.vote()).filter(|_| !self.disks.is_rolled_back())
     }
 
     /// Reads openraft's state directly, because its metrics can lag. Unlike `with_raft_state`, this

@@ -107,7 +107,7 @@ async fn respond(
     }
     match request {
         PeerRequest::Ping => PeerResponse::Pong(Pong {
-            vote: local.reliable_vote().await,
+            vote: local.reliable_vote(),
             leader_rank: (!local.report().is_stopping && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),
             durable_index: local.durable_index(),

@@ -210,7 +210,9 @@ impl ReadIndexRounds {
     async fn run_and_check_history(&self) -> Option<LogIndex> {
         let time_limit =
             Duration::from_millis(ROUND_TIMEOUT_MS + 2 * self.local.extra_timeout_ms());
-        let round = async { timeout(time_limit, self.run_without_timeout()).await.ok()? };
+        // Each enclosing future would otherwise copy this large one.
+        let round = Box::pin(self.run_without_timeout());
+        let round = async { timeout(time_limit, round).await.ok()? };
         let local = &self.local;
         local
             .consistency
@@ -298,12 +300,7 @@ impl ReadIndexRounds {
             verifiers: self.verifier_tracker.local_counts(),
         };
         let lacks_pair_reads = (self.local.known_peers).has_protocol_below(leader, PING_SINCE);
-        let request = match self
-            .local
-            .reliable_vote()
-            .await
-            .filter(|_| !lacks_pair_reads)
-        {
+        let request = match self.local.reliable_vote().filter(|_| !lacks_pair_reads) {
             Some(vote) => PeerRequest::PairRead((body, vote)),
             None => PeerRequest::ReadIndex(body),
         };

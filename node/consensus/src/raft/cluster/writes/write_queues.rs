@@ -23,6 +23,7 @@ use futures::{FutureExt as _, StreamExt};
 use openraft::error::ClientWriteError;
 use openraft::raft::{WriteOption, WriteResult};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::write_queues";
@@ -88,15 +89,21 @@ pub(crate) struct WriteQueue {
     sender: mpsc::Sender<QueuedWrite>,
     capacity_kib: Arc<Semaphore>,
     reserved_kib: Arc<Semaphore>,
-    flush_threshold: usize,
-    flush: Arc<Notify>,
+    trigger: Arc<FlushTrigger>,
+}
+
+/// Ends the wait for a larger batch.
+struct FlushTrigger {
+    /// The number of writes that have not been added to a batch yet.
+    waiting: AtomicUsize,
+    threshold: usize,
+    signal: Notify,
 }
 
 /// The receiving end of a [`WriteQueue`].
 pub(crate) struct WriteReceiver {
     pub(crate) channel: mpsc::Receiver<QueuedWrite>,
-    flush: Arc<Notify>,
-    flush_threshold: usize,
+    trigger: Arc<FlushTrigger>,
     /// The most recently sent batch.
     in_flight: Option<InFlightBatch>,
 }
@@ -106,11 +113,14 @@ impl WriteQueue {
     pub(crate) fn new(flush_threshold: usize) -> (Self, WriteReceiver) {
         let (sender, channel) = mpsc::channel(WRITES_WAITING_MAX + RESERVED_KIB);
         let capacity_kib = Arc::new(Semaphore::new(WRITES_WAITING_KIB_MAX));
-        let flush = Arc::new(Notify::new());
+        let trigger = Arc::new(FlushTrigger {
+            waiting: AtomicUsize::new(0),
+            threshold: flush_threshold,
+            signal: Notify::new(),
+        });
         let receiver = WriteReceiver {
             channel,
-            flush: flush.clone(),
-            flush_threshold,
+            trigger: trigger.clone(),
             in_flight: None,
         };
         (
@@ -118,8 +128,7 @@ impl WriteQueue {
                 sender,
                 capacity_kib,
                 reserved_kib: Arc::new(Semaphore::new(RESERVED_KIB)),
-                flush_threshold,
-                flush,
+                trigger,
             },
             receiver,
         )
@@ -142,8 +151,10 @@ impl WriteQueue {
             delivery_guard: None,
             _permit: permit,
         };
-        self.sender.try_send(QueuedWrite { body, reply }).ok()?;
-        if self.sender.max_capacity() - self.sender.capacity() == self.flush_threshold {
+        let slot = self.sender.try_reserve().ok()?;
+        let waiting = self.trigger.waiting.fetch_add(1, Ordering::Relaxed) + 1;
+        slot.send(QueuedWrite { body, reply });
+        if waiting == self.trigger.threshold {
             self.flush();
         }
         Some(receiver.map(|result| {
@@ -156,24 +167,33 @@ impl WriteQueue {
 
     /// Sends the queued writes immediately instead of waiting for a larger batch.
     pub(crate) fn flush(&self) {
-        self.flush.notify_one();
+        self.trigger.signal.notify_one();
     }
 }
 
 impl WriteReceiver {
     /// Moves the next writes into `writes`. Returns false when the queue is closed.
     async fn receive(&mut self, writes: &mut Vec<QueuedWrite>) -> bool {
+        // Wait for a write first, so that the previous batch wakes this task only if it has to.
+        let Some(first) = self.channel.recv().await else {
+            return false;
+        };
+        let trigger = &self.trigger;
         if let Some(in_flight) = self.in_flight.take()
-            && self.channel.len() < self.flush_threshold
+            && trigger.waiting.load(Ordering::Relaxed) < trigger.threshold
         {
             tokio::select! {
                 () = in_flight.wait_for_delivery() => {}
-                () = self.flush.notified() => {}
+                () = trigger.signal.notified() => {}
             }
         }
         // Discard any pending flush signal, because it refers to the writes being received now.
-        let _ = self.flush.notified().now_or_never();
-        self.channel.recv_many(writes, page_size(BATCH_MAX)).await > 0
+        let _ = trigger.signal.notified().now_or_never();
+        let others = std::iter::from_fn(|| self.channel.try_recv().ok());
+        let len_before = writes.len();
+        writes.extend([first].into_iter().chain(others).take(page_size(BATCH_MAX)));
+        (trigger.waiting).fetch_sub(writes.len() - len_before, Ordering::Relaxed);
+        true
     }
 
     /// Removes one batch from the front of `writes`.
@@ -448,6 +468,20 @@ mod tests {
         for expected in [None, Some(true)] {
             assert!(queue.push(Bytes::new(), &|_| false).is_some());
             assert_eq!(next.as_mut().now_or_never(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn write_does_not_wait_for_a_finished_batch() {
+        let (queue, mut receiver) = WriteQueue::new(PROPOSE_THRESHOLD);
+        let mut writes = Vec::new();
+        for count in [1, 3, 1] {
+            for _ in 0..count {
+                assert!(queue.push(Bytes::new(), &|_| false).is_some());
+            }
+            assert_eq!(receiver.receive(&mut writes).now_or_never(), Some(true));
+            assert_eq!(receiver.take_batch(&mut writes).0.len(), count);
+            assert_eq!(queue.trigger.waiting.load(Ordering::Relaxed), 0);
         }
     }
 

@@ -1,4 +1,7 @@
 //! Passes the leader's appends to openraft, and sends the responses in the same order.
+//!
+//! After each commit, the leader sends an append without entries. No request waits for its response,
+//! so on a busy connection, that response shares a packet with the next one.
 
 use super::link::Link;
 use crate::raft::engine::types::{
@@ -7,8 +10,11 @@ use crate::raft::engine::types::{
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::{AppendRequest, AppendResponse, FramedStream, WireError};
 use curfew_model::codec::PROGRESS_LEVEL;
+use curfew_platform::clock::wait::ticker;
+use curfew_store::LogPos;
 use futures::{StreamExt as _, stream};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Below this much free space, a node rejects entries, because a failed write crashes the process
@@ -16,6 +22,8 @@ use tokio::sync::mpsc;
 const FREE_BYTES_MIN: u64 = 4 << 20;
 /// The maximum number of decoded appends queued for openraft.
 const QUEUED_MAX: usize = 8;
+/// How long a response that acknowledges no new entries may wait for the next one.
+const HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// Serves one connection until it closes. `protocol` is the newest one that both sides support.
 pub(crate) async fn serve(
@@ -30,20 +38,54 @@ pub(crate) async fn serve(
         requests_rx.poll_recv(context)
     }));
     let mut results = std::pin::pin!(results);
+    let mut responses = Responses::default();
+    let mut hold_timer = ticker(HOLD_MAX);
     loop {
         let forward_request = async {
             let slot = requests.reserve().await.map_err(|_| WireError::Closed)?;
-            slot.send(validate_append(local, link.receive(None).await?)?);
-            Ok::<_, WireError>(())
+            let append = validate_append(local, link.receive(None).await?)?;
+            let has_entries = !append.entries.is_empty();
+            slot.send(append);
+            Ok::<_, WireError>(has_entries)
         };
-        tokio::select! {
+        let is_due = tokio::select! {
             biased;
             result = results.next() => match result {
-                Some(Ok(result)) => link.send(&to_response(result, protocol)).await?,
+                Some(Ok(result)) => responses.push(to_response(result, protocol)),
                 _ => return Ok(()),
             },
-            result = forward_request => result?,
+            () = hold_timer.next(), if !responses.unsent.is_empty() => true,
+            has_entries = forward_request => {
+                responses.carries_entries |= has_entries?;
+                false
+            }
+        };
+        if is_due {
+            link.send_all(responses.unsent.drain(..)).await?;
         }
+    }
+}
+
+/// Decides when a connection's responses are sent.
+#[derive(Default)]
+struct Responses {
+    /// Heartbeats have their own connection, and reads wait for their responses.
+    carries_entries: bool,
+    last_acknowledged: Option<LogPos>,
+    unsent: Vec<AppendResponse>,
+}
+
+impl Responses {
+    /// Adds a response, and returns whether it must be sent now.
+    fn push(&mut self, response: AppendResponse) -> bool {
+        let is_repeat = match response {
+            AppendResponse::Success(last) => {
+                std::mem::replace(&mut self.last_acknowledged, last) == last
+            }
+            _ => false,
+        };
+        self.unsent.push(response);
+        !(is_repeat && self.carries_entries)
     }
 }
 
@@ -85,5 +127,30 @@ fn to_response(result: AppendResult<TypeConfig>, protocol: u32) -> AppendRespons
             )),
             _ => AppendResponse::Conflict(to_log_pos(&log_id)),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_repeated_acknowledgment_of_entries_is_held() {
+        let pos = |index| LogPos { term: 1, index };
+        let success = |index| AppendResponse::Success(Some(pos(index)));
+        for carries_entries in [false, true] {
+            let mut responses = Responses {
+                carries_entries,
+                ..Responses::default()
+            };
+            let sequence = [
+                success(7),
+                success(7),
+                success(8),
+                AppendResponse::Conflict(pos(8)),
+            ];
+            let is_due = sequence.map(|response| responses.push(response));
+            assert_eq!(is_due, [true, !carries_entries, true, true]);
+        }
     }
 }

@@ -55,7 +55,17 @@ impl Link {
 
     /// Writes a short message immediately.
     pub(super) async fn send(&mut self, message: &impl Serialize) -> Result<(), WireError> {
-        self.queue(message)?;
+        self.send_all([message]).await
+    }
+
+    /// Writes short messages immediately, in one system call.
+    pub(super) async fn send_all(
+        &mut self,
+        messages: impl IntoIterator<Item: Serialize>,
+    ) -> Result<(), WireError> {
+        for message in messages {
+            self.queue(&message)?;
+        }
         Ok(SinkExt::<Bytes>::flush(&mut self.frames).await?)
     }
 
