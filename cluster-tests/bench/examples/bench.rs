@@ -31,6 +31,11 @@ fn run(options: &BenchOptions) -> Result<ExitCode, Box<dyn Error>> {
     watchdog::spawn(options.timeout());
     let report = cluster_bench::measure(options);
     write_report(&report, options.json.as_deref())?;
+    if cfg!(debug_assertions) {
+        eprintln!(
+            "warning: the clients and the no-op server are unoptimized, so don't quote these figures"
+        );
+    }
     Ok(ExitCode::from(u8::from(report.has_failed())))
 }
 

@@ -37,12 +37,18 @@ pub(super) fn measure_memory(
     let with_data = sessions.min(ANONYMOUS_SESSIONS_MAX);
     Ok(vec![
         ReportLine::new(
-            "Memory per login, including its idempotency record",
+            format!(
+                "Memory per login, including its idempotency record: {} logins",
+                format_thousands(sessions)
+            ),
             Unit::Bytes,
             vec![node.bytes_per_session],
         ),
         ReportLine::new(
-            format!("Memory per stored session with {DATA_BYTES} bytes of data"),
+            format!(
+                "Memory per stored session with {DATA_BYTES} bytes of data: {} sessions",
+                format_thousands(with_data)
+            ),
             Unit::Bytes,
             vec![bytes_per_session_with_data(bench, with_data)?],
         ),

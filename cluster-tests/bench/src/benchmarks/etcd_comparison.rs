@@ -17,14 +17,18 @@ pub(super) const LOGIN_CLIENTS: u64 = 256;
 pub(super) fn measure_steady_load(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let rounds = ClusterPair::start(bench)?.compare("etcd", Workload::Steady, LOGIN_CLIENTS)?;
     Ok(vec![
-        rounds.line("Server CPU time per request", Unit::Microseconds, |trial| {
-            trial.cpu_us_per_operation
-        }),
-        rounds.line("Login latency (p99)", Unit::Milliseconds, |trial| {
-            trial.load.p99_ms
-        }),
         rounds.line(
-            "`strict` validation latency (p99)",
+            "Steady load: CPU time per request, on all three nodes",
+            Unit::Microseconds,
+            |trial| trial.cpu_us_per_operation,
+        ),
+        rounds.line(
+            "Steady load: login latency (p99)",
+            Unit::Milliseconds,
+            |trial| trial.load.p99_ms,
+        ),
+        rounds.line(
+            "Steady load: `strict` validation latency (p99)",
             Unit::Milliseconds,
             |trial| trial.load.read_p99_ms,
         ),
