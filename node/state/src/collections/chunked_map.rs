@@ -123,6 +123,11 @@ impl<K: ChunkKey, V: Clone> ChunkedMap<K, V> {
         None
     }
 
+    #[cfg(test)]
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
     fn start_chunk(&mut self, key: K, value: V) -> Option<V> {
         self.chunks.insert(key, Arc::new(vec![(key, value)]));
         self.len += 1;

@@ -151,8 +151,12 @@ const fn election_timeout_ms(
 /// openraft's `quorum_loss_probe_interval` pauses as soon as the leader's lease expires. Between
 /// distant nodes, that happens in a healthy cluster too.
 fn must_pause_replication(local: &LocalNode, without_quorum: Duration) -> bool {
-    let voters = local.other_voters().len() as u64 + 1;
-    let latency_ms = local.extra_timeout_ms() + 2 * (voters + 2) * local.max_voter_rtt_ms();
+    let others = local.other_voters();
+    let voters = others.len() as u64 + 1;
+    // An old, low sample would make the pause shorter than a follower's election timeout.
+    let round_trips = (others.into_iter()).filter_map(|id| local.round_trips.recent_rtt_ms(id));
+    let round_trip_ms = round_trips.max().unwrap_or(0);
+    let latency_ms = extra_timeout_ms(round_trip_ms) + 2 * (voters + 2) * round_trip_ms;
     let period_ms = 4 * local.settings.election_max_ms + latency_ms;
     voters > 3 && without_quorum.as_millis() / u128::from(period_ms) % 2 == 1
 }

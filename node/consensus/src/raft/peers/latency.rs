@@ -49,6 +49,13 @@ impl RoundTripTimes {
         self.rtt_us(id).filter(|_| is_reliable)
     }
 
+    /// Like [`Self::rtt_ms`], but uses only the newest samples, so it follows an increase sooner.
+    pub(crate) fn recent_rtt_ms(&self, id: NodeId) -> Option<u64> {
+        let nodes = self.lock();
+        let newest = nodes.get(&id)?.iter().take(RELIABLE_SAMPLES_MIN);
+        newest.min().map(|us| us / 1000)
+    }
+
     pub(crate) fn extra_timeout_ms(&self, id: NodeId) -> u64 {
         self.rtt_ms(id).map_or(0, extra_timeout_ms)
     }
@@ -89,6 +96,20 @@ pub(crate) fn quorum_rtt(mut rtts: Vec<u64>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn recent_rtt_follows_a_lasting_increase_first() {
+        let rtts = RoundTripTimes::default();
+        rtts.record(1, 90_000);
+        for _ in 0..RELIABLE_SAMPLES_MIN {
+            assert_eq!(rtts.recent_rtt_ms(1), Some(90));
+            rtts.record(1, 330_000);
+        }
+        assert_eq!(
+            (rtts.recent_rtt_ms(1), rtts.rtt_ms(1)),
+            (Some(330), Some(90))
+        );
+    }
 
     #[test]
     fn slow_responses_do_not_inflate_rtt() {
