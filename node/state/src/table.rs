@@ -57,8 +57,13 @@ impl<R: Record> Table<R> {
         let record = record.into();
         let key = record.key();
         let new = encode_row(&*record, None);
-        let old = self.0.insert(key, record).map(|old| codec::encode(&*old));
-        ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
+        let row_key = encode_key::<R>(key);
+        match self.0.insert(key, record) {
+            Some(old) => codec::with_encoded(&*old, codec::header_level(&new), |old, _| {
+                ledger.write(row_key, Some(old), Some(new));
+            }),
+            None => ledger.write(row_key, None, Some(new)),
+        }
     }
 
     pub(crate) fn remove(&mut self, key: R::Key, ledger: &mut Ledger) -> Option<Arc<R>> {
@@ -253,8 +258,8 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.get(key).map_or(0, |row| row.len())
     }
 
-    pub(crate) fn first_key(&self) -> Option<LogIndex> {
-        self.rows.iter().next().map(|(key, _)| *key)
+    pub(crate) fn first(&self) -> Option<R> {
+        self.rows.iter().next().map(|(_, row)| decode_row(row))
     }
 
     pub(crate) fn last_key(&self) -> Option<LogIndex> {

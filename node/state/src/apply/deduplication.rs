@@ -291,7 +291,9 @@ impl State {
                 break;
             }
             let oldest = self
-                .oldest_idempotent_write()
+                .tables
+                .idempotent_writes
+                .first()
                 .filter(|row| row.is_older_than(IDEMPOTENCY_RETENTION_MIN_MS, entry.at))
                 .map(|row| row.index);
             if let Some(index) = oldest {
@@ -385,11 +387,6 @@ impl State {
             .find(|row| row.scope == *scope)
     }
 
-    fn oldest_idempotent_write(&self) -> Option<IdempotentWrite> {
-        let writes = &self.tables.idempotent_writes;
-        writes.get(writes.first_key()?)
-    }
-
     pub(super) fn match_idempotent_write(
         &self,
         row: &IdempotentWrite,
@@ -428,7 +425,9 @@ impl State {
         } else {
             self.idempotency_retention_ms()
         };
-        self.oldest_idempotent_write()
+        self.tables
+            .idempotent_writes
+            .first()
             .filter(|row| row.is_older_than(retention_ms, now) || row.applied_at > now)
             .map(|row| row.index)
     }

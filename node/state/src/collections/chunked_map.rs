@@ -59,7 +59,11 @@ impl<K: ChunkKey, V: Clone> ChunkedMap<K, V> {
     }
 
     pub(crate) fn get(&self, key: K) -> Option<&V> {
-        let (_, chunk) = self.chunks.range(..=key).next_back()?;
+        // Most lookups are for a recent row, or in a table that has only one chunk.
+        let last = self.chunks.last_key_value();
+        let (_, chunk) = last
+            .filter(|(first, _)| **first <= key)
+            .or_else(|| self.chunks.range(..=key).next_back())?;
         search_chunk(chunk, key).ok().map(|index| &chunk[index].1)
     }
 
