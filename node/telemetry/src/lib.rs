@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod fields;
 mod logs;
 mod messages;
 pub mod names;

@@ -1,6 +1,7 @@
 //! Logging to standard error, in a human-readable or machine-readable format.
 
 use super::TelemetryError;
+use super::fields::HumanFields;
 use super::output::Output;
 use serde::{Deserialize, Serialize};
 use std::io::IsTerminal as _;
@@ -95,8 +96,9 @@ pub(crate) fn init_subscriber(
         LogFormat::Human => {
             let use_color =
                 std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+            let layer = layer.with_ansi(use_color).fmt_fields(HumanFields);
             tracing_subscriber::registry()
-                .with(layer.with_ansi(use_color).with_filter(filter))
+                .with(layer.with_filter(filter))
                 .try_init()
         }
         LogFormat::Json => {
