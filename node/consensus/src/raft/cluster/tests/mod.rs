@@ -2,3 +2,4 @@
 
 mod archive_check;
 mod connections;
+mod pair_reads;
