@@ -95,17 +95,19 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             let text = "a \"b\"\n\x1b[31m\u{9b}";
             let error = std::io::Error::other(text);
-            let span = info_span!("request", id = %"r-1", late = tracing::field::Empty).entered();
+            let span =
+                info_span!(target: "test", "request", id = %"r-1", late = tracing::field::Empty)
+                    .entered();
             span.record("late", 7);
-            info!(
+            info!(target: "test",
                 status = 201,
                 text,
                 absent = None::<u8>,
                 ok = true,
                 "got {text}"
             );
-            info!(log.line = 3, r#type = -1.5, message = text);
-            info!(error = &error as &dyn Error, list = ?[1, 2]);
+            info!(target: "test", log.line = 3, r#type = -1.5, message = text);
+            info!(target: "test", error = &error as &dyn Error, list = ?[1, 2]);
         });
         let mut output = String::new();
         file.rewind().unwrap();

@@ -106,6 +106,12 @@ fn sentinels_send_clients_to_a_serving_node() {
     let mut subscriber = fixture.subscribe(leader);
     // The Sentinel reports only a node that it has seen serving.
     cluster.kill(node);
+    // The Sentinel polls its members, so it could miss a quick restart.
+    fixture.wait_for_reply(
+        || Ok(fixture.sentinel(leader)),
+        &CHECK_QUORUM,
+        "OK 2 usable",
+    );
     cluster.start(node);
     wait_for_event(
         &mut subscriber,
