@@ -106,7 +106,7 @@ mod tests {
                 ok = true,
                 "got {text}"
             );
-            info!(target: "test", log.line = 3, r#type = -1.5, message = text);
+            info!(target: "test", r#type = -1.5, log.line = 3, message = text);
             info!(target: "test", error = &error as &dyn Error, list = ?[1, 2]);
         });
         let mut output = String::new();
