@@ -59,6 +59,7 @@ impl Tables {
         let state = Arc::new(TableState {
             backlog: Mutex::new(Backlog::new(row_store.last_applied(), None)),
             row_store: Mutex::new(row_store),
+            ready: Mutex::default(),
             backlog_drained: Notify::new(),
             is_stopping: AtomicBool::new(false),
             is_replacing: AtomicBool::new(false),
@@ -125,6 +126,10 @@ impl Tables {
             &self.0.state.health.stats().rows_bytes,
             backlog.rows_bytes.unwrap_or(0),
         );
+        if backlog.is_merge_overdue() {
+            drop(backlog);
+            drop(self.0.state.merge(Backlog::take_overdue));
+        }
         Ok(())
     }
 
@@ -147,7 +152,7 @@ impl Tables {
 
     /// Returns the disk space that the next [`Self::sync`] needs.
     pub fn queued_bytes(&self) -> u64 {
-        self.0.state.backlog().ready.bytes
+        self.0.state.ready().bytes
     }
 
     /// Cancels any running compaction and prevents new ones, so that the node can shut down
@@ -189,6 +194,7 @@ impl Tables {
     /// rejected without effect.
     pub async fn replace(&self, snapshot: SnapshotFile) -> Result<(), StoreError> {
         let obsolete = {
+            let mut ready = self.0.state.ready();
             let mut backlog = self.0.state.backlog();
             let last = snapshot.meta().last;
             if backlog.last.map(|queued| queued.index) > last.map(|last| last.index) {
@@ -198,7 +204,8 @@ impl Tables {
             }
             Stats::set(&self.0.state.health.stats().rows_bytes, snapshot.len());
             self.0.state.is_replacing.store(true, Ordering::Relaxed);
-            mem::replace(&mut *backlog, Backlog::new(last, Some(snapshot.len())))
+            let empty = Backlog::new(last, Some(snapshot.len()));
+            (mem::take(&mut *ready), mem::replace(&mut *backlog, empty))
         };
         self.submit_and_wait(|response_tx| {
             TableJob::Replace(snapshot, Box::new(obsolete), response_tx)
@@ -214,14 +221,13 @@ impl Tables {
     ) -> Result<(), StoreError> {
         let state = &self.0.state;
         let mut row_store = state.row_store();
-        let mut backlog = state.backlog();
         let needs_rewrite =
             |bytes| row_store.is_oversized(bytes, 0) && !row_store.has_space_for_copy(bytes);
-        if !backlog.rows_bytes.is_some_and(needs_rewrite) {
+        if !state.backlog().rows_bytes.is_some_and(needs_rewrite) {
             return Ok(());
         }
         assert_eq!(
-            backlog.next_unsynced_index(),
+            state.backlog().next_unsynced_index(),
             None,
             "the tables are ahead of the log"
         );
@@ -231,7 +237,7 @@ impl Tables {
         );
         state
             .health
-            .fail_on_error(row_store.rewrite(&mem::take(&mut backlog.ready), rows))
+            .fail_on_error(row_store.rewrite(&state.take_checkpoint(), rows))
     }
 
     /// Waits until `condition` is false or the log is closed.

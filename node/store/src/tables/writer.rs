@@ -5,7 +5,7 @@ use super::super::error::StoreError;
 use super::super::health::{Health, Stats};
 use super::super::log::LogWatcher;
 use super::super::snapshots::SnapshotFile;
-use super::backlog::{Backlog, Checkpoint};
+use super::backlog::{Backlog, Checkpoint, QueuedRows};
 use super::row_store::RowStore;
 use curfew_platform::clock::wait::{self, Deadline};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,20 +30,23 @@ pub(super) type ResponseSender = oneshot::Sender<Result<Option<LogPos>, StoreErr
 /// A request to the writer.
 pub(super) enum TableJob {
     Sync(ResponseSender),
-    /// Includes the obsolete backlog, which can be too large to drop on a runtime thread.
-    Replace(SnapshotFile, Box<Backlog>, ResponseSender),
+    /// Includes the obsolete changes, which can be too large to drop on a runtime thread.
+    Replace(SnapshotFile, Box<(Checkpoint, Backlog)>, ResponseSender),
     Close,
 }
 
-/// State shared between the `Tables` handle and the writer thread.
+/// State shared between the `Tables` handle and the writer thread. Take the locks in the order of
+/// their fields.
 pub(super) struct TableState {
     pub(super) row_store: Mutex<RowStore>,
+    /// The next checkpoint. It has its own lock so that merging does not block new changes.
+    pub(super) ready: Mutex<Checkpoint>,
     pub(super) backlog: Mutex<Backlog>,
     pub(super) backlog_drained: Notify,
     /// Cancels any running compaction and prevents new ones.
     pub(super) is_stopping: AtomicBool,
     /// Cancels compaction while a snapshot is waiting to be installed. Set while holding the
-    /// backlog lock.
+    /// `ready` lock.
     pub(super) is_replacing: AtomicBool,
     pub(super) log: LogWatcher,
     pub(super) health: Health,
@@ -68,6 +71,30 @@ impl TableState {
             backlog.advance(synced);
         }
         backlog
+    }
+
+    /// Locks the next checkpoint and merges every synced change into it.
+    pub(super) fn ready(&self) -> MutexGuard<'_, Checkpoint> {
+        self.merge(Backlog::take_unmerged)
+    }
+
+    /// Locks the next checkpoint and merges the changes that `take` removes from the backlog.
+    pub(super) fn merge(
+        &self,
+        take: impl FnOnce(&mut Backlog) -> Vec<QueuedRows>,
+    ) -> MutexGuard<'_, Checkpoint> {
+        let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let batches = take(&mut self.backlog());
+        ready.merge(batches);
+        ready
+    }
+
+    /// Removes every synced change, so that the caller can write it.
+    pub(super) fn take_checkpoint(&self) -> Checkpoint {
+        let mut ready = self.ready();
+        self.backlog().subtract(&ready);
+        self.backlog_drained.notify_waiters();
+        std::mem::take(&mut ready)
     }
 }
 
@@ -100,7 +127,7 @@ impl TableWriter {
             let mut row_store = state.row_store();
             let result = state.health.check().and_then(|()| match &mut job {
                 Some(TableJob::Replace(snapshot, obsolete, _)) => {
-                    **obsolete = Backlog::default();
+                    **obsolete = Default::default();
                     state.is_replacing.store(false, Ordering::Relaxed);
                     row_store.replace(snapshot)
                 }
@@ -127,13 +154,10 @@ impl TableWriter {
         row_store: &mut RowStore,
         is_requested: bool,
     ) -> Result<(), StoreError> {
-        let (bytes, rows_bytes, is_backlog_large) = {
+        let bytes = self.state.ready().bytes;
+        let (rows_bytes, is_backlog_large) = {
             let backlog = self.state.backlog();
-            (
-                backlog.ready.bytes,
-                backlog.rows_bytes,
-                backlog.is_checkpoint_due(),
-            )
+            (backlog.rows_bytes, backlog.is_checkpoint_due())
         };
         let is_due = is_requested
             || is_backlog_large
@@ -153,14 +177,12 @@ impl TableWriter {
     }
 
     fn take_changes(&mut self) -> Checkpoint {
-        let changes = std::mem::take(&mut self.state.backlog().ready);
-        self.state.backlog_drained.notify_waiters();
         self.next_checkpoint = Deadline::after(CHECKPOINT_INTERVAL_MAX);
-        changes
+        self.state.take_checkpoint()
     }
 
     fn can_append(&mut self, row_store: &RowStore) -> bool {
-        let bytes = self.state.backlog().ready.bytes;
+        let bytes = self.state.ready().bytes;
         let was_out_of_space = std::mem::replace(
             &mut self.is_out_of_space,
             !row_store.has_space_for_run(bytes),
@@ -211,9 +233,10 @@ impl TableWriter {
             }
         }
         self.next_compaction = Deadline::after(COMPACTION_RETRY_DELAY);
-        let mut backlog = self.state.backlog();
+        let mut ready = self.state.ready();
         if !self.state.is_replacing.load(Ordering::Relaxed) {
-            backlog.requeue(changes);
+            self.state.backlog().add_back(&changes);
+            ready.requeue(changes);
         }
         Ok(false)
     }

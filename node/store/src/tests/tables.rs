@@ -191,6 +191,45 @@ fn failed_compaction_loses_nothing() {
 }
 
 #[test]
+fn old_values_are_freed_while_the_table_writer_is_busy() {
+    let test_dir = TestDir::new();
+    let gate = Arc::new(Mutex::new(()));
+    let (blocked_tx, blocked_rx) = channel();
+    let writer_gate = Arc::clone(&gate);
+    let store = open_with_sync_hook(&test_dir, move |dir| {
+        if dir.ends_with("tables") && writer_gate.try_lock().is_err() {
+            blocked_tx.send(()).unwrap();
+            drop(writer_gate.lock());
+        }
+        Ok(())
+    });
+    append(&store, entries(0..1_000, 1));
+    let queue_version = |index: u64| {
+        let row = Row {
+            old_len: (index > 0).then_some(64 << 10),
+            ..row(1, Some(vec![index as u8; 64 << 10]))
+        };
+        let value = Arc::downgrade(row.value.as_ref().unwrap());
+        store.tables.queue(log_pos(index), None, vec![row]).unwrap();
+        value
+    };
+    let kept = std::thread::scope(|scope| {
+        let _closed = gate.lock().unwrap();
+        queue_version(0);
+        scope.spawn(|| block_on(store.tables.sync()).unwrap());
+        blocked_rx.recv().unwrap();
+        let values = Vec::from_iter((1..1_000).map(queue_version));
+        let kept = values.iter().filter(|value| value.strong_count() > 0);
+        kept.count()
+    });
+    assert!(kept * (64 << 10) <= 32 << 20, "{kept} values");
+    drop(store);
+    let Row { key, .. } = row(1, None);
+    let expected = ExpectedRows([(key, vec![999_u64 as u8; 64 << 10])].into());
+    assert!(expected.matches_store(&test_dir.open().unwrap()));
+}
+
+#[test]
 fn interrupted_directory_swap_leaves_tables_intact() {
     let test_dir = TestDir::new();
     let path = |name: &str| -> PathBuf { test_dir.settings().data_dir.join(name) };
