@@ -59,6 +59,7 @@ pub use load::{LoadError, Loader};
 pub use non_session::{NonSessionCounts, NonSessionValue};
 pub use outbox::Backlog;
 pub use parallel::Join;
+pub use proposers::coalesce_proposer_rows;
 pub use providers::ProviderRecord;
 pub use queries::application_stores::StoredCounts;
 pub use queries::disk_use::DiskUse;

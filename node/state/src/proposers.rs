@@ -5,8 +5,8 @@
 //! are *closed* (used or abandoned). The row does not store outcomes, because the proposer applies
 //! the log itself and so sees the outcome of the first attempt.
 
-use super::State;
 use super::table::Record;
+use super::{Row, State};
 use curfew_model::command::WriteSequenceId;
 use curfew_model::domain::LogIndex;
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,19 @@ impl ProposerWindow {
         self.gaps.drain(..self.gaps.len().saturating_sub(GAPS_MAX));
         true
     }
+}
+
+/// Reduces a batch's changes to each proposer's row to one. Almost every entry changes such a row,
+/// and only its last value needs to be stored.
+pub fn coalesce_proposer_rows(rows: &mut Vec<Row>) {
+    let mut latest: Vec<Row> = Vec::new();
+    for row in rows.extract_if(.., |row| row.key.starts_with(&[ProposerWindow::TAG])) {
+        match latest.iter_mut().find(|earlier| earlier.key == row.key) {
+            Some(earlier) => earlier.value = row.value,
+            None => latest.push(row),
+        }
+    }
+    rows.append(&mut latest);
 }
 
 impl State {

@@ -2,7 +2,8 @@
 
 use super::stored::transactions::end_session;
 use super::*;
-use crate::proposers::{GAPS_MAX, PROPOSERS_MAX};
+use crate::proposers::{GAPS_MAX, PROPOSERS_MAX, ProposerWindow};
+use crate::table::Record as _;
 use curfew_model::command::{RenewStoredSession, WriteSequenceId};
 use curfew_model::domain::{LimitMode, SessionLimit};
 use proptest::prelude::*;
@@ -55,6 +56,31 @@ impl TestEnv {
             "without a sequence ID, the command changes the state"
         );
     }
+}
+
+#[test]
+fn batch_keeps_the_last_change_to_each_proposer_row() {
+    let mut env = TestEnv::new();
+    assert!(env.try_write(1, 0, 0));
+    let mut rows = Vec::new();
+    // Skipped numbers change the length of the row.
+    for (proposer, number) in [(1, 2), (2, 0), (1, 4), (2, 3), (1, 1)] {
+        let sequence_id = WriteSequenceId {
+            proposer,
+            number,
+            oldest_pending: 0,
+        };
+        rows.extend(env.attempt_with_id(sequence_id, Command::Note(number)).rows);
+    }
+    let is_proposer_row = |row: &crate::Row| row.key[0] == ProposerWindow::TAG;
+    let (changes, mut expected): (Vec<_>, Vec<_>) = rows.iter().cloned().partition(is_proposer_row);
+    assert_eq!(changes.len(), 5);
+    expected.extend([(0, 4), (1, 3)].map(|(first, last)| crate::Row {
+        value: changes[last].value.clone(),
+        ..changes[first].clone()
+    }));
+    crate::coalesce_proposer_rows(&mut rows);
+    assert_eq!(rows, expected);
 }
 
 #[test]

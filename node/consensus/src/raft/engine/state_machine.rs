@@ -193,6 +193,9 @@ impl StateMachine {
         }
         self.time
             .record_applied(state.last_applied_at(), state.clock_recoveries());
+        if outcomes.len() > 1 {
+            curfew_state::coalesce_proposer_rows(&mut rows);
+        }
         if let Some(changes) = &self.changes {
             changes.record(&state, &rows);
         }
