@@ -5,7 +5,7 @@ use super::signing_keys::encoded_signature_len;
 use super::{SigningKeys, VerifiedJwt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use curfew_model::domain::{Acr, Alg, Policy, Session, Timestamp};
+use curfew_model::domain::{Acr, Alg, Factor, LogIndex, Policy, Session, SessionId, Timestamp};
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, JsonError};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -77,6 +77,40 @@ pub struct MintParams<'a> {
     pub now: Timestamp,
     /// Random bytes for the `jti` claim, unique to each JWT.
     pub jti: [u8; 16],
+}
+
+/// The fields of a session that appear in its JWTs. The session does not have to exist yet.
+#[derive(Clone, Copy, Debug)]
+pub struct JwtContent<'a> {
+    pub session_id: SessionId,
+    pub rev: LogIndex,
+    pub changed_at: LogIndex,
+    pub user_id: Option<&'a str>,
+    /// The user ID of the staff member who is impersonating the user.
+    pub actor_id: Option<&'a str>,
+    pub client_id: &'a str,
+    pub audience: &'a [String],
+    pub authenticated_at: Timestamp,
+    pub factors: &'a [Factor],
+    /// The custom claims, as a JSON object.
+    pub claims: &'a str,
+}
+
+impl<'a> From<&'a Session> for JwtContent<'a> {
+    fn from(session: &'a Session) -> Self {
+        Self {
+            session_id: session.id,
+            rev: session.rev,
+            changed_at: session.changed_at,
+            user_id: session.user_id.as_deref(),
+            actor_id: session.actor.as_ref().map(|actor| actor.user_id.as_str()),
+            client_id: &session.client_id,
+            audience: &session.audience,
+            authenticated_at: session.authenticated_at(),
+            factors: &session.factors,
+            claims: &session.claims,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -199,9 +233,14 @@ impl SigningKeys {
     /// creating or changing a session, with a `rev` at least as large as the one that the session
     /// will get. The check assumes the longest signature, so that switching algorithms cannot leave
     /// a session without a JWT.
-    pub fn check_jwt_size(&self, params: MintParams<'_>) -> Result<(), MintError> {
+    pub fn check_jwt_size(
+        &self,
+        content: JwtContent<'_>,
+        issuer: &str,
+        policy: &Policy,
+        now: Timestamp,
+    ) -> Result<(), MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
-        let (iat, exp) = iat_and_exp(&params)?;
         let check = |payload_bytes| {
             let message_bytes = signer
                 .header
@@ -209,10 +248,12 @@ impl SigningKeys {
                 .saturating_add(base64_len(payload_bytes));
             check_length(message_bytes, SIGNATURE_MAX_CHARS)
         };
-        match payload_bytes_max(&params).map(check) {
-            Some(Ok(())) => Ok(()),
-            _ => check(build_payload(&params, iat, exp)?.len()),
+        if payload_bytes_max(content, issuer).map(check) == Some(Ok(())) {
+            return Ok(());
         }
+        let iat = now.unix_seconds();
+        let exp = iat.saturating_add(policy.jwt_ttl_seconds);
+        check(encode_payload(content, issuer, policy, [0; 16], iat, exp)?.len())
     }
 }
 
@@ -227,20 +268,15 @@ const ESCAPED_BYTES_MAX: usize = 6;
 
 /// Returns an upper bound on the payload's length without serializing it, or `None` if
 /// serialization might fail.
-fn payload_bytes_max(params: &MintParams<'_>) -> Option<usize> {
-    let session = params.session;
-    if session.claims != "{}" || session.audience.is_empty() {
+fn payload_bytes_max(content: JwtContent<'_>, issuer: &str) -> Option<usize> {
+    if content.claims != "{}" || content.audience.is_empty() {
         return None;
     }
-    let strings = [
-        params.issuer,
-        session.user_id.as_deref()?,
-        &session.client_id,
-    ]
-    .into_iter()
-    .chain(session.audience.iter().map(String::as_str))
-    .chain(session.factors.iter().map(|factor| factor.method.as_str()))
-    .chain(session.actor.iter().map(|actor| actor.user_id.as_str()));
+    let strings = [issuer, content.user_id?, content.client_id]
+        .into_iter()
+        .chain(content.audience.iter().map(String::as_str))
+        .chain(content.factors.iter().map(|factor| factor.method.as_str()))
+        .chain(content.actor_id);
     // Add one byte per string. Multiplied by `ESCAPED_BYTES_MAX`, it covers the quotes and the
     // comma.
     let bytes: usize = strings.map(|text| text.len() + 1).sum();
@@ -352,33 +388,42 @@ enum AudienceClaim<'a> {
 }
 
 fn build_payload(params: &MintParams<'_>, iat: u64, exp: u64) -> Result<Vec<u8>, MintError> {
-    let session = params.session;
+    let content = params.session.into();
+    encode_payload(content, params.issuer, params.policy, params.jti, iat, exp)
+}
+
+fn encode_payload(
+    content: JwtContent<'_>,
+    issuer: &str,
+    policy: &Policy,
+    jti: [u8; 16],
+    iat: u64,
+    exp: u64,
+) -> Result<Vec<u8>, MintError> {
     let claims = MintedClaims {
-        iss: params.issuer,
-        sub: session.user_id.as_deref().ok_or(MintError::NoUser)?,
-        aud: audience(session)?,
-        client_id: &session.client_id,
+        iss: issuer,
+        sub: content.user_id.ok_or(MintError::NoUser)?,
+        aud: audience(content.audience)?,
+        client_id: content.client_id,
         exp,
         iat,
-        jti: URL_SAFE_NO_PAD.encode(params.jti),
-        sid: session.id.to_string(),
-        rev: session.rev,
-        auth_time: session.authenticated_at().unix_seconds(),
-        acr: params.policy.acr.level(&session.factors),
-        amr: auth_methods(session),
-        curfew_change: (session.changed_at > 0).then_some(session.changed_at),
-        act: session.actor.as_ref().map(|actor| ActClaim {
-            sub: &actor.user_id,
-        }),
-        custom: custom_claims(session)?,
+        jti: URL_SAFE_NO_PAD.encode(jti),
+        sid: content.session_id.to_string(),
+        rev: content.rev,
+        auth_time: content.authenticated_at.unix_seconds(),
+        acr: policy.acr.level(content.factors),
+        amr: auth_methods(content.factors),
+        curfew_change: (content.changed_at > 0).then_some(content.changed_at),
+        act: content.actor_id.map(|sub| ActClaim { sub }),
+        custom: custom_claims(content.claims)?,
     };
-    let mut payload = Vec::with_capacity(PAYLOAD_OVERHEAD_BYTES + session.claims.len());
+    let mut payload = Vec::with_capacity(PAYLOAD_OVERHEAD_BYTES + content.claims.len());
     serde_json::to_writer(&mut payload, &claims).expect("claims always serialize to JSON");
     Ok(payload)
 }
 
-fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
-    match session.audience.as_slice() {
+fn audience(audiences: &[String]) -> Result<AudienceClaim<'_>, MintError> {
+    match audiences {
         [] => Err(MintError::NoAudience),
         [audience] => Ok(AudienceClaim::Single(audience)),
         audiences => Ok(AudienceClaim::Multiple(audiences)),
@@ -386,9 +431,9 @@ fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
 }
 
 /// Returns the distinct authentication methods, in order of first appearance.
-fn auth_methods(session: &Session) -> Vec<&str> {
+fn auth_methods(factors: &[Factor]) -> Vec<&str> {
     let mut methods = Vec::new();
-    for factor in &session.factors {
+    for factor in factors {
         if !methods.contains(&factor.method.as_str()) {
             methods.push(factor.method.as_str());
         }
@@ -398,12 +443,11 @@ fn auth_methods(session: &Session) -> Vec<&str> {
 
 /// Returns the session's custom claims without any reserved ones. Callers reject reserved claims
 /// earlier, but the safety of a signed JWT must not depend on that.
-fn custom_claims(session: &Session) -> Result<Map<String, Value>, MintError> {
-    if session.claims == "{}" {
+fn custom_claims(json: &str) -> Result<Map<String, Value>, MintError> {
+    if json == "{}" {
         return Ok(Map::new());
     }
-    let mut claims =
-        jwt::object(session.claims.as_bytes(), CLAIMS_DEPTH_MAX).map_err(MintError::Claims)?;
+    let mut claims = jwt::object(json.as_bytes(), CLAIMS_DEPTH_MAX).map_err(MintError::Claims)?;
     claims.retain(|name, _| !RESERVED_CLAIMS.contains(&name.as_str()));
     Ok(claims)
 }
@@ -416,7 +460,7 @@ mod tests {
         ISSUER, NOW, NOW_SECONDS, expectations, factor, keys, keys_for_alg, mint_params,
         secret_ring, session,
     };
-    use curfew_model::domain::{Keyring, SessionId};
+    use curfew_model::domain::Keyring;
     use serde_json::json;
 
     fn decode_part(jwt: &str, index: usize) -> Value {
@@ -426,6 +470,10 @@ mod tests {
                 .unwrap(),
         )
         .unwrap()
+    }
+
+    fn check_size(keys: &SigningKeys, session: &Session) -> Result<(), MintError> {
+        keys.check_jwt_size(session.into(), ISSUER, &Policy::default(), NOW)
     }
 
     fn minted_claims(session: &Session) -> Value {
@@ -749,8 +797,7 @@ mod tests {
             MintError::NoSigningKey
         );
         assert_eq!(
-            keys.check_jwt_size(mint_params(&session(), &Policy::default()))
-                .unwrap_err(),
+            check_size(&keys, &session()).unwrap_err(),
             MintError::NoSigningKey
         );
     }
@@ -782,9 +829,7 @@ mod tests {
         let keys = Alg::ALL.map(keys_for_alg);
         for length in (5_000..5_700).step_by(50).chain(5_395..5_420) {
             let session = session_with_claim_len(length);
-            let results = keys
-                .each_ref()
-                .map(|keys| keys.check_jwt_size(mint_params(&session, &policy)));
+            let results = keys.each_ref().map(|keys| check_size(keys, &session));
             assert!(
                 results.iter().all(|result| *result == results[0]),
                 "{length}: {results:?}"
@@ -829,7 +874,8 @@ mod tests {
                 ..mint_params(&session, &policy)
             };
             let bytes = build_payload(&params, u64::MAX, u64::MAX).unwrap().len();
-            assert!(Some(bytes) <= payload_bytes_max(&params), "{len}: {bytes}");
+            let bytes_max = payload_bytes_max((&session).into(), &text);
+            assert!(Some(bytes) <= bytes_max, "{len}: {bytes}");
         }
     }
 
@@ -839,10 +885,7 @@ mod tests {
         let keys = keys_for_alg(Alg::Rs256);
         let policy = Policy::default();
         let longest = (5_000..8_000)
-            .take_while(|length| {
-                keys.check_jwt_size(mint_params(&session_with_claim_len(*length), &policy))
-                    .is_ok()
-            })
+            .take_while(|length| check_size(&keys, &session_with_claim_len(*length)).is_ok())
             .last()
             .unwrap();
         let bytes = keys
@@ -859,7 +902,7 @@ mod tests {
             .unwrap_err();
         assert_eq!(
             Err(error),
-            keys.check_jwt_size(mint_params(&session_with_claim_len(longest + 1), &policy))
+            check_size(&keys, &session_with_claim_len(longest + 1))
         );
     }
 

@@ -33,8 +33,8 @@ pub use api_key::{API_KEY_PREFIX, encode_api_key, hash_api_key, keys_equal};
 pub use curfew_verifier::jwt::{Expect, JwtError};
 pub use keygen::{generate_signing_key, initial_keyring};
 pub use mint::{
-    MINTED_JWT_MAX_BYTES, MintError, MintParams, MintedJwt, PresentedJwt, RESERVED_CLAIMS,
-    introspection_claims,
+    JwtContent, MINTED_JWT_MAX_BYTES, MintError, MintParams, MintedJwt, PresentedJwt,
+    RESERVED_CLAIMS, introspection_claims,
 };
 pub use provider_jwt::{ProviderJwt, ProviderJwtError, ProviderKeySet};
 pub use refresh_token::{RefreshToken, hash_session_secret};

@@ -155,8 +155,14 @@ impl Session {
     /// Returns the combined JSON size of the attributes and claims, ignoring empty objects.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        let objects = [&self.attributes, &self.claims].into_iter();
-        objects
+        Self::data_bytes_of(&self.attributes, &self.claims)
+    }
+
+    /// Returns the [`Self::data_bytes`] of a session with these attributes and claims.
+    #[must_use]
+    pub fn data_bytes_of(attributes: &str, claims: &str) -> u64 {
+        [attributes, claims]
+            .into_iter()
             .filter(|json| *json != "{}")
             .map(|json| json.len() as u64)
             .sum()

@@ -14,7 +14,7 @@ use crate::lookup::SessionWithStatus;
 use crate::scope::ApiScope;
 use crate::service::Service;
 use crate::write::AppliedWrite;
-use curfew_crypto::tokens::{MintParams, MintedJwt, hash_session_secret};
+use curfew_crypto::tokens::{JwtContent, MintedJwt, hash_session_secret};
 use curfew_model::codec::{
     APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL, LOGIN_LIMIT_LEVEL, LOGIN_PERMISSIONS_LEVEL,
     ROTATION_LEVEL,
@@ -24,7 +24,6 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{Blob, Factor, Policy, Session, SessionStatus, Timestamp, TokenHash};
 use curfew_platform::random;
-use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The largest start index that a JWT can represent exactly. No log reaches it, so it serves as the
@@ -133,16 +132,25 @@ impl ServiceCall<'_> {
             browser,
             ..build_start_command(request, generated_token, context, self.caller)
         };
-        let draft = Session {
-            actor,
-            ..preview_session(&start, context)
+        let data_bytes = Session::data_bytes_of(&start.attributes, &start.claims);
+        check_data_size(data_bytes, &context.policy)?;
+        let content = JwtContent {
+            session_id: start.session_id,
+            rev: REV_MAX,
+            changed_at: 0,
+            user_id: start.user_id.as_deref(),
+            actor_id: actor.as_ref().map(|actor| actor.user_id.as_str()),
+            client_id: &start.client_id,
+            audience: &start.audience,
+            authenticated_at: authenticated_at.unwrap_or(context.now),
+            factors: &start.factors,
+            claims: &start.claims,
         };
-        check_data_size(&draft, &context.policy)?;
-        check_jwt_size(self.service, &draft, context)?;
+        check_jwt_size(self.service, content, context)?;
         let applied = self
             .propose(Command::Start(start), generated_token.as_ref())
             .await?;
-        if let Some(target) = replaced.filter(|_| draft.actor.is_none()) {
+        if let Some(target) = replaced.filter(|_| actor.is_none()) {
             self.omit_from_audit_if_unknown(&target);
         }
         match applied.outcome {
@@ -309,8 +317,7 @@ fn build_start_command(
 }
 
 /// Checks the combined size of a session's attributes and claims.
-pub(crate) fn check_data_size(session: &Session, policy: &Policy) -> Result<(), Problem> {
-    let bytes = session.data_bytes();
+pub(crate) fn check_data_size(bytes: u64, policy: &Policy) -> Result<(), Problem> {
     let max = policy.session_data_max_bytes;
     if bytes <= max {
         return Ok(());
@@ -324,57 +331,19 @@ pub(crate) fn check_data_size(session: &Session, policy: &Policy) -> Result<(), 
 /// fields do not guarantee.
 pub(crate) fn check_jwt_size(
     service: &Service,
-    draft: &Session,
+    content: JwtContent<'_>,
     context: &StartContext,
 ) -> Result<(), Problem> {
-    if draft.user_id.is_none() {
+    if content.user_id.is_none() {
         // Anonymous sessions have no JWT.
         return Ok(());
     }
-    let changed_at = if draft.changed_at > 0 { REV_MAX } else { 0 };
-    let mut session = Cow::Borrowed(draft);
-    if (draft.rev, draft.changed_at) != (REV_MAX, changed_at) {
-        let worst_case = session.to_mut();
-        worst_case.rev = REV_MAX;
-        worst_case.changed_at = changed_at;
-    }
-    let params = MintParams {
-        issuer: &context.issuer,
-        session: &session,
-        policy: &context.policy,
-        now: context.now,
-        jti: [0; 16],
+    let worst_case = JwtContent {
+        rev: REV_MAX,
+        changed_at: if content.changed_at > 0 { REV_MAX } else { 0 },
+        ..content
     };
     jwt::signing_keys(service)?
-        .check_jwt_size(params)
+        .check_jwt_size(worst_case, &context.issuer, &context.policy, context.now)
         .map_err(problems::mint_failed)
-}
-
-/// Builds the record that the session would have, for size checks.
-fn preview_session(start: &Start, context: &StartContext) -> Session {
-    let now = context.now;
-    Session {
-        id: start.session_id,
-        rev: REV_MAX,
-        user_id: start.user_id.clone(),
-        token: start.token,
-        client_id: start.client_id.clone(),
-        started_at: now,
-        last_seen_at: now,
-        expires_at: now.plus_ms(start.ttl_ms.unwrap_or(context.policy.session_ttl_ms)),
-        idle_timeout_ms: start.idle_timeout_ms,
-        attributes: start.attributes.clone(),
-        claims: start.claims.clone(),
-        factors: start.factors.clone(),
-        audience: start.audience.clone(),
-        version: 1,
-        ended: None,
-        stored_key: None,
-        changed_at: 0,
-        actor: None,
-        rotation: None,
-        replaced_tokens: Vec::new(),
-        max_age_at: None,
-        browser: None,
-    }
 }

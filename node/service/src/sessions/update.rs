@@ -56,9 +56,9 @@ impl ServiceCall<'_> {
             let draft = update.preview(current, &patch);
             // If the limit has been lowered, reject only updates that grow the data.
             if draft.data_bytes() > current.data_bytes() {
-                check_data_size(&draft, &rules.policy)?;
+                check_data_size(draft.data_bytes(), &rules.policy)?;
             }
-            check_jwt_size(&service, &draft, &rules)?;
+            check_jwt_size(&service, (&draft).into(), &rules)?;
             Ok(patch)
         };
         let idempotency = self.idempotency_with_secret(secret.as_ref());
