@@ -148,6 +148,9 @@ impl ReadIndexRounds {
     /// heartbeat at a time, so on a slow link a read would otherwise wait for the previous
     /// heartbeat.
     async fn read_index_via_nearest_voter(&self) -> Option<LogIndex> {
+        if self.local.max_voter_rtt_ms() == 0 {
+            return None;
+        }
         let others = Some(self.local.other_voters()).filter(|others| others.len() <= 2)?;
         let with_rtt = |id| Some((self.local.round_trips.rtt_ms(id)?, id));
         let nearest = others.into_iter().filter_map(with_rtt).min();
