@@ -105,6 +105,16 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it needs DNS; cluster-tests/tests/cluster/members/self_repair.rs joins through a list",
     ),
     (
+        "docs/contribute/benchmarks.md",
+        "cargo build --release",
+        "it builds a release",
+    ),
+    (
+        "docs/contribute/benchmarks.md",
+        "perf stat",
+        "it needs root, perf, and a running benchmark",
+    ),
+    (
         "docs/contribute/simulator.md",
         "scripts/simulate",
         "it needs a separate build; scripts/interop runs the simulator",
