@@ -8,8 +8,6 @@ use curfew_telemetry::names;
 use std::io::Read;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::admin::backup";
-
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Takes a snapshot for a backup. Returns a reader, the header, and whether a quorum confirmed that
@@ -54,7 +52,6 @@ pub fn record_backup(cluster: &Cluster, requested_by: &str, position: Position, 
         record_success(cluster, requested_by, position);
     } else {
         tracing::warn!(
-            target: LOG_TARGET,
             by = requested_by,
             %position,
             "a backup was made of a node that reaches no majority, so it may lack later writes"
@@ -69,6 +66,6 @@ pub fn record_success(cluster: &Cluster, requested_by: &str, position: Position)
     cluster.update_backup_status(|backups| backups.last_at = Some(now));
     metrics::gauge!(names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS)
         .set(u32::try_from(now.0 / 1_000).unwrap_or(u32::MAX));
-    tracing::info!(target: LOG_TARGET, by = requested_by, %position, "a backup was made");
+    tracing::info!(by = requested_by, %position, "a backup was made");
     now
 }

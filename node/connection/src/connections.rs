@@ -15,8 +15,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Context;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::connection::connections";
-
 /// How often to check for idle connections. Idle time is measured in these ticks, so that requests
 /// don't have to read the clock.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -170,7 +168,6 @@ impl Connections {
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 listener = self.listener,
                 max = self.max,
                 "the listener is almost full and is closing idle connections"

@@ -15,8 +15,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-const LOG_TARGET: &str = "curfew_api::connection::tls";
-
 /// How often to check the certificate files for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -166,7 +164,7 @@ impl TlsServer {
     fn set_certificate(&self, certificate: Certificate) {
         self.report_expiry(certificate.expires_at);
         if let Some(warning) = certificate.validity_warning(Timestamp(Clock::system().wall_ms())) {
-            tracing::warn!(target: LOG_TARGET, listener = self.listener, "the certificate {warning}");
+            tracing::warn!(listener = self.listener, "the certificate {warning}");
         }
         self.config.store(Some(certificate.server_config));
     }
@@ -197,7 +195,7 @@ impl TlsServer {
             Ok(Err(error)) => error.to_string(),
             Err(timed_out) => timed_out.to_string(),
         };
-        tracing::debug!(target: LOG_TARGET, listener = self.listener, error, "a TLS handshake failed");
+        tracing::debug!(listener = self.listener, error, "a TLS handshake failed");
         counter!(names::HANDSHAKES_FAILED_TOTAL, "listener" => self.listener).increment(1);
         self.failures.record(format!("from {client_ip}: {error}"));
         None
@@ -215,7 +213,6 @@ impl TlsServer {
         let Some(config) = self.config.load_full() else {
             self.no_certificate_warning.call_once(|| {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     listener = self.listener,
                     "the listener is rejecting TLS handshakes because the node has no certificate yet; the node issues one once it is in a cluster that has a leader and a CA"
                 );
@@ -234,12 +231,11 @@ fn run_reload_loop(tls: &Weak<TlsServer>, mut reloader: CertificateReloader) {
         match reloader.poll() {
             ReloadOutcome::Unchanged => {}
             ReloadOutcome::Reloaded(certificate) => {
-                tracing::info!(target: LOG_TARGET, listener = tls.listener, "a new certificate is in use");
+                tracing::info!(listener = tls.listener, "a new certificate is in use");
                 tls.set_certificate(certificate);
             }
             ReloadOutcome::Invalid(error) => {
                 tracing::error!(
-                    target: LOG_TARGET,
                     listener = tls.listener,
                     error,
                     "the new certificate cannot be used: the previous certificate remains in use"

@@ -3,8 +3,6 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-const LOG_TARGET: &str = "curfew_base::open_files";
-
 /// File descriptors reserved for a node's store, fixed runtimes, and outgoing peer connections.
 const NODE_RESERVED_FILES: usize = 92;
 /// File descriptors that a verifier needs in addition to its incoming connections.
@@ -87,7 +85,8 @@ impl ConnectionLimits {
         let connections = Self::from_file_limit(limit, workers);
         let needed = reserved_files(workers) + connections.total();
         if needed > limit {
-            tracing::warn!(target: LOG_TARGET, limit,
+            tracing::warn!(
+                limit,
                 needed,
                 "the open file limit is too low for this node: raise it (ulimit -n, LimitNOFILE)"
             );
@@ -132,12 +131,13 @@ pub fn raise_limit() {
         .or(before.map(|current| current.max(OPEN_MAX)));
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) if before == limit.current => {}
-        Ok(()) => tracing::info!(target: LOG_TARGET, before,
+        Ok(()) => tracing::info!(
+            before,
             now = limit.current,
             "the process raised its open file limit"
         ),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, before, "the process cannot raise its open file limit")
+            tracing::warn!(%error, before, "the process cannot raise its open file limit")
         }
     }
 }

@@ -29,8 +29,6 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use tracing::Instrument as _;
 use tracing::field::display;
 
-const LOG_TARGET: &str = "curfew_api::redis::connection";
-
 /// The reply buffer capacity that an idle connection may retain.
 const IDLE_BUFFER_MAX_BYTES: usize = 16 * 1024;
 /// Replies are flushed at this size, even if more commands are pending.
@@ -300,14 +298,13 @@ fn record_command(completed: &CompletedCommand, node: Option<&Arc<Service>>, cli
     metrics::record(command, reply, *elapsed_us);
     if completed.is_outcome_unknown() {
         tracing::info!(
-            target: LOG_TARGET,
             command,
             elapsed_us,
             "the outcome of a Redis command is unknown; its connection is closed"
         );
     } else {
         let error = error.map(CommandError::code);
-        tracing::debug!(target: LOG_TARGET, command, error, elapsed_us, "Redis command");
+        tracing::debug!(command, error, elapsed_us, "Redis command");
     }
 }
 

@@ -14,8 +14,6 @@ use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_redis::listener";
-
 /// How long a stopping node waits for clients to disconnect, because a PHP request reads and writes
 /// its session on the same connection.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -141,12 +139,18 @@ impl RunningRedis {
         let holders = &availability.lock_holders;
         let connections = holders.count();
         if connections > 0 {
-            tracing::info!(target: LOG_TARGET, connections, "waiting for requests to release their session locks; signal again to stop now");
+            tracing::info!(
+                connections,
+                "waiting for requests to release their session locks; signal again to stop now"
+            );
         }
         // Keep serving at first, so that one slow request doesn't take a single node offline.
         holders.wait_for_current().await;
         holders.close();
-        tracing::info!(target: LOG_TARGET, connections = holders.count(), "now serving only the Redis clients that hold a session lock");
+        tracing::info!(
+            connections = holders.count(),
+            "now serving only the Redis clients that hold a session lock"
+        );
         availability.disconnect_clients();
         holders.wait_for_current().await;
     }
@@ -156,7 +160,6 @@ impl RunningRedis {
         let connections = self.service.availability.lock_holders.count();
         if connections > 0 {
             tracing::warn!(
-                target: LOG_TARGET,
                 connections,
                 "the node is stopping while requests hold session locks, so those sessions may be blocked until the locks expire"
             );

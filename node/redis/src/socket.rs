@@ -16,8 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tracing::field::display;
 
-const LOG_TARGET: &str = "curfew_api::redis::socket";
-
 /// The TCP keepalive idle time and probe interval. Pools keep idle connections open for hours.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
@@ -105,7 +103,7 @@ impl<S: RespService> RespServer<S> {
         let listener = S::NAME;
         let id = peer.id;
         let client = peer.address.map(|address| display(address.ip()));
-        tracing::debug!(target: LOG_TARGET, listener, id, client, "a Redis client connected");
+        tracing::debug!(listener, id, client, "a Redis client connected");
         let result = match self.tls.clone() {
             None => self.service.serve(stream, peer, stopping.stopped()).await,
             Some(tls) => match tls.accept_until(stream, stopping.stopped()).await {
@@ -114,13 +112,7 @@ impl<S: RespService> RespServer<S> {
             },
         };
         let error = result.err().map(display);
-        tracing::debug!(
-            target: LOG_TARGET,
-            listener,
-            id,
-            error,
-            "a Redis client disconnected"
-        );
+        tracing::debug!(listener, id, error, "a Redis client disconnected");
     }
 }
 

@@ -10,8 +10,6 @@ use curfew_platform::clock::wait;
 use curfew_state::STALE_ACCEPTANCE_KEYS_MAX;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::sessions::keep_receipt";
-
 const STALE_ACCEPTANCE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Enough attempts to outlast a leader election.
 const RECEIPT_ATTEMPTS_MAX: usize = 5;
@@ -75,7 +73,7 @@ pub async fn store_receipt(cluster: Cluster, receipt: Receipt) {
         match propose_as_node(&cluster, command.clone()).await {
             Ok(_) => return,
             Err(error) if attempt == RECEIPT_ATTEMPTS_MAX => {
-                tracing::warn!(target: LOG_TARGET, %error, index, "the receipt of a revocation was not stored");
+                tracing::warn!(%error, index, "the receipt of a revocation was not stored");
             }
             Err(_) => wait::sleep(RECEIPT_RETRY_DELAY).await,
         }

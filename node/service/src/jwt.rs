@@ -7,8 +7,6 @@ use curfew_state::State;
 use curfew_telemetry::names;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_api::service::jwt";
-
 /// Returns this node's signing keys.
 ///
 /// # Errors
@@ -49,7 +47,7 @@ pub(crate) async fn verify(service: &Service, jwt: &str) -> Result<VerifiedJwt, 
     result.map_err(|cause| {
         metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => rejection_metric_label(&cause))
             .increment(1);
-        tracing::debug!(target: LOG_TARGET, %cause, "a JWT was rejected");
+        tracing::debug!(%cause, "a JWT was rejected");
         invalid_jwt_error()
     })
 }

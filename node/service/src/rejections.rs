@@ -9,8 +9,6 @@ use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-const LOG_TARGET: &str = "curfew_api::service::refusals";
-
 /// How long a rejection is reported after it last occurred.
 const RETENTION_MS: u64 = 24 * 3_600_000;
 /// Maximum number of entries in a report. The metric is not limited.
@@ -46,7 +44,7 @@ impl RejectionCounts {
         metrics::counter!(names::REDIS_REFUSALS_TOTAL, "application" => application.to_owned(), "kind" => kind.name())
             .increment(1);
         if self.record_for_findings(cluster, application, kind, error) {
-            tracing::warn!(target: LOG_TARGET,
+            tracing::warn!(
                 application,
                 kind = kind.name(),
                 error,

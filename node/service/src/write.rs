@@ -15,8 +15,6 @@ use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
 use std::sync::LazyLock;
 
-const LOG_TARGET: &str = "curfew_api::service::write";
-
 /// Timeout for a write to a stored key. `apply` starts rejecting the write before this elapses, so
 /// a timed-out write cannot overwrite a later one.
 const STORED_WRITE_TIMEOUT_MS: u64 = 2_000;
@@ -195,7 +193,7 @@ impl ServiceCall<'_> {
             && let Err(problem) = self.propose(Command::Note(value), None).await
         {
             let error = problem.detail();
-            tracing::debug!(target: LOG_TARGET, error, "a write with an Idempotency-Key was not recorded");
+            tracing::debug!(error, "a write with an Idempotency-Key was not recorded");
         }
     }
 
@@ -226,7 +224,7 @@ impl ServiceCall<'_> {
                 .unseal(&idempotency.scope, &idempotency.body, sealed)
         };
         let secret = sealed.as_ref().map(decrypt).transpose().map_err(|error| {
-            tracing::error!(target: LOG_TARGET, %error, "a stored secret could not be decrypted");
+            tracing::error!(%error, "a stored secret could not be decrypted");
             replay_unavailable_error("this node cannot decrypt the secret in that response")
         })?;
         Ok(Some(AppliedWrite {

@@ -9,8 +9,6 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-const LOG_TARGET: &str = "curfew_consensus::store::aside";
-
 /// The subdirectory that the old store is moved to.
 pub(crate) const ARCHIVE_DIR: &str = "before-recovery";
 
@@ -50,7 +48,6 @@ pub fn undo_interrupted_recovery(data_dir: &Path) -> Result<(), OpenError> {
         }
         disk::remove(&data_dir.join("FORMAT.part")).map_err(to_error)?;
         tracing::warn!(
-            target: LOG_TARGET,
             path = %data_dir.display(),
             "a recovery was interrupted; the store was returned to its previous state"
         );
@@ -152,7 +149,6 @@ impl Drop for ArchivedStore {
             .try_for_each(|name| fs::rename(archive_dir.join(name), self.data_dir.join(name)));
         if let Err(error) = result.and_then(|()| clear_unfinished_flag(&archive_dir)) {
             tracing::error!(
-                target: LOG_TARGET,
                 %error,
                 path = %archive_dir.display(),
                 "cannot move the store back; manually move the files in this directory to its parent directory"

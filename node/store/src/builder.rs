@@ -19,8 +19,6 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_consensus::store::new";
-
 /// Builds a new store, which is removed on drop unless [`finish`](Self::finish) succeeds.
 pub struct StoreBuilder {
     directory: Directory,
@@ -116,7 +114,6 @@ impl Drop for StoreBuilder {
         };
         if let Err(error) = result.and_then(|()| disk::sync_parent(self.path())) {
             tracing::warn!(
-                target: LOG_TARGET,
                 %error,
                 path = %self.path().display(),
                 "cannot remove an unfinished store"

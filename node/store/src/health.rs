@@ -10,8 +10,6 @@ use std::thread::{Builder, JoinHandle, current};
 use tokio::sync::watch;
 use tracing::error;
 
-const LOG_TARGET: &str = "curfew_consensus::store::health";
-
 /// The space that a snapshot must leave free, because a full disk would stop the log.
 const SNAPSHOT_HEADROOM_BYTES: u64 = 32 << 20;
 /// The free space that is reserved for the log entries of revocations, deletions, and maintenance.
@@ -139,7 +137,7 @@ impl Health {
             return error;
         }
         if self.0.failure.set(error.clone()).is_ok() {
-            error!(target: LOG_TARGET, %error, "the store has failed");
+            error!(%error, "the store has failed");
             self.0.failure_tx.send_replace(true);
         }
         self.0.failure.get().cloned().unwrap_or(error)

@@ -77,8 +77,6 @@ use std::thread;
 use tables::RowStore;
 use tracing::warn;
 
-const LOG_TARGET: &str = "curfew_consensus::store";
-
 /// The entry point for opening a node's data directory.
 pub struct Store;
 
@@ -259,7 +257,6 @@ fn restore_tables_if_needed(
         ));
     };
     warn!(
-        target: LOG_TARGET,
         index = snapshot.meta().index(),
         "loading the tables from a snapshot"
     );

@@ -13,8 +13,6 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 use tracing::{debug, warn};
 
-const LOG_TARGET: &str = "curfew_consensus::store::keeper";
-
 const PERIOD_MS: u64 = 500;
 const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
 
@@ -88,7 +86,7 @@ impl SpaceMonitor {
         let free = match free_bytes(&self.dir) {
             Ok(free) => free,
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "the node cannot read the free space of the disk");
+                warn!(%error, "the node cannot read the free space of the disk");
                 return;
             }
         };
@@ -99,18 +97,17 @@ impl SpaceMonitor {
         let current_size = fs::metadata(&ballast).ok().map(|metadata| metadata.len());
         if current_size.is_some_and(|size| size > self.ballast_bytes) {
             if let Err(error) = fs::remove_file(&ballast) {
-                warn!(target: LOG_TARGET, %error, "the node cannot delete a ballast file that is larger than store.ballast_bytes");
+                warn!(%error, "the node cannot delete a ballast file that is larger than store.ballast_bytes");
             }
         } else if current_size.is_some() && free < self.ballast_bytes {
             match fs::remove_file(&ballast) {
                 Ok(()) => warn!(
-                    target: LOG_TARGET,
                     free_bytes = free,
                     ballast_bytes = self.ballast_bytes,
                     "the disk is full; the node deleted the ballast file"
                 ),
                 Err(error) => {
-                    warn!(target: LOG_TARGET, %error, "the disk is full, and the node cannot delete the ballast file")
+                    warn!(%error, "the disk is full, and the node cannot delete the ballast file")
                 }
             }
         } else if current_size.unwrap_or(0) < self.ballast_bytes
@@ -121,12 +118,11 @@ impl SpaceMonitor {
         {
             match allocate(&ballast, self.ballast_bytes) {
                 Ok(()) => debug!(
-                    target: LOG_TARGET,
                     ballast_bytes = self.ballast_bytes,
                     "the node created the ballast file"
                 ),
                 Err(error) => {
-                    warn!(target: LOG_TARGET, %error, "the node cannot create the ballast file")
+                    warn!(%error, "the node cannot create the ballast file")
                 }
             }
         }

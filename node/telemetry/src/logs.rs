@@ -146,36 +146,10 @@ fn without_target(filter: Targets, target: &str) -> Targets {
 
 fn build_filter(level: &str) -> Result<Targets, String> {
     validate_log_level(level)?;
-    let level = expand_target_aliases(&level.replace(' ', ""));
+    let level = level.replace(' ', "");
     format!("{DEPENDENCY_LEVELS},{level}")
         .parse()
         .map_err(|error| format!("{level:?}: {error}"))
-}
-
-/// Copies each `curfew_node` filter directive to the other log target prefixes, so that
-/// `curfew_node::raft=debug` also matches `curfew_consensus::raft`. For backward compatibility, the
-/// prefixes don't change when crates are renamed.
-fn expand_target_aliases(level: &str) -> String {
-    let mut levels = vec![level.to_owned()];
-    for module in level
-        .split(',')
-        .filter_map(|directive| directive.strip_prefix("curfew_node"))
-    {
-        let prefixes = [
-            "curfew_core",
-            "curfew_base",
-            "curfew_consensus",
-            "curfew_api",
-        ];
-        levels.extend(prefixes.map(|prefix| format!("{prefix}{module}")));
-        // `curfew_node::api::x` corresponds to `curfew_api::x`.
-        levels.extend(
-            module
-                .strip_prefix("::api")
-                .map(|module| format!("curfew_api{module}")),
-        );
-    }
-    levels.join(",")
 }
 
 #[cfg(test)]
@@ -209,16 +183,6 @@ mod tests {
                 "{invalid:?} should be rejected"
             );
         }
-    }
-
-    #[test]
-    fn module_level_applies_to_aliased_targets() {
-        let filter =
-            build_filter("info, curfew_node::raft=debug,curfew_node::api::admin=trace").unwrap();
-        assert!(filter.would_enable("curfew_consensus::raft::cluster", &Level::DEBUG));
-        assert!(filter.would_enable("curfew_api::admin", &Level::TRACE));
-        assert!(!filter.would_enable("curfew_consensus::store", &Level::DEBUG));
-        assert!(!filter.would_enable("curfew_api::sessions", &Level::DEBUG));
     }
 
     #[test]

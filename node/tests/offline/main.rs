@@ -6,7 +6,6 @@ mod config_reference;
 mod golden;
 mod key_rotation;
 mod links;
-mod log_targets;
 mod monitoring;
 mod quoted_messages;
 mod reference;

@@ -298,43 +298,6 @@ fn crates_and_directories_stay_within_size_limits() {
     assert!(file_counts.is_empty(), "too many files: {file_counts:?}");
 }
 
-/// These crates' published log targets differ from their module paths, and `log.level` settings
-/// depend on them.
-#[test]
-fn log_calls_specify_explicit_target() {
-    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let crates = [
-        "platform",
-        "store",
-        "backup",
-        "service",
-        "connection",
-        "redis",
-        "http",
-        "server",
-    ];
-    for file in crates
-        .iter()
-        .flat_map(|krate| rust_files(&node.join(krate)))
-    {
-        let text = read_text(&file);
-        for call in [
-            "error!(",
-            "warn!(",
-            "info!(",
-            "debug!(",
-            "trace!(",
-            "span!(",
-            "event!(",
-            "enabled!(",
-        ] {
-            let mut calls = text.split(call).skip(1);
-            let all_have_target = calls.all(|args| args.trim_start().starts_with("target:"));
-            assert!(all_have_target, "{call}..) in {file:?} lacks a target");
-        }
-    }
-}
-
 fn read_text(file: impl AsRef<Path>) -> String {
     std::fs::read_to_string(file).expect("a source file can be read")
 }

@@ -13,8 +13,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-const LOG_TARGET: &str = "curfew_node::boot::backups";
-
 const SEGMENT_INTERVAL_MS: u64 = 2_000;
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// After a base snapshot fails, back off for this multiple of the attempt's duration, so that
@@ -86,7 +84,10 @@ impl ArchiveTask {
         if let Err(reason) =
             result.unwrap_or_else(|_| Err("the backup destination timed out".to_owned()))
         {
-            tracing::warn!(target: LOG_TARGET, reason, "this node could not archive its last changes before shutting down");
+            tracing::warn!(
+                reason,
+                "this node could not archive its last changes before shutting down"
+            );
         }
     }
 
@@ -106,7 +107,7 @@ impl ArchiveTask {
             let is_writer =
                 status.is_writer && is_available && self.archiver.missing_tips().is_empty();
             if is_writer && !was_writer {
-                tracing::info!(target: LOG_TARGET, "this node is now the archive writer");
+                tracing::info!("this node is now the archive writer");
             }
             was_available = is_available;
             was_writer = is_writer;
@@ -182,10 +183,15 @@ impl ArchiveTask {
             let result = self.run_write(Archiver::maintain).await;
             let status = self.archiver.status();
             if status.gaps_found > before.gaps_found {
-                tracing::warn!(target: LOG_TARGET, repaired = !status.has_gap, "files were missing from the archive or damaged; check the backup destination");
+                tracing::warn!(
+                    repaired = !status.has_gap,
+                    "files were missing from the archive or damaged; check the backup destination"
+                );
             }
             if status.is_low_on_space && !before.is_low_on_space {
-                tracing::warn!(target: LOG_TARGET, "the backup destination is low on space, so older restore points are being deleted");
+                tracing::warn!(
+                    "the backup destination is low on space, so older restore points are being deleted"
+                );
             }
             self.report(Job::Bases, result.clone());
             if result.is_err() {
@@ -226,7 +232,10 @@ impl ArchiveTask {
         if let Err(reason) = &result {
             self.files.reconnect();
             if failures[job as usize].is_none() {
-                tracing::error!(target: LOG_TARGET, reason, "the archive could not be updated; the node will retry");
+                tracing::error!(
+                    reason,
+                    "the archive could not be updated; the node will retry"
+                );
             }
         }
         failures[job as usize] = result.err().map(|reason| truncate_middle(&reason));

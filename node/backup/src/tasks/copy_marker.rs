@@ -8,8 +8,6 @@ use curfew_platform::clock::wait::sleep;
 use std::io;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::backups";
-
 /// A running cluster updates `head` within this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MARKER_AGE_MAX_MS: u64 = 600_000;
@@ -24,7 +22,7 @@ pub(super) async fn run(cluster: &Cluster, archive: Archive) {
             && reported_at.replace(at) != Some(at)
         {
             let description = "a copy of this cluster was started with the same backup destination";
-            tracing::warn!(target: LOG_TARGET, "{description}");
+            tracing::warn!("{description}");
             cluster.record_copy(description.to_owned());
         }
         sleep(CHECK_INTERVAL).await;
@@ -32,7 +30,10 @@ pub(super) async fn run(cluster: &Cluster, archive: Archive) {
     if cluster.may_be_copy()
         && let Err(reason) = mark_if_original_runs(archive).await
     {
-        tracing::warn!(target: LOG_TARGET, reason, "this node could not report itself to a running original");
+        tracing::warn!(
+            reason,
+            "this node could not report itself to a running original"
+        );
     }
 }
 

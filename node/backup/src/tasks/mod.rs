@@ -28,8 +28,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use watcher::Watcher;
 
-const LOG_TARGET: &str = "curfew_node::boot::backups";
-
 /// If more rows than this are waiting to be archived, the node drops them and writes a snapshot.
 const PENDING_ROWS_MAX: usize = 1_000_000;
 /// How long an unresponsive destination can delay startup, or the first scheduled backup.
@@ -113,7 +111,7 @@ impl BackupTasks {
         } = &watcher.destination;
         let id = wait_until_formed(cluster).await;
         if cluster.view().read().is_drill() {
-            tracing::warn!(target: LOG_TARGET, "this cluster is a restore drill, so it ignores backup.directory");
+            tracing::warn!("this cluster is a restore drill, so it ignores backup.directory");
             return;
         }
         cluster.update_backup_status(|backups| backups.every_seconds = Some(interval_seconds));

@@ -20,8 +20,6 @@ use std::time::Duration;
 use std::{fs, io};
 use tokio::sync::{Notify, watch};
 
-const LOG_TARGET: &str = "curfew_node::boot::backups";
-
 /// How often to check whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// S3 is checked less often because requests cost money.
@@ -90,7 +88,7 @@ impl BackupScheduler {
                 backups.failure = failure.clone();
             });
             if let Some(reason) = failure.as_ref().filter(|_| failure != last_failure) {
-                tracing::error!(target: LOG_TARGET, %reason, "a scheduled backup was not made; the node tries again");
+                tracing::error!(%reason, "a scheduled backup was not made; the node tries again");
             }
             last_failure = failure;
             if result == Ok(false) {
@@ -240,7 +238,6 @@ impl BackupScheduler {
         record_backup(&self.cluster, "schedule", position, is_current);
         if let Err(error) = cleanup_result {
             tracing::warn!(
-                target: LOG_TARGET,
                 reason = %error,
                 "some old backups were not deleted; the node tries again after its next backup"
             );

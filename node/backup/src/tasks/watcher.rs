@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fs, io};
 
-const LOG_TARGET: &str = "curfew_node::boot::backups";
-
 const MARKER_INTERVAL: Duration = Duration::from_secs(4);
 const HEADS_INTERVAL: Duration = Duration::from_secs(10);
 /// How often to read the header of every backup in a bucket, unless the set of archives changes.
@@ -80,11 +78,15 @@ impl Watcher {
                 .cluster
                 .with_readiness(|readiness| readiness.is_rollback_unchecked)
         {
-            tracing::warn!(target: LOG_TARGET, "a rollback of the disks cannot be ruled out until this node can read the backup destination; it keeps serving, so a rolled-back cluster would accept revoked sessions");
+            tracing::warn!(
+                "a rollback of the disks cannot be ruled out until this node can read the backup destination; it keeps serving, so a rolled-back cluster would accept revoked sessions"
+            );
             while !self.check_rollback(local_cluster).await {
                 wait::sleep(MARKER_INTERVAL).await;
             }
-            tracing::info!(target: LOG_TARGET, "this node can now read the backup destination, and will stop serving if it shows a rollback");
+            tracing::info!(
+                "this node can now read the backup destination, and will stop serving if it shows a rollback"
+            );
         }
     }
 
@@ -194,7 +196,6 @@ impl Watcher {
         });
         for cluster in ids.iter().filter(|id| !known_ids.contains(id)) {
             tracing::warn!(
-                target: LOG_TARGET,
                 %cluster,
                 destination = %self.destination.path.display(),
                 "THE BACKUP DESTINATION CONTAINS ANOTHER CLUSTER'S BACKUPS. If this node started with an empty disk after data loss, stop it and run `curfew restore`"
@@ -207,7 +208,7 @@ impl Watcher {
         if let Err(reason) = &result {
             self.destination.files.reconnect();
             if !*has_failed {
-                tracing::warn!(target: LOG_TARGET, reason, "{message}");
+                tracing::warn!(reason, "{message}");
             }
         }
         *has_failed = result.is_err();

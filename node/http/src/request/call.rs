@@ -20,8 +20,6 @@ use futures::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_api::request::call";
-
 pub(crate) type HandlerResult = Result<HttpResponse, Problem>;
 
 pub(crate) type RouteHandler = fn(Call) -> LocalBoxFuture<'static, HandlerResult>;
@@ -202,7 +200,7 @@ pub(crate) fn set_log_subject(response: &mut HttpResponse, id: &[u8]) {
 
 /// Like [`set_log_subject`], but for reads, which are logged only at `debug`.
 pub(crate) fn set_debug_log_subject(response: &mut HttpResponse, id: &[u8]) {
-    if tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+    if tracing::enabled!(tracing::Level::DEBUG) {
         set_log_subject(response, id);
     }
 }

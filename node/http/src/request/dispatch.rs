@@ -33,8 +33,6 @@ use std::time::Duration;
 use tracing::field::display;
 use tracing::{Instrument as _, Span};
 
-const LOG_TARGET: &str = "curfew_api::request::enter";
-
 /// The request ID header, used in both requests and responses.
 pub(crate) const REQUEST_ID: &str = "x-request-id";
 /// [`REQUEST_ID`] as a `HeaderName`, to avoid parsing it on every lookup.
@@ -204,7 +202,7 @@ impl<'a> RequestInfo<'a> {
     /// Returns the request's span. Reads get none at the default log level, because they aren't
     /// logged and a span costs as much as the session lookup.
     fn span(&self) -> Span {
-        if self.is_write || tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+        if self.is_write || tracing::enabled!(tracing::Level::DEBUG) {
             self.ids.span()
         } else {
             Span::none()
@@ -216,13 +214,11 @@ impl<'a> RequestInfo<'a> {
         let code = problem.kind().code();
         let detail = problem.detail();
         match problem.kind().status() {
-            500 => {
-                self.in_span(|| tracing::error!(target: LOG_TARGET, code, detail, "request failed"))
-            }
+            500 => self.in_span(|| tracing::error!(code, detail, "request failed")),
             501.. => {
-                tracing::debug!(target: LOG_TARGET, code, detail, "request could not be served")
+                tracing::debug!(code, detail, "request could not be served")
             }
-            _ => tracing::debug!(target: LOG_TARGET, code, detail, "request rejected"),
+            _ => tracing::debug!(code, detail, "request rejected"),
         }
     }
 
@@ -242,11 +238,10 @@ impl<'a> RequestInfo<'a> {
         };
         if self.is_write || matches!(status, 500 | 504) {
             self.in_span(
-                || tracing::info!(target: LOG_TARGET, listener, %method, route, status, elapsed_us, client, about = subject(), "request"),
+                || tracing::info!(listener, %method, route, status, elapsed_us, client, about = subject(), "request"),
             );
         } else {
             tracing::debug!(
-                target: LOG_TARGET,
                 listener,
                 %method,
                 route,
@@ -281,7 +276,7 @@ pub struct RequestIds {
 
 impl RequestIds {
     pub(crate) fn span(&self) -> Span {
-        tracing::info_span!(target: LOG_TARGET, "request", request_id = %self.request_id, trace_id = self.trace_id)
+        tracing::info_span!("request", request_id = %self.request_id, trace_id = self.trace_id)
     }
 
     pub fn from_headers(headers: &HeaderMap) -> Self {

@@ -9,8 +9,6 @@ use curfew_model::domain::{Stamp, Timestamp};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tracing::{info, warn};
 
-const LOG_TARGET: &str = "curfew_base::clock::cluster";
-
 /// How long a sample of the members' wall clocks stays valid.
 const SAMPLE_TTL_MS: u64 = 1_000;
 /// How long this node remembers the leader's report of an outage. The leader keeps repeating the
@@ -503,7 +501,7 @@ impl ClockState {
         period.last = now.boot;
         if !period.is_logged && now.boot.ms_since(period.since) >= SAMPLE_TTL_MS {
             period.is_logged = true;
-            warn!(target: LOG_TARGET, last_entry = %outage.last_at, wall = %outage.wall, command = ACCEPT_COMMAND, "{}", outage.advice());
+            warn!(last_entry = %outage.last_at, wall = %outage.wall, command = ACCEPT_COMMAND, "{}", outage.advice());
         }
         self.unconfirmed = Some(period);
     }
@@ -564,7 +562,7 @@ impl ClockState {
             return self.record_outage(now);
         }
         if !has_majority {
-            warn!(target: LOG_TARGET, time = %median_time, walls_ahead_ms = ?offsets, "the clocks of the members disagree; the cluster follows their lower median");
+            warn!(time = %median_time, walls_ahead_ms = ?offsets, "the clocks of the members disagree; the cluster follows their lower median");
         }
         self.settle(median_time);
     }
@@ -572,7 +570,7 @@ impl ClockState {
     /// Resets cluster time to `to`, discarding any later time that was returned, committed, or
     /// received from a leader.
     fn set_back(&mut self, to: Timestamp, boot: BootTime) -> FenceChange {
-        warn!(target: LOG_TARGET, from = %self.now(boot), %to, "cluster time was set back");
+        warn!(from = %self.now(boot), %to, "cluster time was set back");
         self.known = KnownTime {
             time: to,
             learned_at: boot,
@@ -591,11 +589,11 @@ impl ClockState {
             .take()
             .is_some_and(|period| period.is_logged)
         {
-            info!(target: LOG_TARGET, time = %at, "the cluster knows the time again");
+            info!(time = %at, "the cluster knows the time again");
         }
         let change = self.fence.reset(at.0);
         if self.fence.rejection() == Some(ClockRejection::LongOutage) {
-            warn!(target: LOG_TARGET, time = %at, wall = %Timestamp(self.fence.raw_ms()), command = ACCEPT_COMMAND,
+            warn!(time = %at, wall = %Timestamp(self.fence.raw_ms()), command = ACCEPT_COMMAND,
                 "clock_stepped: the wall clock is more than 30 days ahead of cluster time, so \
                  this node is ignoring it; if the clock is correct, run the command shown"
             );
@@ -608,11 +606,12 @@ impl ClockState {
 fn log_change(change: FenceChange, because: &'static str) {
     match change {
         FenceChange::None => {}
-        FenceChange::Stepped(step_ms) => warn!(target: LOG_TARGET, step_ms,
+        FenceChange::Stepped(step_ms) => warn!(
+            step_ms,
             "the wall clock jumped, so this node is ignoring it"
         ),
         FenceChange::Rejoined => {
-            info!(target: LOG_TARGET, because, "this node follows its wall clock again")
+            info!(because, "this node follows its wall clock again")
         }
     }
 }

@@ -15,8 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::banner";
-
 const READY_POLL_INTERVAL_MS: u64 = 20;
 
 /// The listeners' URL schemes.
@@ -66,7 +64,6 @@ pub(super) async fn print(
         let node = cluster.node_id();
         let data_dir = data_dir.display();
         tracing::info!(
-            target: LOG_TARGET,
             version,
             node,
             %data_dir,
@@ -92,7 +89,7 @@ pub(super) async fn print(
     if json {
         let id = cluster.cluster_id().map(|id| id.to_string());
         let root_key = holds_root_key(&cluster, &root_key).then(|| root_key.location());
-        tracing::info!(target: LOG_TARGET, cluster = id, root_key, "the node is ready");
+        tracing::info!(cluster = id, root_key, "the node is ready");
     } else {
         telemetry::print(&ready_message(
             &cluster, addresses, schemes, &root_key, resumed,

@@ -21,7 +21,6 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_node::boot::join";
 const FOREIGN_SECRET: &str = "the cluster secret in the settings does not belong to this cluster: remove it \
     from the settings, because the cluster provides the correct one";
 
@@ -63,7 +62,6 @@ pub(super) async fn join(
         api: api.to_string(),
     };
     tracing::info!(
-        target: LOG_TARGET,
         members = code.addresses.join(", "),
         peer = %peer,
         "asking the cluster to admit this node"
@@ -77,7 +75,7 @@ pub(super) async fn join(
         save_admission(&data_dir, &identity, peer, &local_flags, &code, admission)
     })
     .await?;
-    tracing::info!(target: LOG_TARGET, node = node_id, "the cluster has admitted this node");
+    tracing::info!(node = node_id, "the cluster has admitted this node");
     let config = Config::load(flags)?;
     check_secrets(&config)?;
     Ok(config)

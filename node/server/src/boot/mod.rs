@@ -70,8 +70,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-const LOG_TARGET: &str = "curfew_node::boot";
-
 /// How long `/readyz` fails before the listeners stop accepting connections.
 const DRAIN_NOTICE_MS: u64 = 300;
 /// How long shutdown waits for pending audit log entries.
@@ -122,7 +120,7 @@ impl Node {
         let variables = crate::config::variable_warnings(std::env::vars_os());
         let warnings = config.user_field_warnings().chain(variables);
         for warning in warnings.chain(disabled_tasks_warning) {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
+            tracing::warn!("{warning}");
         }
         let settings = api_settings(&config);
         let clock = Clock::system();
@@ -314,7 +312,6 @@ impl Node {
             != Ok(true)
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 "the most recent requests are missing from the audit log because the cluster did not accept their entries in time"
             );
         }

@@ -9,19 +9,20 @@ use curfew_telemetry::{FlushOnDrop, log_format};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-const LOG_TARGET: &str = "curfew_node::boot::rejoin";
-
 /// Stops the node, prepares its data directory, and re-executes the current command. Returns only
 /// on failure.
 pub(super) async fn restart(node: Node, restart: Restart) -> u8 {
     let path = node.data_dir.path.clone();
     let (node_id, members) = match &restart {
         Restart::Admitted(grant) => {
-            tracing::info!(target: LOG_TARGET, node = grant.node_id, "the cluster has admitted this node under a new id; the node is restarting");
+            tracing::info!(
+                node = grant.node_id,
+                "the cluster has admitted this node under a new id; the node is restarting"
+            );
             (grant.node_id, &grant.members)
         }
         Restart::Replaced(members) => {
-            tracing::warn!(target: LOG_TARGET, old_data = %path.join(REJOIN_DIR).display(), "the cluster removed this node while it was unreachable; it is moving its data aside and joining again");
+            tracing::warn!(old_data = %path.join(REJOIN_DIR).display(), "the cluster removed this node while it was unreachable; it is moving its data aside and joining again");
             (node.cluster.node_id(), members)
         }
     };

@@ -13,8 +13,6 @@ use curfew_platform::random;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-const LOG_TARGET: &str = "curfew_node::boot::secrets";
-
 /// Loads the configured secrets. A node that has no cluster yet generates a cluster secret if none
 /// is configured.
 ///
@@ -28,12 +26,12 @@ pub(super) fn load_or_generate(
     node_secrets
         .warnings
         .iter()
-        .for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
+        .for_each(|warning| tracing::warn!("{warning}"));
     if let Some(problem) = node_secrets.root_key_problem {
         if !has_cluster && (config.cluster.join.is_empty() || !config.cluster.peers.is_empty()) {
             return Err(BootError::Secret(problem.to_string()));
         }
-        tracing::warn!(target: LOG_TARGET, "{problem}");
+        tracing::warn!("{problem}");
     }
     for name in [CLUSTER_SECRET_FILE, ROOT_KEY_FILE] {
         let path = data_dir.join(name);
@@ -58,7 +56,7 @@ pub(super) fn load_or_generate(
         create_secret_file(&path, &new_secret).map_err(|error| {
             BootError::Secret(format!("{} cannot be written: {error}", path.display()))
         })?;
-        tracing::info!(target: LOG_TARGET, path = %path.display(), "the node generated a cluster secret");
+        tracing::info!(path = %path.display(), "the node generated a cluster secret");
         cluster_secrets.push(new_secret);
     }
     let ring = build_ring(&cluster_secrets)?;

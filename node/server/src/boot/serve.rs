@@ -13,8 +13,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-const LOG_TARGET: &str = "curfew_node::boot::serve";
-
 /// Command-line inputs that are not part of [`Config`].
 pub struct LaunchOptions {
     /// The flags used to load the settings.
@@ -42,7 +40,7 @@ pub fn serve(config: Config, options: LaunchOptions) -> u8 {
             signal = signals.next() => {
                 // Exiting is safe because nothing has been acknowledged yet and the store tolerates
                 // crashes.
-                tracing::info!(target: LOG_TARGET, signal, "stopped before startup was complete");
+                tracing::info!(signal, "stopped before startup was complete");
                 return 0;
             }
         };
@@ -71,7 +69,6 @@ async fn start(
     // A node with a full disk must still start.
     if let Err(error) = run_on_thread(move || Ok(saved_flags.save(&data_dir))).await? {
         tracing::warn!(
-            target: LOG_TARGET,
             %error,
             "the node cannot save its flags in the data directory; pass them again at the next start"
         );
@@ -103,7 +100,7 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
         // The store can no longer be trusted, so skip the flush and the leadership transfer.
         Err(reason) => fail(1, &reason),
         Ok(signal) => {
-            tracing::info!(target: LOG_TARGET, signal, "stopping");
+            tracing::info!(signal, "stopping");
             // A second signal skips the delay.
             tokio::select! {
                 () = node.delay_shutdown() => {}
@@ -111,7 +108,7 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
             }
             match node.stop().await {
                 Ok(()) => {
-                    tracing::info!(target: LOG_TARGET, "stopped");
+                    tracing::info!("stopped");
                     0
                 }
                 Err(reason) => fail(1, &reason),
@@ -184,18 +181,17 @@ pub fn serve_verifier(settings: SidecarSettings, log: &LogSettings) -> u8 {
         let address = sidecar.address();
         if !address.ip().is_loopback() {
             tracing::warn!(
-                target: LOG_TARGET,
                 %address,
                 "the verifier does not listen on loopback: any machine that can reach this port can use it, and JWTs are sent unencrypted"
             );
         }
         announce(address, &nodes);
         let signal = signals.next().await;
-        tracing::info!(target: LOG_TARGET, signal, "stopping");
+        tracing::info!(signal, "stopping");
         sidecar.drain();
         wait::sleep(Duration::from_millis(DRAIN_NOTICE_MS)).await;
         sidecar.stop().await;
-        tracing::info!(target: LOG_TARGET, "stopped");
+        tracing::info!("stopped");
         0
     })
 }
@@ -205,7 +201,7 @@ fn announce(address: SocketAddr, nodes: &str) {
     let version = env!("CARGO_PKG_VERSION");
     match telemetry::log_format() {
         LogFormat::Json => {
-            tracing::info!(target: LOG_TARGET, version, %address, nodes, "the verifier has started")
+            tracing::info!(version, %address, nodes, "the verifier has started")
         }
         LogFormat::Human => telemetry::print(&format!(
             "curfew {version} verifier\n  listen http://{address}\n  nodes  {nodes}\n"

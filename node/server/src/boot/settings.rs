@@ -24,8 +24,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::settings";
-
 pub(super) fn store_settings(config: &Config) -> curfew_store::DataSettings {
     let section = &config.store;
     curfew_store::DataSettings {
@@ -255,17 +253,16 @@ pub(super) async fn log_setting_mismatches(
         wait::sleep(Duration::from_millis(100)).await;
     }
     if let Err(error) = check_cluster_settings(&config, &cluster.view().read()) {
-        tracing::error!(target: LOG_TARGET, %error, "the settings of this node do not match its cluster");
+        tracing::error!(%error, "the settings of this node do not match its cluster");
     }
     if let Some(warning) = config.issuer_warning(cluster.view().read().issuer()) {
-        tracing::warn!(target: LOG_TARGET, "{warning}");
+        tracing::warn!("{warning}");
     }
     let cluster_hash = cluster.view().read().root_key().copied();
     if let (Some(local_hash), Some(cluster_hash)) = (root_key.hash_if_known(), cluster_hash)
         && local_hash != cluster_hash
     {
         tracing::warn!(
-            target: LOG_TARGET,
             "this node has a root API key that the cluster does not accept; if the correct key is lost, run `curfew api-keys reset-root`"
         );
     }
@@ -275,7 +272,6 @@ pub(super) async fn log_setting_mismatches(
     let ignored = config.ignored_settings(&cluster.view().read()).join(" ");
     if !ignored.is_empty() {
         tracing::warn!(
-            target: LOG_TARGET,
             "some configured settings have no effect, because they apply only to a new cluster; to apply them, run `curfew policy set {ignored}`"
         );
     }
@@ -293,7 +289,6 @@ pub(super) async fn log_setting_mismatches(
         })
     {
         tracing::warn!(
-            target: LOG_TARGET,
             node = peer.id,
             "cluster.peers lists a node that is not a member; if it is not about to join, remove the entry, or add the node with `curfew cluster invite`"
         );
@@ -347,7 +342,6 @@ pub(super) async fn persist_cluster_metadata(cluster: Cluster, data_dir: PathBuf
                 Ok(Err(error)) if !has_warned => {
                     has_warned = true;
                     tracing::warn!(
-                        target: LOG_TARGET,
                         %error,
                         "the node cannot write the file that `curfew config check` reads from the data directory; it will retry"
                     );
@@ -369,7 +363,7 @@ pub(super) fn update_member_file(data_dir: &Path, member: Option<(NodeId, Cluste
     if let Some(file) = MemberFile::for_data_dir(data_dir)
         && let Err(error) = file.update(member)
     {
-        tracing::debug!(target: LOG_TARGET, %error, "the node cannot write the member file next to its data directory");
+        tracing::debug!(%error, "the node cannot write the member file next to its data directory");
     }
 }
 

@@ -15,8 +15,6 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-const LOG_TARGET: &str = "curfew_node::sidecar::server";
-
 /// A running sidecar.
 pub struct Sidecar {
     state: Arc<SidecarState>,
@@ -131,7 +129,6 @@ async fn handle_request(
     }
     // Log neither path nor query: they come from the original request and may contain a secret.
     tracing::debug!(
-        target: LOG_TARGET,
         request_id = trace.request_id,
         status = response.status().as_u16(),
         "request"

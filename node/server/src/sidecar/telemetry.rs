@@ -7,8 +7,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::sidecar::measure";
-
 #[allow(
     clippy::cast_precision_loss,
     reason = "counts are small enough to be exact as f64"
@@ -72,7 +70,7 @@ pub(super) fn record_verdict(verdict: &Result<Verified, Refused>) {
     };
     counter!(names::VERIFIER_VERDICTS_TOTAL, "code" => code).increment(1);
     if let Err(reason) = verdict {
-        tracing::debug!(target: LOG_TARGET, why = %reason, "rejected a JWT");
+        tracing::debug!(why = %reason, "rejected a JWT");
     }
 }
 
@@ -83,13 +81,13 @@ pub(super) fn event_observer() -> impl Fn(&Fact) + Send + Sync {
     move |event| match event {
         Fact::Connected { node } => {
             is_following.store(true, Ordering::Relaxed);
-            tracing::info!(target: LOG_TARGET, %node, "following a node");
+            tracing::info!(%node, "following a node");
         }
         Fact::Lost { node, why } if is_following.swap(false, Ordering::Relaxed) => {
-            tracing::info!(target: LOG_TARGET, %node, %why, "lost the connection to the node; trying the next one")
+            tracing::info!(%node, %why, "lost the connection to the node; trying the next one")
         }
         Fact::Lost { node, why } => {
-            tracing::debug!(target: LOG_TARGET, %node, %why, "cannot follow a node")
+            tracing::debug!(%node, %why, "cannot follow a node")
         }
         event => log_event(event),
     }
@@ -104,50 +102,47 @@ fn log_event(event: &Fact) {
         } => {
             histogram!(names::VERIFIER_APPLY_LAG_SECONDS)
                 .record(Duration::from_millis(*lag_ms).as_secs_f64());
-            tracing::debug!(target: LOG_TARGET, count, index, lag_ms, "applied revocations");
+            tracing::debug!(count, index, lag_ms, "applied revocations");
         }
         Fact::Acknowledged { index } => {
-            tracing::debug!(target: LOG_TARGET, index, "a node accepted an acknowledgment")
+            tracing::debug!(index, "a node accepted an acknowledgment")
         }
         Fact::KeysFetched { keys } => {
-            tracing::debug!(target: LOG_TARGET, keys, "fetched the public keys")
+            tracing::debug!(keys, "fetched the public keys")
         }
         Fact::Listed { count } => {
-            tracing::debug!(target: LOG_TARGET, count, "fetched the list of revocations")
+            tracing::debug!(count, "fetched the list of revocations")
         }
         Fact::Resync => {
-            tracing::info!(target: LOG_TARGET, "the feed has a gap; fetching the list of revocations")
+            tracing::info!("the feed has a gap; fetching the list of revocations")
         }
-        Fact::Fresh => tracing::info!(target: LOG_TARGET, "the verifier is fresh"),
+        Fact::Fresh => tracing::info!("the verifier is fresh"),
         Fact::Stale => {
-            tracing::warn!(target: LOG_TARGET, "the verifier is stale: it may lack recent revocations")
+            tracing::warn!("the verifier is stale: it may lack recent revocations")
         }
         Fact::KeyRefused { node, status } => {
-            tracing::warn!(target: LOG_TARGET, %node, status, "a node rejected the API key")
+            tracing::warn!(%node, status, "a node rejected the API key")
         }
         Fact::KeysMissing => {
-            tracing::warn!(target: LOG_TARGET, "no node returned usable public keys")
+            tracing::warn!("no node returned usable public keys")
         }
         Fact::KeysUnusable { node, why } => {
-            tracing::warn!(target: LOG_TARGET, %node, %why, "rejected the public keys from a node")
+            tracing::warn!(%node, %why, "rejected the public keys from a node")
         }
         Fact::JwtRefused { why } => {
             tracing::warn!(
-                target: LOG_TARGET,
                 %why,
                 "rejected a JWT; if this repeats, check --issuer, --audience and --node"
             )
         }
         Fact::AnotherCluster => tracing::warn!(
-            target: LOG_TARGET,
             "the nodes now belong to a different cluster; discarded the previous cluster's revocations"
         ),
         Fact::Full => tracing::warn!(
-            target: LOG_TARGET,
             "the memory for revocations is full; the verifier is stale until space is available"
         ),
-        Fact::Stopped => tracing::info!(target: LOG_TARGET, "stopped following the feed"),
+        Fact::Stopped => tracing::info!("stopped following the feed"),
         // Newer library versions may add events.
-        _ => tracing::debug!(target: LOG_TARGET, fact = ?event, "verifier event"),
+        _ => tracing::debug!(fact = ?event, "verifier event"),
     }
 }

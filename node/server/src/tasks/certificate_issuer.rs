@@ -19,8 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::issuing";
-
 /// Stores the latest certificate, its chain, and its private key in the data directory.
 const CERTIFICATE_FILE: &str = "tls.key";
 /// How often to check whether the certificate needs renewal.
@@ -38,7 +36,6 @@ pub(crate) fn install_saved_certificate(data_dir: &Path, listeners: &IssuedCerti
         Ok(certificate) => listeners.install(&certificate),
         Err(error) => {
             tracing::warn!(
-                target: LOG_TARGET,
                 error,
                 path = %path.display(),
                 "the previous certificate cannot be used; the node will issue a new one after loading its state"
@@ -96,7 +93,6 @@ impl CertificateIssuer {
             };
             if let Some(error) = failure.as_ref().filter(|_| failure != last_failure) {
                 tracing::error!(
-                    target: LOG_TARGET,
                     error,
                     "the node cannot update its certificate; it will retry"
                 );
@@ -127,7 +123,7 @@ impl CertificateIssuer {
             result.map_err(|error| format!("the cluster cannot create its CA: {error}"))?;
         // A rejection means that another node created the CA first.
         if !matches!(response.outcome, Outcome::Rejected(_)) {
-            tracing::info!(target: LOG_TARGET, ca = name, "the cluster has a new CA");
+            tracing::info!(ca = name, "the cluster has a new CA");
         }
         Ok(())
     }
@@ -151,7 +147,6 @@ impl CertificateIssuer {
             }
             self.listeners.install(&certificate);
             tracing::info!(
-                target: LOG_TARGET,
                 ca = name,
                 hosts = self.hosts.join(" "),
                 "the node has issued its certificate"

@@ -17,8 +17,6 @@ use curfew_state::View;
 use curfew_telemetry as telemetry;
 use std::sync::{Arc, OnceLock};
 
-const LOG_TARGET: &str = "curfew_node::boot::listener";
-
 pub(crate) struct EventListener {
     hub: Hub,
     keys: SigningKeyWatcher,
@@ -113,7 +111,6 @@ impl SigningKeyWatcher {
             Ok(keys) => self.keys.store(Some(Arc::new(keys))),
             Err(error) => {
                 tracing::error!(
-                    target: LOG_TARGET,
                     %error,
                     "the node cannot decrypt the signing keys with its cluster secrets"
                 );

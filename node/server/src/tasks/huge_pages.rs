@@ -11,8 +11,6 @@ use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::huge_pages";
-
 const LARGE_STATE_BYTES: u64 = 32 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -45,7 +43,7 @@ pub(crate) async fn enable_for_large_state(disk: Health) {
         if should_enable != is_enabled
             && let Err(error) = disable_transparent_huge_pages(!should_enable)
         {
-            tracing::warn!(target: LOG_TARGET, %error, "the node cannot enable or disable huge pages");
+            tracing::warn!(%error, "the node cannot enable or disable huge pages");
             return;
         }
         is_enabled = should_enable;

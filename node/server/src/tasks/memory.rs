@@ -6,8 +6,6 @@ use curfew_platform::memory;
 use curfew_state::{CAPACITY_WARNING_PERCENT, Capacity};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot";
-
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a warning, use must drop by this many percentage points, or the limit must change, before
 /// it is logged again.
@@ -27,7 +25,6 @@ pub(crate) async fn watch(cluster: Cluster) {
             percent >= CAPACITY_WARNING_PERCENT && warned_at_max != Some(capacity.max)
         }) {
             tracing::warn!(
-                target: LOG_TARGET,
                 used_bytes = capacity.used,
                 memory_max_bytes = capacity.max,
                 "the cluster is running out of memory, and rejects new sessions at the limit; add memory to every voter"

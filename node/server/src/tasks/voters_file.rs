@@ -13,8 +13,6 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::settings";
-
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_MAX_BYTES: u64 = 1_024;
 
@@ -28,7 +26,7 @@ pub(crate) async fn watch(cluster: Cluster, path: PathBuf, timing: NodeTiming) {
             if let Err(reason) = &result
                 && result != last_result
             {
-                tracing::warn!(target: LOG_TARGET, path = %path.display(), reason, "cluster.voters_file was not applied; the leader will retry");
+                tracing::warn!(path = %path.display(), reason, "cluster.voters_file was not applied; the leader will retry");
             }
             last_result = result;
         }
@@ -71,7 +69,7 @@ async fn update_policy(
     if let Outcome::Rejected(rejection) = write.map_err(|error| error.to_string())?.outcome {
         return Err(format!("the cluster rejected the change: {rejection:?}"));
     }
-    tracing::info!(target: LOG_TARGET,
+    tracing::info!(
         voters,
         "cluster.voters_file has changed the intended number of voters"
     );

@@ -11,8 +11,6 @@ use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-const LOG_TARGET: &str = "curfew_api::actors::audit";
-
 /// The maximum number of queued revocations. Any more are dropped and counted. Admin changes are
 /// always queued.
 const QUEUE_MAX: usize = 10_000;
@@ -133,7 +131,6 @@ impl AuditQueue {
                 }
             };
             tracing::debug!(
-                target: LOG_TARGET,
                 reason,
                 calls = records.len(),
                 "calls were not written to the audit log; the node will try again"

@@ -15,8 +15,6 @@ use curfew_model::command::ValueError;
 use curfew_model::domain::{EndCause, SessionId, SessionStatus, StateLimit, Timestamp};
 use curfew_platform::clock::ACCEPT_COMMAND;
 
-const LOG_TARGET: &str = "curfew_api::error::problems";
-
 impl From<ProposeError> for Problem {
     fn from(error: ProposeError) -> Self {
         match error {
@@ -166,7 +164,7 @@ impl From<MembershipError> for Problem {
 
 /// Reports a failed snapshot. The reason is included because the caller is an operator.
 pub fn snapshot_failed(reason: &str) -> Problem {
-    tracing::warn!(target: LOG_TARGET, reason, "no snapshot was built");
+    tracing::warn!(reason, "no snapshot was built");
     Problem::new(Kind::Internal, format!("no snapshot was built: {reason}"))
 }
 
@@ -240,7 +238,7 @@ pub fn mint_failed(error: MintError) -> Problem {
             "user_id, claims, and audience are too large combined: the JWT would have {bytes} bytes, and at most {MINTED_JWT_MAX_BYTES} are allowed"
         )),
         MintError::Claims(_) | MintError::NoUser | MintError::NoAudience | MintError::Signing => {
-            tracing::error!(target: LOG_TARGET, %error, "failed to issue a JWT");
+            tracing::error!(%error, "failed to issue a JWT");
             Problem::new(
                 Kind::Internal,
                 "this node could not issue the JWT; see its log for the reason",
@@ -605,7 +603,7 @@ pub fn session_ended(id: SessionId) -> Problem {
 
 /// Reports an outcome that `command` should never produce, which indicates a bug.
 pub(crate) fn unexpected_outcome(command: &'static str) -> Problem {
-    tracing::error!(target: LOG_TARGET, command, "a command had an unexpected outcome");
+    tracing::error!(command, "a command had an unexpected outcome");
     Problem::new(
         Kind::OutcomeUnknown,
         "the write was applied, but with an unexpected outcome; see this node's log for the command",

@@ -9,8 +9,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::service::provider::keys";
-
 /// Minimum time between token-triggered fetches, because anyone can send an unknown `kid`.
 const TRIGGERED_FETCH_INTERVAL_MS: u64 = 10_000;
 const REFRESH_INTERVAL_MS: u64 = 3_600_000;
@@ -105,7 +103,7 @@ impl Service {
             }
             Err(error) => {
                 if cache.error.as_ref() != Some(&error) {
-                    tracing::warn!(target: LOG_TARGET, error, "the node cannot fetch an identity provider's keys");
+                    tracing::warn!(error, "the node cannot fetch an identity provider's keys");
                 }
                 cache.error = Some(error);
             }

@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::RwLockReadGuard;
 
-const LOG_TARGET: &str = "curfew_api::service::provider::unfinished";
-
 /// Maximum unverified logouts to log per provider per minute, because anyone can send them.
 const UNVERIFIED_MAX: u32 = 100;
 const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -24,7 +22,7 @@ impl Service {
             self.provider_limits.in_flight_logouts.write(),
         );
         if all_dropped.await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "this node may be abandoning logouts without logging them");
+            tracing::warn!("this node may be abandoning logouts without logging them");
         }
     }
 }
@@ -82,14 +80,12 @@ impl Drop for LogoutGuard<'_> {
             };
             match previous_count.cmp(&UNVERIFIED_MAX) {
                 Ordering::Less => tracing::warn!(
-                    target: LOG_TARGET,
                     provider,
                     login = logout.format_ids(),
                     is_verified,
                     "this node abandoned a logout, so its sessions may still be active"
                 ),
                 Ordering::Equal => tracing::warn!(
-                    target: LOG_TARGET,
                     provider,
                     "this node abandoned more unverified logouts and will not log any others this minute"
                 ),

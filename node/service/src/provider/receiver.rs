@@ -28,8 +28,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-const LOG_TARGET: &str = "curfew_api::service::provider::receive";
-
 const TOKEN_MAX_BYTES: usize = 16 * 1024;
 /// How long a token is retained while the provider's keys cannot be fetched.
 const KEY_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -382,7 +380,6 @@ impl Service {
             && self.should_report(record, false)
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 provider,
                 error = problem.detail(),
                 "a token from an identity provider did not revoke any session"
@@ -426,7 +423,7 @@ impl Service {
                 stream,
             });
             if let Err(error) = propose_as_node(&self.cluster, command).await {
-                tracing::debug!(target: LOG_TARGET, %error, "the status of a provider was not recorded");
+                tracing::debug!(%error, "the status of a provider was not recorded");
             }
         }
     }

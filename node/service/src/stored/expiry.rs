@@ -12,8 +12,6 @@ use curfew_state::DiskUse;
 use curfew_telemetry::names;
 use std::sync::PoisonError;
 
-const LOG_TARGET: &str = "curfew_api::service::stored::expiry";
-
 /// Two TTLs are treated as equal if they differ by at most 1/50.
 const TTL_TOLERANCE_DIVISOR: u64 = 50;
 
@@ -150,7 +148,6 @@ impl StoredSessions<'_> {
             .insert((application, setting))
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 application = self.application(),
                 setting,
                 allowed_seconds = lifetime.requested_ms / 1000,

@@ -8,8 +8,6 @@ use curfew_model::command::{ClosedKey, Command};
 use curfew_model::domain::TokenHash;
 use std::sync::PoisonError;
 
-const LOG_TARGET: &str = "curfew_api::service::write";
-
 impl StoredSessions<'_> {
     pub(super) fn last_read(self, token: &TokenHash) -> Option<Read> {
         self.recent_reads?.borrow().get(token)
@@ -71,7 +69,7 @@ impl StoredSessions<'_> {
     async fn announce(self, key: ClosedKey) {
         if let Err(problem) = self.write_before_read(Command::NoteClosedKey(key)).await {
             let error = problem.detail();
-            tracing::debug!(target: LOG_TARGET, error, "a closed key was not recorded");
+            tracing::debug!(error, "a closed key was not recorded");
         }
     }
 

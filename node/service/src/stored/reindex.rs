@@ -16,8 +16,6 @@ use curfew_state::{Reindex, SessionData};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::service::stored::reread";
-
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum sessions scanned per log entry.
 const BATCH_MAX: usize = 1_000;
@@ -47,7 +45,10 @@ pub async fn reindex_while_leading(service: Weak<Service>) {
         }
         if let Some(problem) = last_error.as_ref().filter(|_| !has_warned) {
             let error = problem.detail();
-            tracing::warn!(target: LOG_TARGET, error, "a stored key cannot be converted to match the new patterns yet");
+            tracing::warn!(
+                error,
+                "a stored key cannot be converted to match the new patterns yet"
+            );
         }
         has_warned = last_error.is_some();
         let has_advanced = match reindex.filter(|_| may_reindex) {
@@ -73,7 +74,7 @@ async fn reindex_batch(service: Arc<Service>, reindex: Reindex) -> bool {
     let result = propose_as_node(&cluster, Command::Reread(command)).await;
     let current = cluster.view().read().reindex();
     if current.is_none() {
-        tracing::info!(target: LOG_TARGET, "the stored sessions were reindexed");
+        tracing::info!("the stored sessions were reindexed");
     }
     result.is_ok_and(|applied| {
         current != Some(reindex) || matches!(applied.outcome, Outcome::Count(1..))

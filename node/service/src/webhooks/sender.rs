@@ -16,8 +16,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-const LOG_TARGET: &str = "curfew_api::webhooks::sender";
-
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a task commits its cursor. It commits sooner if its progress would not fit in one log
 /// entry.
@@ -116,7 +114,7 @@ impl WebhookSender {
                     Err(error) => {
                         let now = service.clock.boot();
                         if failing_since.is_none() {
-                            tracing::warn!(target: LOG_TARGET, webhook = self.webhook.name, %error, "webhook delivery is failing");
+                            tracing::warn!(webhook = self.webhook.name, %error, "webhook delivery is failing");
                         }
                         let failing_ms = now.ms_since(*failing_since.get_or_insert(now));
                         let delay = retry_delay(failing_ms, &error);
@@ -177,7 +175,8 @@ impl WebhookSender {
         let result = propose_as_node(cluster, Command::NoteDelivery(report)).await;
         self.uncommitted = 0;
         self.next_commit = Deadline::after(COMMIT_INTERVAL);
-        result.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "the cursor of a webhook was not stored"))
+        result
+            .inspect_err(|error| tracing::debug!(%error, "the cursor of a webhook was not stored"))
             .ok()
             .map(drop)
     }

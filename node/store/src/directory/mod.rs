@@ -34,8 +34,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::info;
 
-const LOG_TARGET: &str = "curfew_consensus::store::directory";
-
 const FORMAT_VERSION: u16 = 4;
 /// The format that predates log segments and table blocks.
 const LEGACY_FORMAT_VERSION: u16 = 3;
@@ -216,7 +214,6 @@ impl Directory {
         if mode & 0o077 != 0 {
             fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(to_error)?;
             info!(
-                target: LOG_TARGET,
                 path = %path.display(),
                 mode = %format_args!("{mode:03o}"),
                 "the node removed other users' access to the data directory"

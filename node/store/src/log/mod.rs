@@ -29,8 +29,6 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use writer::{LogJob, LogOperation, LogWriter, WriteCallback};
 
-const LOG_TARGET: &str = "curfew_consensus::store::log";
-
 /// Appends wait once this many KiB are queued for writing.
 const QUEUE_KIB_MAX: u32 = 64 << 10;
 /// Reads wait once this many are queued for the reader thread.
@@ -335,7 +333,7 @@ impl Drop for LogInner {
             .check()
             .and_then(|()| self.shared.update_marker());
         if let Err(error) = self.shared.health.fail_on_error(result) {
-            tracing::error!(target: LOG_TARGET, %error, "the store cannot write the marker before it closes");
+            tracing::error!(%error, "the store cannot write the marker before it closes");
         }
     }
 }

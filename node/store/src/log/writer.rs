@@ -15,8 +15,6 @@ use std::sync::{Arc, PoisonError};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
-const LOG_TARGET: &str = "curfew_consensus::store::log::writer";
-
 /// The maximum number of keys that a purge step removes while the log is idle. Appends run between
 /// steps.
 const PURGE_STEP_KEYS_MAX: usize = 1_000;
@@ -289,7 +287,7 @@ impl LogWriter {
                 .directory
                 .upgrade_format(shared.files.store_id)?;
             self.resume_segments(SegmentScan::empty())?;
-            tracing::info!(target: LOG_TARGET, "the data directory was upgraded to the newest format");
+            tracing::info!("the data directory was upgraded to the newest format");
         }
         Ok(append_stats)
     }

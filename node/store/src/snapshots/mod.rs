@@ -21,8 +21,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing::warn;
 
-const LOG_TARGET: &str = "curfew_consensus::store::snapshots";
-
 const EXTENSION: &str = "snap";
 /// The maximum size of a received snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 30;
@@ -256,7 +254,7 @@ impl Drop for TempSnapshot {
 fn remove_or_warn(path: &Path) {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove a snapshot")
+            warn!(%error, path = %path.display(), "cannot remove a snapshot")
         }
         _ => {}
     }
@@ -317,7 +315,7 @@ fn list_files(dir: &Path) -> Result<Vec<PathBuf>, OpenError> {
 
 fn open_and_verify(path: &Path) -> Option<SnapshotFile> {
     let file = SnapshotFile::open(path).and_then(|file| file.verify_checksum().map(|()| file));
-    file.inspect_err(|error| warn!(target: LOG_TARGET, %error, "a snapshot is damaged, so the node does not use it"))
+    file.inspect_err(|error| warn!(%error, "a snapshot is damaged, so the node does not use it"))
         .ok()
 }
 
@@ -327,7 +325,7 @@ fn quarantine(path: &Path) -> Option<PathBuf> {
     match fs::rename(path, &new_path) {
         Ok(()) => Some(new_path),
         Err(error) => {
-            warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot rename a damaged snapshot");
+            warn!(%error, path = %path.display(), "cannot rename a damaged snapshot");
             None
         }
     }

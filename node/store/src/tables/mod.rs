@@ -32,8 +32,6 @@ use std::{mem, thread};
 use tokio::sync::{Notify, oneshot};
 use writer::{ResponseSender, TableJob, TableState, TableWriter};
 
-const LOG_TARGET: &str = "curfew_consensus::store::tables";
-
 /// The approximate size of each batch of rows read at startup.
 const READ_BATCH_BYTES: usize = 128 << 10;
 const READ_AHEAD_BATCHES_MAX: usize = 8;
@@ -232,7 +230,6 @@ impl Tables {
             "the tables are ahead of the log"
         );
         tracing::warn!(
-            target: LOG_TARGET,
             "there is not enough disk space to compact the tables; the node is rewriting them from memory"
         );
         state

@@ -15,8 +15,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tracing::{info, warn};
 
-const LOG_TARGET: &str = "curfew_consensus::store::tables::writer";
-
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -189,7 +187,6 @@ impl TableWriter {
         );
         if self.is_out_of_space && !was_out_of_space {
             warn!(
-                target: LOG_TARGET,
                 bytes,
                 "there is not enough disk space to update the tables, so the changes stay in the log; free some space"
             );
@@ -205,7 +202,6 @@ impl TableWriter {
         if !has_space {
             self.next_compaction = Deadline::after(COMPACTION_RETRY_DELAY);
             warn!(
-                target: LOG_TARGET,
                 rows_bytes,
                 free = self.state.health.free_space(),
                 "there is not enough disk space to compact the tables, so they keep growing; free some space, or restart the node"
@@ -223,13 +219,13 @@ impl TableWriter {
             Ok(new_tables) => {
                 let bytes_before = file_bytes();
                 row_store.switch_to(new_tables)?;
-                info!(target: LOG_TARGET, bytes_before, bytes = file_bytes(), "compacted the tables");
+                info!(bytes_before, bytes = file_bytes(), "compacted the tables");
                 return Ok(true);
             }
             Err(error @ StoreError::Damaged { .. }) => return Err(error),
             Err(StoreError::Closed) => {}
             Err(error) => {
-                warn!(target: LOG_TARGET, %error, "the node could not compact the tables, so they keep growing; it will retry")
+                warn!(%error, "the node could not compact the tables, so they keep growing; it will retry")
             }
         }
         self.next_compaction = Deadline::after(COMPACTION_RETRY_DELAY);

@@ -11,8 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::engine::contradiction";
-
 /// The retained digests must cover one round trip at the highest write rate.
 const DIGESTS_MAX: usize = 16_384;
 const REMEDY: &str = "This node has stopped serving permanently: remove it from the cluster, move its data directory aside, and add it under a new ID";
@@ -83,7 +81,7 @@ impl ConsistencyGuard {
         let file = self.0.file.clone();
         machine::spawn_blocking(move || {
             if let Err(error) = file.update(|history| history.contradiction = Some(reason)) {
-                tracing::error!(target: LOG_TARGET, %error, "the node could not record that its data contradicts the cluster; do not start it again with this data");
+                tracing::error!(%error, "the node could not record that its data contradicts the cluster; do not start it again with this data");
             }
         });
     }
@@ -97,7 +95,7 @@ impl ConsistencyGuard {
         let file = self.0.file.clone();
         machine::spawn_blocking(move || {
             if let Err(error) = file.save_fence(fence) {
-                tracing::error!(target: LOG_TARGET, %error, "the node could not record that it is fenced; do not start it again with this data");
+                tracing::error!(%error, "the node could not record that it is fenced; do not start it again with this data");
             }
         });
     }
@@ -180,7 +178,7 @@ impl ConsistencyGuard {
     fn stop(&self, reason: &str) -> bool {
         let is_first = self.0.stop_reason.set(reason.to_owned()).is_ok();
         if is_first {
-            tracing::error!(target: LOG_TARGET, reason = reason, "this node has stopped serving");
+            tracing::error!(reason = reason, "this node has stopped serving");
             self.0.stopped.notify_waiters();
         }
         is_first

@@ -3,8 +3,6 @@
 use curfew_platform::memory;
 use curfew_state::required_node_memory;
 
-const LOG_TARGET: &str = "curfew_node::boot";
-
 /// Logs at most one error.
 pub(super) struct MemoryCheck(Option<u64>);
 
@@ -18,7 +16,6 @@ impl MemoryCheck {
         let is_short = |limit: &mut u64| required_node_memory(state_bytes, *limit).is_some();
         if let Some(memory_limit_bytes) = self.0.take_if(is_short) {
             tracing::error!(
-                target: LOG_TARGET,
                 memory_limit_bytes,
                 "this node has more data than its memory can safely hold, so it may be killed; give it more memory"
             );

@@ -12,8 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-const LOG_TARGET: &str = "curfew_consensus::raft::peers::disks";
-
 /// The known state of each member's disk, including this node's.
 pub(crate) struct DiskHistory {
     file: HistoryFile,
@@ -41,7 +39,7 @@ impl DiskHistory {
             .file
             .update(|history| history.starts.record_start(number))
         {
-            tracing::warn!(target: LOG_TARGET, %error, "the node cannot record its start");
+            tracing::warn!(%error, "the node cannot record its start");
         }
     }
 
@@ -114,7 +112,7 @@ impl DiskHistory {
         let message = match verdict {
             DiskVerdict::Consistent => return Ok(false),
             DiskVerdict::ClusterRestored => {
-                tracing::warn!(target: LOG_TARGET,
+                tracing::warn!(
                     peer,
                     "most disks were restored from copies; the cluster continues from the newest one"
                 );
@@ -174,7 +172,7 @@ impl DiskHistory {
             history.starts.served = history.starts.count;
         });
         if let Err(error) = result {
-            tracing::debug!(target: LOG_TARGET, %error, "the node cannot record what it knows about other disks");
+            tracing::debug!(%error, "the node cannot record what it knows about other disks");
         }
         self.has_served.store(true, Ordering::Relaxed);
     }

@@ -19,8 +19,6 @@ use std::io::{self, Write};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-const LOG_TARGET: &str = "curfew_api::admin::backup";
-
 const PASSPHRASE_MAX_BYTES: usize = 1_024;
 /// Maximum number of chunks, about 1 MiB each, buffered for a slow client.
 const BUFFERED_CHUNKS_MAX: usize = 2;
@@ -87,7 +85,6 @@ pub(crate) async fn create(mut call: Call) -> HandlerResult {
     let on_complete = move || {
         if defer_recording {
             tracing::info!(
-                target: LOG_TARGET,
                 by = requested_by,
                 %position,
                 "a backup was sent; it counts when the caller has stored it"
@@ -188,7 +185,7 @@ impl<F: FnOnce()> BackupBody<F> {
                     None
                 }
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "a backup was not finished");
+                    tracing::warn!(%error, "a backup was not finished");
                     Some((Err(error), None))
                 }
             }

@@ -303,7 +303,11 @@ pub(crate) async fn remember_secrets(call: &Call, webhook: &Webhook) {
             && let Err(problem) = service.write(command, None).await
         {
             let (webhook, error) = (&webhook.name, problem.detail());
-            tracing::warn!(target: "curfew_api::admin::webhooks", webhook, error, "a declaration could restore the webhook's old secret");
+            tracing::warn!(
+                webhook,
+                error,
+                "a declaration could restore the webhook's old secret"
+            );
         }
     }
 }

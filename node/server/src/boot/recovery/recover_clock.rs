@@ -20,8 +20,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::recover_clock";
-
 /// The name of the request file in the data directory.
 pub const RECOVER_CLOCK_FILE: &str = "recover-clock";
 const RESPONSE_FILE: &str = "recover-clock.answer";
@@ -218,7 +216,6 @@ impl ClockRequestHandler {
                 && reason != last_logged
             {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     reason = %reason,
                     "the `curfew recover clock` request has not completed yet; the node will retry"
                 );
@@ -256,7 +253,6 @@ impl ClockRequestHandler {
         };
         if let Err(reason) = &response {
             tracing::warn!(
-                target: LOG_TARGET,
                 reason = %reason,
                 "the node rejected the `curfew recover clock` request"
             );
@@ -317,7 +313,6 @@ impl ClockRequestHandler {
         };
         let wall = Timestamp(self.cluster.clock().wall_ms());
         tracing::warn!(
-            target: LOG_TARGET,
             by = "operator",
             away_ms = offset_ms,
             %wall,
@@ -381,7 +376,6 @@ impl ClockRequestHandler {
                 ))),
                 _ => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         by = "operator",
                         from = %last_at,
                         %to,

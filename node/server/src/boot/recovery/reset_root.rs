@@ -14,8 +14,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_node::boot::reset_root";
-
 /// The name of the request file in the data directory.
 const RESET_ROOT_FILE: &str = "reset-root";
 const POLL_INTERVAL_MS: u64 = 500;
@@ -98,7 +96,6 @@ pub(crate) async fn watch(cluster: Cluster, data_dir: PathBuf) {
             && reason != last_logged
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 reason = %reason,
                 "the `curfew api-keys reset-root` request has not completed yet; the node will retry"
             );
@@ -126,7 +123,7 @@ async fn process_request(cluster: &Cluster, data_dir: &Path) -> Result<(), Strin
     request.complete().map_err(|error| {
         format!("the root API key was reset, but the request cannot be removed: {error}")
     })?;
-    tracing::info!(target: LOG_TARGET, "the root API key was reset");
+    tracing::info!("the root API key was reset");
     Ok(())
 }
 

@@ -22,8 +22,6 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 
-const LOG_TARGET: &str = "curfew_node::boot::restore";
-
 /// Stores the details of a restore until the node logs them on its first start.
 const RESTORED_FILE: &str = "restored.json";
 
@@ -450,9 +448,9 @@ pub(crate) fn log_audit_message(data_dir: &Path, cluster: Option<ClusterId>) {
         } else {
             "audit: the cluster was restored; every session from before has ended"
         };
-        tracing::warn!(target: LOG_TARGET, by = "operator", from, made_at, exported_until, "{message}");
+        tracing::warn!(by = "operator", from, made_at, exported_until, "{message}");
     }
     if let Err(error) = std::fs::remove_file(&path) {
-        tracing::warn!(target: LOG_TARGET, %error, path = %path.display(), "cannot remove the note of the restore");
+        tracing::warn!(%error, path = %path.display(), "cannot remove the note of the restore");
     }
 }

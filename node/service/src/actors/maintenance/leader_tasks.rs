@@ -15,8 +15,6 @@ use curfew_telemetry::names;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::actors::duties";
-
 /// Maximum number of commands per task in one round. See [`Backlog`] for leftover work.
 const COMMANDS_PER_ROUND_MAX: usize = 20;
 
@@ -165,7 +163,7 @@ async fn rotate_signing_key(
     {
         Outcome::Done => {
             metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
-            tracing::info!(target: LOG_TARGET, signs = signing_kid, "the signing key was rotated");
+            tracing::info!(signs = signing_kid, "the signing key was rotated");
             Ok(())
         }
         Outcome::Rejected(Rejection::KeyringChanged(_) | Rejection::NextKeyTooYoung(_)) => Ok(()),

@@ -18,8 +18,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use touches::{TouchBatch, TouchQueue, TouchQueueFull, TouchReply};
 
-const LOG_TARGET: &str = "curfew_api::actors::keeper";
-
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of rounds to skip after a failure. The backoff starts at one round and
 /// doubles with each failure.
@@ -141,7 +139,6 @@ impl Maintenance {
             Err(ProposeError::NotApplied(NotApplied::DiskFull)) if !self.has_logged_full_disk => {
                 self.has_logged_full_disk = true;
                 tracing::warn!(
-                    target: LOG_TARGET,
                     "last-seen times are not being recorded because the disk is full; sessions in use can reach their idle timeout until you free up space"
                 );
             }
@@ -154,7 +151,6 @@ impl Maintenance {
             }
             Err(error) => {
                 tracing::debug!(
-                    target: LOG_TARGET,
                     %error,
                     sessions = batch.len(),
                     "last-seen times were not written; the node will try again"
@@ -191,7 +187,6 @@ impl Maintenance {
             maintenance.key_usage_in_flight = false;
             if let Err(error) = result {
                 tracing::debug!(
-                    target: LOG_TARGET,
                     %error,
                     api_keys = batch.last_used.len(),
                     "last-used times of API keys were not written; the node will try again"
@@ -239,7 +234,6 @@ impl Maintenance {
                 Err(error) => {
                     maintenance.backoff.record_failure();
                     tracing::debug!(
-                        target: LOG_TARGET,
                         %error,
                         rounds = maintenance.backoff.remaining,
                         "the leader's periodic maintenance failed and will be retried after a pause"

@@ -21,8 +21,6 @@ use snapshots::snapshot_if_due;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::upkeep";
-
 const CHECK_INTERVAL_MS: u64 = 200;
 /// How long the leader waits for an unreachable bootstrap node before proposing `Init` itself.
 const BOOTSTRAP_NODE_TIMEOUT_MS: u64 = 5_000;
@@ -135,7 +133,7 @@ async fn initialize_if_needed(
         .await
     {
         Ok(result) if result.outcome == Outcome::Done => {
-            tracing::info!(target: LOG_TARGET, %cluster, index = result.index, "the cluster is ready")
+            tracing::info!(%cluster, index = result.index, "the cluster is ready")
         }
         Ok(_) => {}
         Err(error) => core.local.warn_throttled(
@@ -191,7 +189,7 @@ async fn partition_audit_log(core: &ClusterCore) {
         && core.local.writable_level() >= codec::required_level(&command)
         && let Err(error) = core.writes.propose(random::command_id(), command).await
     {
-        tracing::debug!(target: LOG_TARGET, %error, "the audit log's capacity is not divided by entry kind yet; the leader will retry");
+        tracing::debug!(%error, "the audit log's capacity is not divided by entry kind yet; the leader will retry");
     }
 }
 
@@ -206,7 +204,7 @@ async fn record_time(core: &ClusterCore) {
         state.cluster().is_some() && now.ms_since(state.last_applied_at()) > LAST_ENTRY_AGE_MAX_MS
     };
     if is_due && let Err(error) = core.writes.propagate_time().await {
-        tracing::debug!(target: LOG_TARGET, %error, "the time was not recorded in the log; the leader will retry");
+        tracing::debug!(%error, "the time was not recorded in the log; the leader will retry");
     }
 }
 

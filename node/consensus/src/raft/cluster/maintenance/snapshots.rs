@@ -8,8 +8,6 @@ use curfew_platform::clock::BootTime;
 use curfew_store::Stats;
 use openraft::async_runtime::WatchReceiver;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::upkeep";
-
 /// A snapshot is due when the log has grown by this many bytes or by the size of the last snapshot,
 /// whichever is larger, regardless of the number of entries.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
@@ -83,7 +81,7 @@ pub(super) async fn snapshot_if_due(local: &LocalNode, last: &mut Option<Snapsho
             at: now,
         });
         if let Err(error) = raft.trigger().snapshot().await {
-            tracing::warn!(target: LOG_TARGET, %error, "the node could not request a snapshot");
+            tracing::warn!(%error, "the node could not request a snapshot");
         }
     }
 }

@@ -26,8 +26,6 @@ use futures::future::join_all;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::announce";
-
 const INITIAL_DELAY: Duration = Duration::from_millis(200);
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between rounds once the address has been rejected repeatedly.
@@ -314,7 +312,6 @@ impl Announcer {
             Ok(true) => {
                 if !progress.recorded || progress.problem.is_some() {
                     tracing::info!(
-                        target: LOG_TARGET,
                         address = advertised,
                         "the cluster can reach this node at its address"
                     );
@@ -340,7 +337,6 @@ impl Announcer {
                 let problem = format!("{reason}{suffix}");
                 if progress.problem.is_none() {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         reason = problem,
                         "the other members cannot reach this node at its address"
                     );

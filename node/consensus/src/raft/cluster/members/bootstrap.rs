@@ -31,8 +31,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::forming";
-
 const MUST_BE_EMPTY: &str = "every node in cluster.join must confirm that it is empty";
 const RETRY_INTERVAL_MS: u64 = 250;
 /// How often to check whether a member of an existing cluster has connected.
@@ -117,7 +115,7 @@ pub(crate) async fn run_bootstrap(bootstrap: Arc<Bootstrap>) {
             Err(error) => error.to_string(),
         };
         if reason != last_reason {
-            tracing::info!(target: LOG_TARGET, reason = %reason, "waiting for the cluster to form");
+            tracing::info!(reason = %reason, "waiting for the cluster to form");
             last_reason.clone_from(&reason);
         }
         bootstrap.set_blocker(Some(reason));
@@ -436,7 +434,7 @@ async fn form_cluster(
     let nodes = members.len();
     match raft.initialize(members).await {
         Ok(()) => {
-            tracing::info!(target: LOG_TARGET, %cluster, nodes, "formed the cluster");
+            tracing::info!(%cluster, nodes, "formed the cluster");
             Ok(())
         }
         Err(openraft::error::RaftError::APIError(

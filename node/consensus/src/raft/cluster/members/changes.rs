@@ -13,8 +13,6 @@ use curfew_model::domain::{NodeId, NodeKeyHash};
 use curfew_platform::clock::BootTime;
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::changes";
-
 pub(crate) struct ChangeDispatcher {
     pub(crate) local: Arc<LocalNode>,
     pub(crate) calls: Arc<PeerCalls>,
@@ -78,7 +76,7 @@ impl ChangeDispatcher {
             return;
         };
         if let Err(error) = self.leadership.transfer(Some(to)).await {
-            tracing::warn!(target: LOG_TARGET, to, %error, "leadership transfer failed");
+            tracing::warn!(to, %error, "leadership transfer failed");
         }
     }
 }

@@ -10,8 +10,6 @@ use futures::future::join_all;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::handle";
-
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// This is shorter than the notice that clients get, so that a dead spare doesn't delay a shutdown.
@@ -32,7 +30,9 @@ impl ChangeDispatcher {
         };
         let extra = Duration::from_millis(local.extra_timeout_ms());
         if timeout(HANDOVER_TIMEOUT + extra, wait).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "no spare took this node's vote in time; check `curfew cluster status` before you stop another node");
+            tracing::warn!(
+                "no spare took this node's vote in time; check `curfew cluster status` before you stop another node"
+            );
         }
     }
 
@@ -40,7 +40,7 @@ impl ChangeDispatcher {
         if self.local.is_leader()
             && let Err(error) = self.leadership.transfer(None).await
         {
-            tracing::info!(target: LOG_TARGET, reason = %error, "leadership transfer failed");
+            tracing::info!(reason = %error, "leadership transfer failed");
         }
     }
 

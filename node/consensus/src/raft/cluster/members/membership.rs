@@ -28,8 +28,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::task::JoinError;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::membership";
-
 pub(crate) const CHANGE_TIMEOUT_MS: u64 = 10_000;
 /// Maximum number of voters and learners combined. A membership of this size fits in the store even
 /// with the longest addresses.
@@ -382,7 +380,6 @@ impl MembershipManager {
     ) -> Result<(), MembershipError> {
         for id in find_replaced_members(&self.local, &self.monitor, new_node).await? {
             tracing::info!(
-                target: LOG_TARGET,
                 node = id,
                 peer = new_node.peer,
                 "a new node is replacing an unresponsive member that had the same address"
@@ -477,10 +474,10 @@ impl MembershipManager {
             .any(|id| !voters.contains(&id) && is_retired(id));
         match self.propose_locked(change, retain, [write_guard]).await {
             Ok(index) => {
-                tracing::info!(target: LOG_TARGET, index, ?voters, "finished a membership change")
+                tracing::info!(index, ?voters, "finished a membership change")
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "a membership change has not finished yet")
+                tracing::debug!(%error, "a membership change has not finished yet")
             }
         }
     }
@@ -555,12 +552,11 @@ impl MembershipManager {
         let command = Command::RaiseLevel(level);
         match self.writes.propose(random::command_id(), command).await {
             Ok(_) => tracing::info!(
-                target: LOG_TARGET,
                 level,
                 "all members support a newer format level; the cluster uses it from now on"
             ),
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "the format level was not raised; the leader will retry")
+                tracing::debug!(%error, "the format level was not raised; the leader will retry")
             }
         }
     }

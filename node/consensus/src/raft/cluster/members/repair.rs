@@ -15,8 +15,6 @@ use openraft::type_config::alias::StoredMembershipOf;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::admission";
-
 /// The most time that one check accounts for, so that a pause of the leader doesn't count.
 const ELAPSED_MAX_MS: u64 = 1_000;
 
@@ -72,7 +70,7 @@ impl MemberRepair {
             && membership.membership().get_joint_config().len() == 1
             && let Err(error) = self.execute(step, &membership).await
         {
-            tracing::debug!(target: LOG_TARGET, %error, "the membership was not changed");
+            tracing::debug!(%error, "the membership was not changed");
         }
     }
 
@@ -141,7 +139,7 @@ impl MemberRepair {
             && self.audited.as_ref() != Some(&step)
         {
             let (change, reason) = (step.to_string(), reason.to_string());
-            tracing::warn!(target: LOG_TARGET, change, reason, "the leader is changing the membership");
+            tracing::warn!(change, reason, "the leader is changing the membership");
             self.membership.audit(change, reason).await?;
             self.audited = Some(step.clone());
         }
@@ -157,11 +155,14 @@ impl MemberRepair {
                     }
                     _ => "It votes when it is needed",
                 };
-                tracing::info!(target: LOG_TARGET, node = id, "a new node has caught up, and is now a spare. {condition}");
+                tracing::info!(
+                    node = id,
+                    "a new node has caught up, and is now a spare. {condition}"
+                );
                 ([id].into(), [].into())
             }
             Step::Promote(ids) => {
-                tracing::info!(target: LOG_TARGET, nodes = ?ids, "new nodes have caught up and are being promoted to voters");
+                tracing::info!(nodes = ?ids, "new nodes have caught up and are being promoted to voters");
                 ([].into(), ids)
             }
             Step::Demote(ids, _) => (ids, [].into()),

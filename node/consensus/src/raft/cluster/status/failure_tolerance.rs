@@ -6,8 +6,6 @@ use crate::raft::peers::local_node::LocalNode;
 use curfew_platform::clock::BootTime;
 use std::collections::BTreeSet;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::tolerance";
-
 /// How long a change must last before it is logged. A new leader needs some time to contact the
 /// members.
 const DEBOUNCE_MS: u64 = 2_000;
@@ -36,26 +34,22 @@ impl ToleranceLogger {
         let silent: Vec<_> = voters.into_iter().filter(|id| !is_up(*id)).collect();
         if current > previous {
             tracing::info!(
-                target: LOG_TARGET,
                 failure_tolerance = current,
                 "the cluster can now tolerate more node failures"
             );
         } else if let Some(first) = silent.first() {
             tracing::warn!(
-                target: LOG_TARGET,
                 failure_tolerance = current,
                 ?silent,
                 "the cluster can now tolerate fewer node failures because a node is not responding or not healthy; check `curfew cluster status`. If its machine is lost, run `curfew cluster remove {first}`"
             );
         } else if local.view.read().policy().voters.is_some() {
             tracing::warn!(
-                target: LOG_TARGET,
                 failure_tolerance = current,
                 "the cluster can now tolerate fewer node failures because it has fewer voters; the leader promotes spares until it has the policy's `voters`"
             );
         } else {
             tracing::warn!(
-                target: LOG_TARGET,
                 failure_tolerance = current,
                 "the cluster can now tolerate fewer node failures because it has fewer voters; add one with `curfew cluster invite`"
             );

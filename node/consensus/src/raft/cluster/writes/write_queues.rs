@@ -26,8 +26,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-const LOG_TARGET: &str = "curfew_consensus::raft::cluster::write_queues";
-
 /// How long the leader may take to respond to a batch of forwarded writes.
 pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
 /// The maximum number of writes waiting to be proposed or forwarded. Additional writes are
@@ -299,7 +297,7 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
                 }
                 Err(_) if local.is_draining() => {}
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "Raft is no longer accepting writes")
+                    tracing::error!(%error, "Raft is no longer accepting writes")
                 }
             }
         }

@@ -17,8 +17,6 @@ use curfew_store::{SnapshotFile, StoreError, Vote};
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_consensus::raft::peers::network";
-
 /// How long a transfer may make no progress. This is generous because a retry starts over.
 pub(super) const STALL_TIMEOUT_MS: u64 = 10_000;
 /// The initial delay before retrying a failed transfer.
@@ -98,7 +96,7 @@ impl SnapshotSender {
             }
             if offset == 0 {
                 link.keep_alive(self.verify(file)).await?;
-                tracing::info!(target: LOG_TARGET, to = self.target, bytes, "sending a snapshot");
+                tracing::info!(to = self.target, bytes, "sending a snapshot");
             }
             while offset < bytes
                 && let Some(size) = window.reserve(local.clock.boot())

@@ -16,8 +16,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::admin::ca";
-
 /// How long to wait for a write to be applied locally before responding.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -174,7 +172,6 @@ impl<Step: CaStep> WriteRequest for Step {
         let proposal = call.service().propose(Command::ChangeCa(change), None);
         let written = AppliedWrite::from_applied(proposal.await?)?;
         tracing::info!(
-            target: LOG_TARGET,
             step,
             ca = name,
             index = written.index,

@@ -33,8 +33,6 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::admin::stolen";
-
 /// How long to wait for the write to be applied locally before responding.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -230,7 +228,6 @@ impl WriteRequest for ReplaceSecret {
             .propose(Command::RevokeExposed(command), None);
         let written = AppliedWrite::from_applied(proposal.await.map_err(map_propose_error)?)?;
         tracing::warn!(
-            target: LOG_TARGET,
             secret = hex(&secret_id),
             index = written.index,
             by = %call.caller.name(),

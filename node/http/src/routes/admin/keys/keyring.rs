@@ -19,8 +19,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::admin::keyring";
-
 const KID_MAX_BYTES: usize = 64;
 /// Maximum attempts at an update that conflicts with concurrent keyring updates.
 const ATTEMPTS_MAX: usize = 16;
@@ -98,7 +96,6 @@ impl WriteRequest for RotateKey {
         let written = update.await?;
         metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
         tracing::info!(
-            target: LOG_TARGET,
             index = written.index,
             by = %call.caller.name(),
             "the signing key was rotated"
@@ -149,7 +146,6 @@ impl WriteRequest for WithdrawKey {
         if was_valid {
             metrics::counter!(names::KEYS_WITHDRAWN_TOTAL).increment(1);
             tracing::warn!(
-                target: LOG_TARGET,
                 index = written.index,
                 by = %call.caller.name(),
                 kid = self.kid,

@@ -18,8 +18,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const LOG_TARGET: &str = "curfew_api::admin::secrets";
-
 /// Maximum attempts at a rewrap that conflicts with concurrent keyring updates.
 const ATTEMPTS_MAX: usize = 3;
 /// How long to wait for each rewrap entry to be applied locally.
@@ -111,7 +109,6 @@ impl RewrapSecrets {
             ) {
                 let written = AppliedWrite::from_applied(applied)?;
                 tracing::info!(
-                    target: LOG_TARGET,
                     secret = hex(&secret_id),
                     keys = self.rewrapped.len(),
                     index = written.index,

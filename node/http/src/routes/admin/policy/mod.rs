@@ -38,8 +38,6 @@ use response::{AuditLimits, SettingChangeView};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-const LOG_TARGET: &str = "curfew_api::admin::policy";
-
 /// Maximum attempts at a conflicting update. Up to this many concurrent updates all succeed.
 const ATTEMPTS_MAX: usize = 64;
 
@@ -151,7 +149,6 @@ impl WriteRequest for ChangePolicy {
                 _ => {
                     let written = AppliedWrite::from_applied(applied)?;
                     tracing::info!(
-                        target: LOG_TARGET,
                         by = call.caller.name(),
                         index = written.index,
                         changed = names,
