@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>example.curfew</groupId>
   <artifactId>curfew-parent</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <packaging>pom</packaging>
   <description>Java libraries that verify Curfew JWTs and follow the revocation feed</description>
 

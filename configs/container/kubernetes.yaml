@@ -175,7 +175,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
       - name: curfew
-        image: registry.example.org/curfew:0.6.0
+        image: registry.example.org/curfew:0.7.0
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:

@@ -3,7 +3,7 @@ module curfew.example/go/bench
 go 1.25.0
 
 require (
-	curfew.example/go v0.6.0
+	curfew.example/go v0.7.0
 	github.com/golang-jwt/jwt/v5 v5.4.0
 )
 

@@ -3,7 +3,7 @@ module curfew.example/go/curfewgrpc
 go 1.25.0
 
 require (
-	curfew.example/go v0.6.0
+	curfew.example/go v0.7.0
 	google.golang.org/grpc v1.84.1
 )
 

@@ -3,7 +3,7 @@ module curfew.example/go/frameworks
 go 1.25.0
 
 require (
-	curfew.example/go v0.6.0
+	curfew.example/go v0.7.0
 	github.com/gin-contrib/cors v1.7.6
 	github.com/gin-gonic/gin v1.12.0
 	github.com/go-chi/chi/v5 v5.5.0

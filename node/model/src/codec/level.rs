@@ -71,6 +71,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         "the memory limit, eviction across applications, the permissions of a login, closed keys, \
          browser IDs, the owners of declarations, several replaced secrets",
     ),
+    (27, "suspended API keys"),
 ];
 
 /// The newest format level that predates level tracking. Only higher levels are written to the
