@@ -13,7 +13,7 @@ use crate::providers::LogoutRecord;
 use crate::rows::{ClusterMetadata, Cutoff, RootKey, SessionData, UsedSecret};
 use crate::table::Record as _;
 use crate::{LoadError, State};
-use curfew_model::codec::{self, DecodeError, LINEAGE_LEVEL, TIMELINE_LEVEL};
+use curfew_model::codec::{self, DecodeError, NEWEST_LEVEL};
 use curfew_model::domain::{
     ApiKey, AuditRecord, ClusterId, EndCause, Fingerprint, Keyring, LogIndex, RevocationDetails,
     RevocationScope, SecretHash, Session, SessionEnd, SessionId, SessionStatus, Timestamp,
@@ -55,8 +55,8 @@ pub enum SessionRestoreMode {
 
 impl State {
     /// Turns this into the initial state of a new cluster, and returns the index after which its
-    /// log begins. Keeps the policy and API keys, but deletes the old cluster's retired node IDs
-    /// and invitations.
+    /// log begins. Keeps the policy and API keys, deletes the old cluster's retired node IDs and
+    /// invitations, and raises the format level to the newest.
     ///
     /// # Errors
     /// If the state is uninitialized or the log index would overflow.
@@ -86,6 +86,8 @@ impl State {
             at: self.advance_time(new.now),
         };
         self.tables.cluster.put(cluster, &mut self.ledger);
+        // The new cluster's only member runs this release.
+        self.raise_format_level(NEWEST_LEVEL);
         let retired: Vec<_> = self
             .tables
             .retired_nodes
@@ -117,8 +119,6 @@ impl State {
             SessionRestoreMode::Resurrect => {}
         }
         self.append_audit(vec![new.record]);
-        // Storing `ancestors` needs this level. The only member runs this release, so it is safe.
-        self.raise_format_level(LINEAGE_LEVEL);
         // Subscribers must not resume from a position in the old cluster.
         self.put_revocations_floor(index);
         self.ledger.digest = self.tables.compute_digest();
@@ -130,7 +130,6 @@ impl State {
 
     /// Sets [`ClusterMetadata::discarded_until`]. Call this before [`State::restore`].
     pub fn discard_related_history(&mut self, until: Timestamp) {
-        self.raise_format_level(TIMELINE_LEVEL);
         if let Some(cluster) = self.cluster() {
             let cluster = ClusterMetadata {
                 discarded_until: cluster.discarded_until.max(Some(until)),
