@@ -12,7 +12,7 @@
 
 use crate::random::Rng;
 use curfew_model::domain::{DiskState, DiskTracker, DiskVerdict, KnownDisk, NodeId, StartHistory};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const SCHEDULES: u64 = 5_000;
 
@@ -141,12 +141,7 @@ impl DiskSimulation {
                         local_state,
                     );
                     matches!(
-                        tracker.evaluate(
-                            to_node_id(peer),
-                            to_node_id(node_index),
-                            &voters,
-                            &BTreeSet::new()
-                        ),
+                        tracker.evaluate(to_node_id(peer), to_node_id(node_index), &voters),
                         DiskVerdict::Consistent | DiskVerdict::ClusterRestored
                     )
                 })

@@ -32,6 +32,9 @@ use std::sync::Mutex;
 pub const LONG_TIMEOUT_SETTINGS: &str =
     "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
 
+/// The format level and peer protocol of the previous release.
+pub const PREVIOUS_LEVEL: u64 = 26;
+
 /// The nodes, their links, and the history of their clients.
 #[derive(Debug)]
 pub struct TestCluster {
@@ -79,6 +82,20 @@ impl TestCluster {
     /// Starts a node without waiting for it to become ready.
     pub fn start(&self, id: u64) {
         self.with_node(id, NodeProcess::start);
+    }
+
+    /// Makes the node speak the previous release's peer protocol from its next start.
+    pub fn use_previous_protocol(&self, id: u64) {
+        self.limit_protocol(id, PREVIOUS_LEVEL);
+    }
+
+    /// Waits until a leader has logged that it raised the format level.
+    pub fn wait_for_raised_level(&self) {
+        test_support::wait_until("the format level is raised", || self.has_raised_level());
+    }
+
+    pub fn has_raised_level(&self) -> bool {
+        (self.layout.members()).any(|id| self.log(id).contains("uses a newer format level"))
     }
 
     /// Caps the node's peer protocol version from its next start, to simulate a different release.

@@ -1,15 +1,14 @@
 //! G1, G7, G9: a cluster keeps serving requests during a rolling upgrade.
 //!
-//! 1. Three nodes run the earlier release. Changing a policy setting that only the current release
-//!    supports fails with an explanation.
+//! 1. Three nodes run the earlier release.
 //! 2. Node 3 stops, and the other two restart on the current release without knowing its version.
-//!    They also reject the change, because node 3 could not read it on its return.
+//!    They keep the format level, so node 3 can return and they can be rolled back.
 //! 3. The nodes are upgraded one at a time under load. A client that fails over between nodes sees
 //!    no failed logins.
-//! 4. Once all nodes are upgraded, the change succeeds. Node 4 joins manually and replaces node 3
+//! 4. Once all nodes are upgraded, the level rises. Node 4 joins manually and replaces node 3
 //!    while the clients keep running.
 //! 5. Node 4 restarts on the earlier release. The others reject it because it can no longer read
-//!    the log. It works again on the current release.
+//!    the log. It works again on the current release, and no acknowledged write is lost.
 //!
 //! The earlier release is either the current binary with an older peer protocol, or the binary in
 //! `CURFEW_EARLIER_BIN`, which `scripts/interop upgrade` builds from the previous release.
@@ -27,7 +26,6 @@ use std::time::Duration;
 
 /// Keeps the load light, because this test doesn't measure throughput.
 const LOGIN_INTERVAL: Duration = Duration::from_millis(20);
-const OLD_PROTOCOL: u64 = 13;
 
 #[test]
 fn cluster_keeps_serving_during_rolling_upgrade() {
@@ -40,7 +38,7 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
     let old_binary = std::env::var_os("CURFEW_EARLIER_BIN").map(PathBuf::from);
     let use_old_release = |node| match &old_binary {
         Some(binary) => cluster.set_binary(node, binary),
-        None => cluster.limit_protocol(node, OLD_PROTOCOL),
+        None => cluster.use_previous_protocol(node),
     };
     let use_current_release = |node| {
         cluster.set_binary(node, cluster_tests::binary::with_faults());
@@ -50,20 +48,6 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
     cluster.start_all();
     cluster.wait_all_fresh();
     let client = cluster.client("test");
-    let change_policy = |node: u64| {
-        let body = json!({"session_data_max_bytes": 1024, "session_max_age_seconds": 31_536_000});
-        client.admin_write(node, "PATCH", "/admin/v1/policy", Some(&body))
-    };
-    let assert_change_rejected = |node: u64| {
-        let outcome = change_policy(node);
-        assert!(
-            matches!(&outcome, WriteOutcome::Rejected(code) if code == "conflict"),
-            "{outcome:?}"
-        );
-    };
-    if old_binary.is_none() {
-        assert_change_rejected(1);
-    }
     (1..=3).for_each(|node| cluster.kill(node));
     for node in [1, 2] {
         // Without this file, the nodes do not know which protocol node 3 speaks.
@@ -72,10 +56,10 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
         cluster.start(node);
     }
     cluster.wait_fresh(&[1, 2]);
-    assert_change_rejected(1);
+    client.start_with_retry(1, "ada");
     cluster.start(3);
     cluster.wait_all_fresh();
-    assert_change_rejected(2);
+    assert!(!cluster.has_raised_level());
     for node in [1, 2] {
         use_old_release(node);
         cluster.kill(node);
@@ -92,10 +76,7 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
             cluster.start(node);
             cluster.wait_all_fresh();
         }
-        wait_until("the policy change is applied", || match change_policy(2) {
-            WriteOutcome::Applied(_) => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        cluster.wait_for_raised_level();
         let leader = cluster.wait_leader();
         use_current_release(4);
         cluster.start(4);

@@ -512,9 +512,7 @@ impl ClusterChecker<'_> {
             self.member_ids(|member| member.fresh.is_some() && outdated.contains(&member.node_id));
         (!ids.is_empty()).then(|| {
             let title = format!("{} an earlier release", format_nodes(&ids, "runs", "run"));
-            let effect = "New features are enabled once all members support them. These checks \
-                          don't cover the certificates, disk, or clock of a node that runs an \
-                          earlier release.";
+            let effect = "New features are enabled once all members support them.";
             Check::UpgradeUnfinished
                 .finding(title, effect)
                 .with_summary("Upgrade is incomplete")

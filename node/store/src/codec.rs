@@ -99,11 +99,6 @@ pub(crate) fn split(record: &[u8]) -> (&[u8], impl Iterator<Item = (u32, &[u8])>
     (head, (1..).zip(rest.chunks(CHUNK_BYTES)))
 }
 
-pub(crate) fn continuation_count(len: usize) -> u32 {
-    let count = len.div_ceil(CHUNK_BYTES).saturating_sub(1);
-    u32::try_from(count).unwrap_or(u32::MAX)
-}
-
 pub(crate) fn continuation_key(mut key: Vec<u8>, chunk_index: u32) -> Vec<u8> {
     key.extend_from_slice(&chunk_index.to_be_bytes());
     key
@@ -147,11 +142,11 @@ mod tests {
             let record: Vec<u8> = (0..len).map(|offset| (offset % 251) as u8).collect();
             let (head, rest) = split(&record);
             let rest: Vec<_> = rest.collect();
-            assert_eq!(rest.len(), continuation_count(len) as usize);
+            let count = len.div_ceil(CHUNK_BYTES).saturating_sub(1);
             assert!(
                 rest.iter()
                     .map(|(chunk_index, _)| *chunk_index)
-                    .eq(1..=continuation_count(len))
+                    .eq(1..=count as u32)
             );
             let reassembled: Vec<u8> = head
                 .iter()

@@ -5,7 +5,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 pub(crate) const TEMP_EXTENSION: &str = "part";
@@ -71,6 +71,13 @@ pub(crate) fn clean_up_replaced_dir(dir: &Path) -> io::Result<()> {
     // A killed process may have swapped the names without a sync.
     sync_parent(dir)?;
     remove(&old_dir).and_then(|()| remove(&temp_dir))
+}
+
+/// Durably creates a private directory, replacing any existing one.
+pub(crate) fn create_empty_dir(dir: &Path) -> io::Result<()> {
+    remove(dir)?;
+    fs::DirBuilder::new().mode(0o700).create(dir)?;
+    sync_parent(dir)
 }
 
 /// Creates the spare file for [`replace_with_spare`], unless it exists with the right length.

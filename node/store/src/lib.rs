@@ -167,6 +167,7 @@ impl Store {
             store_id,
             Arc::clone(&syncer),
         )?;
+        log::old_formats::migrate(&log_files, open_dir.has_old_format)?;
         let tables_db = Database::open(&tables_dir, settings.tables_cache_bytes, store_id, syncer)?;
         let (mut recovered_log, verified_snapshots) =
             read_log_and_snapshots(&log_files, &marker, &directory.snapshots_dir())?;

@@ -18,22 +18,6 @@ impl TestDir {
         Self(tempfile::tempdir().expect("create temporary directory"))
     }
 
-    /// Creates an empty format 3 store, which keeps its log entries in the database.
-    pub(crate) fn with_legacy_format() -> Self {
-        let test_dir = Self::new();
-        drop(test_dir.open().unwrap());
-        let dir = test_dir.settings().data_dir;
-        std::fs::remove_dir(dir.join("log/segments")).unwrap();
-        let header = format!("curfew-store\nformat 3\nstore {STORE_ID}\n");
-        std::fs::write(dir.join("FORMAT"), header).unwrap();
-        test_dir
-    }
-
-    /// Returns one directory for each store format.
-    pub(crate) fn all_formats() -> [Self; 2] {
-        [Self::with_legacy_format(), Self::new()]
-    }
-
     pub(crate) fn settings(&self) -> DataSettings {
         DataSettings {
             data_dir: self.0.path().join("data"),
@@ -61,8 +45,6 @@ struct GateState {
     should_fail: bool,
     waiting_syncs: usize,
     completed_syncs: usize,
-    /// The number of syncs that may proceed while the gate is closed.
-    permits: usize,
 }
 
 impl SyncGate {
@@ -80,18 +62,6 @@ impl SyncGate {
 
     pub(crate) fn clear_failure(&self) {
         self.update(|state| state.should_fail = false);
-    }
-
-    /// Releases the blocked sync and waits for the next one to block.
-    pub(crate) fn advance_to_next_sync(&self) {
-        let before = self.completed_syncs();
-        self.update(|state| state.permits += 1);
-        let _guard = self
-            .state_changed
-            .wait_while(self.state.lock().unwrap(), |state| {
-                state.completed_syncs == before || state.waiting_syncs == 0
-            })
-            .unwrap();
     }
 
     pub(crate) fn completed_syncs(&self) -> usize {
@@ -116,12 +86,9 @@ impl Syncer for SyncGate {
         self.update(|state| state.waiting_syncs += 1);
         let mut state = self
             .state_changed
-            .wait_while(self.state.lock().unwrap(), |state| {
-                state.is_closed && state.permits == 0
-            })
+            .wait_while(self.state.lock().unwrap(), |state| state.is_closed)
             .unwrap();
         state.waiting_syncs -= 1;
-        state.permits = state.permits.saturating_sub(1);
         if state.should_fail {
             return Err(io::Error::other("the disk is broken"));
         }

@@ -4,6 +4,7 @@ mod concurrency;
 mod corruption;
 mod crash;
 mod interrupted_startup;
+mod old_formats;
 mod permissions;
 mod segments;
 mod support;
@@ -42,185 +43,179 @@ fn expect_open_error(test_dir: &TestDir) -> String {
 
 #[test]
 fn acknowledged_writes_survive_a_restart() {
-    for (test_dir, existed) in [
-        (TestDir::with_legacy_format(), true),
-        (TestDir::new(), false),
-    ] {
-        let store = test_dir.open().unwrap();
-        assert_eq!(store.already_existed, existed);
-        let vote = Vote {
-            term: 1,
-            node: 2,
-            committed: true,
-        };
-        block_on(store.log.save_vote(vote)).unwrap();
-        append(&store, entries(0..50, 100));
-        store.log.save_committed(Some(log_pos(40)));
-        append(&store, entries(50..60, 20_000));
-        block_on(store.tables.write(
-            log_pos(40),
-            Some((log_pos(3), "members".into())),
-            vec![row(7, Some(b"seven".to_vec()))],
-        ))
-        .unwrap();
-        assert_eq!(block_on(store.tables.sync()).unwrap(), Some(log_pos(40)));
-        drop(store);
+    let test_dir = TestDir::new();
+    let store = test_dir.open().unwrap();
+    assert!(!store.already_existed);
+    let vote = Vote {
+        term: 1,
+        node: 2,
+        committed: true,
+    };
+    block_on(store.log.save_vote(vote)).unwrap();
+    append(&store, entries(0..50, 100));
+    store.log.save_committed(Some(log_pos(40)));
+    append(&store, entries(50..60, 20_000));
+    block_on(store.tables.write(
+        log_pos(40),
+        Some((log_pos(3), "members".into())),
+        vec![row(7, Some(b"seven".to_vec()))],
+    ))
+    .unwrap();
+    assert_eq!(block_on(store.tables.sync()).unwrap(), Some(log_pos(40)));
+    drop(store);
 
-        let store = test_dir.open().unwrap();
-        assert!(store.already_existed);
-        assert_eq!(store.identity.store_uuid(), STORE_ID);
-        assert_eq!(
-            (store.log.vote(), store.log.committed()),
-            (Some(vote), Some(log_pos(40)))
-        );
-        assert_eq!(
-            store.log.bounds(),
-            LogBounds {
-                last_purged: None,
-                last: Some(log_pos(59))
-            }
-        );
-        let expected: Vec<_> = entries(0..50, 100)
-            .into_iter()
-            .chain(entries(50..60, 20_000))
-            .collect();
-        assert_eq!(block_on(store.log.read(0..100)).unwrap(), expected);
-        let (rows, meta) = load(&store.tables);
-        assert_eq!(rows, [(row(7, None).key, b"seven".to_vec())]);
-        assert_eq!(
-            meta,
-            TablesMeta {
-                last_applied: Some(log_pos(40)),
-                membership: Some((Some(log_pos(3)), "members".into()))
-            }
-        );
-    }
+    let store = test_dir.open().unwrap();
+    assert!(store.already_existed);
+    assert_eq!(store.identity.store_uuid(), STORE_ID);
+    assert_eq!(
+        (store.log.vote(), store.log.committed()),
+        (Some(vote), Some(log_pos(40)))
+    );
+    assert_eq!(
+        store.log.bounds(),
+        LogBounds {
+            last_purged: None,
+            last: Some(log_pos(59))
+        }
+    );
+    let expected: Vec<_> = entries(0..50, 100)
+        .into_iter()
+        .chain(entries(50..60, 20_000))
+        .collect();
+    assert_eq!(block_on(store.log.read(0..100)).unwrap(), expected);
+    let (rows, meta) = load(&store.tables);
+    assert_eq!(rows, [(row(7, None).key, b"seven".to_vec())]);
+    assert_eq!(
+        meta,
+        TablesMeta {
+            last_applied: Some(log_pos(40)),
+            membership: Some((Some(log_pos(3)), "members".into()))
+        }
+    );
 }
 
 #[test]
 fn concurrent_appends_share_one_sync() {
-    for test_dir in TestDir::all_formats() {
-        let gate = SyncGate::open();
-        let store = Store::open_with_syncer(
-            &test_dir.settings(),
-            STORE_ID,
-            Arc::clone(&gate) as Arc<dyn Syncer>,
-        )
-        .unwrap();
-        gate.set_closed(true);
-        let (tx, rx) = channel();
-        let callback = |number: u64| {
-            let tx = tx.clone();
-            move |result: Result<(), StoreError>| tx.send((number, result.is_ok())).unwrap()
-        };
-        let syncs_before = gate.completed_syncs();
-        block_on(store.log.append(entries(0..1, 10), callback(0))).unwrap();
-        gate.wait_for_blocked_sync();
-        for number in 1..20 {
-            block_on(
-                store
-                    .log
-                    .append(entries(number..number + 1, 10), callback(number)),
-            )
-            .unwrap();
-        }
-        assert_eq!(
+    let test_dir = TestDir::new();
+    let gate = SyncGate::open();
+    let store = Store::open_with_syncer(
+        &test_dir.settings(),
+        STORE_ID,
+        Arc::clone(&gate) as Arc<dyn Syncer>,
+    )
+    .unwrap();
+    gate.set_closed(true);
+    let (tx, rx) = channel();
+    let callback = |number: u64| {
+        let tx = tx.clone();
+        move |result: Result<(), StoreError>| tx.send((number, result.is_ok())).unwrap()
+    };
+    let syncs_before = gate.completed_syncs();
+    block_on(store.log.append(entries(0..1, 10), callback(0))).unwrap();
+    gate.wait_for_blocked_sync();
+    for number in 1..20 {
+        block_on(
             store
                 .log
-                .read_cached(0..20, usize::MAX)
-                .unwrap()
-                .unwrap()
-                .len(),
-            20,
-            "entries must be readable before they are durable"
-        );
-        assert!(
-            rx.try_recv().is_err(),
-            "an append was acknowledged before its sync"
-        );
-        assert_eq!(*store.log.watch_synced().borrow(), None);
-        gate.set_closed(false);
-        let order: Vec<_> = rx.iter().take(20).collect();
-        assert_eq!(
-            order,
-            (0..20).map(|number| (number, true)).collect::<Vec<_>>()
-        );
-        assert_eq!(
-            gate.completed_syncs() - syncs_before,
-            2,
-            "19 appends that waited together must share one sync"
-        );
+                .append(entries(number..number + 1, 10), callback(number)),
+        )
+        .unwrap();
     }
+    assert_eq!(
+        store
+            .log
+            .read_cached(0..20, usize::MAX)
+            .unwrap()
+            .unwrap()
+            .len(),
+        20,
+        "entries must be readable before they are durable"
+    );
+    assert!(
+        rx.try_recv().is_err(),
+        "an append was acknowledged before its sync"
+    );
+    assert_eq!(*store.log.watch_synced().borrow(), None);
+    gate.set_closed(false);
+    let order: Vec<_> = rx.iter().take(20).collect();
+    assert_eq!(
+        order,
+        (0..20).map(|number| (number, true)).collect::<Vec<_>>()
+    );
+    assert_eq!(
+        gate.completed_syncs() - syncs_before,
+        2,
+        "19 appends that waited together must share one sync"
+    );
 }
 
 #[test]
 fn failed_sync_fails_pending_appends_and_stops_store() {
-    for test_dir in TestDir::all_formats() {
-        let gate = SyncGate::open();
-        let store = Store::open_with_syncer(
-            &test_dir.settings(),
-            STORE_ID,
-            Arc::clone(&gate) as Arc<dyn Syncer>,
+    let test_dir = TestDir::new();
+    let gate = SyncGate::open();
+    let store = Store::open_with_syncer(
+        &test_dir.settings(),
+        STORE_ID,
+        Arc::clone(&gate) as Arc<dyn Syncer>,
+    )
+    .unwrap();
+    gate.set_closed(true);
+    let (tx, rx) = channel();
+    for number in 0..3 {
+        let tx = tx.clone();
+        block_on(
+            store
+                .log
+                .append(entries(number..number + 1, 10), move |result| {
+                    tx.send(result).unwrap()
+                }),
         )
         .unwrap();
-        gate.set_closed(true);
-        let (tx, rx) = channel();
-        for number in 0..3 {
-            let tx = tx.clone();
-            block_on(
-                store
-                    .log
-                    .append(entries(number..number + 1, 10), move |result| {
-                        tx.send(result).unwrap()
-                    }),
-            )
-            .unwrap();
-        }
-        gate.wait_for_blocked_sync();
-        gate.inject_failure();
-        gate.set_closed(false);
-        for _ in 0..3 {
-            assert!(rx.recv().unwrap().is_err());
-        }
-        assert!(
-            block_on(store.health.wait_for_failure())
-                .to_string()
-                .contains("the disk is broken")
-        );
-        // The disk works again but may have lost data, so the store must not retry or acknowledge
-        // anything.
-        gate.clear_failure();
-        let syncs_before = gate.completed_syncs();
-        assert!(
-            block_on(store.log.append(entries(3..4, 10), |_| panic!(
-                "acknowledged after a failure"
-            )))
-            .is_err()
-        );
-        assert!(block_on(store.log.truncate_after(Some(log_pos(1)))).is_err());
-        assert!(block_on(store.log.purge(log_pos(1))).is_err());
-        assert!(block_on(store.tables.write(log_pos(0), None, Vec::new())).is_err());
-        assert!(block_on(store.log.save_vote(Vote::default())).is_err());
-        assert!(block_on(store.tables.sync()).is_err());
-        assert_eq!(*store.log.watch_synced().borrow(), None);
-        let marker = fs::read(test_dir.settings().data_dir.join("marker")).unwrap();
-        drop(store);
-        assert_eq!(
-            gate.completed_syncs(),
-            syncs_before,
-            "a failed sync was retried"
-        );
-        assert_eq!(
-            fs::read(test_dir.settings().data_dir.join("marker")).unwrap(),
-            marker,
-            "a failed store updated the marker"
-        );
     }
+    gate.wait_for_blocked_sync();
+    gate.inject_failure();
+    gate.set_closed(false);
+    for _ in 0..3 {
+        assert!(rx.recv().unwrap().is_err());
+    }
+    assert!(
+        block_on(store.health.wait_for_failure())
+            .to_string()
+            .contains("the disk is broken")
+    );
+    // The disk works again but may have lost data, so the store must not retry or acknowledge
+    // anything.
+    gate.clear_failure();
+    let syncs_before = gate.completed_syncs();
+    assert!(
+        block_on(store.log.append(entries(3..4, 10), |_| panic!(
+            "acknowledged after a failure"
+        )))
+        .is_err()
+    );
+    assert!(block_on(store.log.truncate_after(Some(log_pos(1)))).is_err());
+    assert!(block_on(store.log.purge(log_pos(1))).is_err());
+    assert!(block_on(store.tables.write(log_pos(0), None, Vec::new())).is_err());
+    assert!(block_on(store.log.save_vote(Vote::default())).is_err());
+    assert!(block_on(store.tables.sync()).is_err());
+    assert_eq!(*store.log.watch_synced().borrow(), None);
+    let marker = fs::read(test_dir.settings().data_dir.join("marker")).unwrap();
+    drop(store);
+    assert_eq!(
+        gate.completed_syncs(),
+        syncs_before,
+        "a failed sync was retried"
+    );
+    assert_eq!(
+        fs::read(test_dir.settings().data_dir.join("marker")).unwrap(),
+        marker,
+        "a failed store updated the marker"
+    );
 }
 
 #[test]
 fn open_fails_if_log_was_deleted_or_emptied() {
-    let test_dir = TestDir::with_legacy_format();
+    let test_dir = TestDir::new();
     let store = test_dir.open().unwrap();
     append(&store, entries(0..10, 10));
     store.log.save_committed(Some(log_pos(9)));
@@ -232,6 +227,7 @@ fn open_fails_if_log_was_deleted_or_emptied() {
     assert!(error.contains("under a new id"), "{error}");
     // An empty replacement database is missing the committed entries.
     database::Database::create(&log_dir, 1 << 20, STORE_ID).unwrap();
+    fs::create_dir(log_dir.join("segments")).unwrap();
     let error = expect_open_error(&test_dir);
     assert!(error.contains("the log is empty"), "{error}");
     fs::remove_dir_all(&log_dir).unwrap();
@@ -271,260 +267,182 @@ fn lost_vote_is_detected() {
 
 #[test]
 fn open_fails_if_tables_are_ahead_of_log() {
-    for test_dir in TestDir::all_formats() {
-        let store = test_dir.open().unwrap();
-        append(&store, entries(0..10, 10));
-        block_on(
-            store
-                .tables
-                .write(log_pos(9), None, vec![row(1, Some(vec![1]))]),
-        )
-        .unwrap();
-        block_on(
-            store
-                .tables
-                .write(log_pos(10), None, vec![row(2, Some(vec![2]))]),
-        )
-        .unwrap();
-        assert_eq!(
-            block_on(store.tables.sync()).unwrap(),
-            Some(log_pos(9)),
-            "the tables are ahead of the log"
-        );
-        block_on(store.log.truncate_after(Some(log_pos(5)))).unwrap();
-        drop(store);
-        let error = expect_open_error(&test_dir);
-        assert!(error.contains("the tables have entry 9"), "{error}");
-    }
-}
-
-#[test]
-fn log_purge_waits_for_table_sync() {
-    let test_dir = TestDir::with_legacy_format();
+    let test_dir = TestDir::new();
     let store = test_dir.open().unwrap();
-    append(&store, entries(0..1_500, 4_000));
-    store.log.save_committed(Some(log_pos(1_499)));
-    block_on(store.log.purge(log_pos(1_249))).unwrap();
-    assert_eq!(store.log.bounds().last_purged, Some(log_pos(1_249)));
-    assert_eq!(block_on(store.log.read(0..1_500)).unwrap().len(), 250);
-    append(&store, entries(1_500..1_501, 10));
+    append(&store, entries(0..10, 10));
+    block_on(
+        store
+            .tables
+            .write(log_pos(9), None, vec![row(1, Some(vec![1]))]),
+    )
+    .unwrap();
+    block_on(
+        store
+            .tables
+            .write(log_pos(10), None, vec![row(2, Some(vec![2]))]),
+    )
+    .unwrap();
     assert_eq!(
-        Stats::get(&store.health.stats().purged_entries),
-        0,
-        "the log was purged beyond the tables"
+        block_on(store.tables.sync()).unwrap(),
+        Some(log_pos(9)),
+        "the tables are ahead of the log"
     );
-    block_on(store.tables.write(log_pos(1_300), None, Vec::new())).unwrap();
-    block_on(store.tables.sync()).unwrap();
-    while Stats::get(&store.health.stats().purged_entries) < 1_250 {
-        std::thread::yield_now();
-    }
+    block_on(store.log.truncate_after(Some(log_pos(5)))).unwrap();
     drop(store);
-    let store = test_dir.open().unwrap();
-    assert_eq!(
-        store.log.bounds(),
-        LogBounds {
-            last_purged: Some(log_pos(1_249)),
-            last: Some(log_pos(1_500))
-        }
-    );
-    assert_eq!(load(&store.tables).1.last_applied, Some(log_pos(1_300)));
-}
-
-#[test]
-fn legacy_log_supports_partial_truncation_and_purge() {
-    let test_dir = TestDir::with_legacy_format();
-    let store = test_dir.open().unwrap();
-    append(&store, entries(0..1_000, 10));
-    block_on(store.log.truncate_after(Some(log_pos(499)))).unwrap();
-    append(&store, entries(500..510, 10));
-    block_on(store.log.truncate_after(Some(log_pos(504)))).unwrap();
-    store.log.save_committed(Some(log_pos(504)));
-    append(&store, entries(505..520, 10));
-    block_on(store.tables.write(log_pos(519), None, Vec::new())).unwrap();
-    block_on(store.tables.sync()).unwrap();
-    // A partially purged run stays on disk until all of its entries are purged.
-    block_on(store.log.purge(log_pos(2))).unwrap();
-    append(&store, entries(520..521, 10));
-    assert_eq!(Stats::get(&store.health.stats().purged_entries), 0);
-    block_on(store.log.purge(log_pos(501))).unwrap();
-    while Stats::get(&store.health.stats().purged_entries) < 500 {
-        std::thread::yield_now();
-    }
-    drop(store);
-    let store = test_dir.open().unwrap();
-    assert_eq!(
-        store.log.bounds(),
-        LogBounds {
-            last_purged: Some(log_pos(501)),
-            last: Some(log_pos(520))
-        }
-    );
-    assert_eq!(
-        block_on(store.log.read(0..1_000)).unwrap(),
-        entries(502..521, 10)
-    );
-    assert_eq!(
-        block_on(store.log.read(507..509)).unwrap(),
-        entries(507..509, 10)
-    );
+    let error = expect_open_error(&test_dir);
+    assert!(error.contains("the tables have entry 9"), "{error}");
 }
 
 #[test]
 fn read_stops_at_byte_limit() {
-    for test_dir in TestDir::all_formats() {
-        let settings = DataSettings {
-            log_tail_entries: 5,
-            ..test_dir.settings()
-        };
-        let store = Store::open(&settings, STORE_ID).unwrap();
-        append(&store, entries(0..20, 100_000));
-        let read_count = |from: u64, bytes_max| {
-            let actual = block_on(store.log.read_limited(from..20, bytes_max)).unwrap();
-            assert_eq!(actual, entries(from..from + actual.len() as u64, 100_000));
-            actual.len()
-        };
-        // The last five entries are in memory.
-        assert_eq!((read_count(0, 1), read_count(19, 1)), (1, 1));
-        assert_eq!((read_count(0, 250_000), read_count(13, 250_000)), (3, 3));
-        assert_eq!(
-            (read_count(0, usize::MAX), read_count(20, usize::MAX)),
-            (20, 0)
-        );
-    }
+    let test_dir = TestDir::new();
+    let settings = DataSettings {
+        log_tail_entries: 5,
+        ..test_dir.settings()
+    };
+    let store = Store::open(&settings, STORE_ID).unwrap();
+    append(&store, entries(0..20, 100_000));
+    let read_count = |from: u64, bytes_max| {
+        let actual = block_on(store.log.read_limited(from..20, bytes_max)).unwrap();
+        assert_eq!(actual, entries(from..from + actual.len() as u64, 100_000));
+        actual.len()
+    };
+    // The last five entries are in memory.
+    assert_eq!((read_count(0, 1), read_count(19, 1)), (1, 1));
+    assert_eq!((read_count(0, 250_000), read_count(13, 250_000)), (3, 3));
+    assert_eq!(
+        (read_count(0, usize::MAX), read_count(20, usize::MAX)),
+        (20, 0)
+    );
 }
 
 #[test]
 fn append_spanning_multiple_batches_loses_no_entries() {
-    for test_dir in TestDir::all_formats() {
-        let store = test_dir.open().unwrap();
-        // Each run fits only one of these entries. After flushing a batch, the writer must start a
-        // new run instead of reusing the flushed run's key.
-        let expected: Vec<LogEntry> = entries(0..4_200, 3_500);
-        append(&store, expected.clone());
-        drop(store);
-        let store = test_dir.open().unwrap();
-        assert_eq!(store.log.bounds().last, Some(log_pos(4_199)));
-        assert!(
-            block_on(store.log.read(0..4_200)).unwrap() == expected,
-            "the stored entries differ"
-        );
-    }
+    let test_dir = TestDir::new();
+    let store = test_dir.open().unwrap();
+    let expected: Vec<LogEntry> = entries(0..4_200, 3_500);
+    append(&store, expected.clone());
+    drop(store);
+    let store = test_dir.open().unwrap();
+    assert_eq!(store.log.bounds().last, Some(log_pos(4_199)));
+    assert!(
+        block_on(store.log.read(0..4_200)).unwrap() == expected,
+        "the stored entries differ"
+    );
 }
 
 #[test]
 fn interrupted_snapshot_install_completes_on_restart() {
-    for test_dir in TestDir::all_formats() {
-        let store = test_dir.open().unwrap();
-        append(&store, entries(0..10, 10));
-        block_on(
-            store
-                .tables
-                .write(log_pos(5), None, vec![row(1, Some(b"old".to_vec()))]),
-        )
-        .unwrap();
-        let rows: Vec<_> = (2..2_500_u64)
-            .map(|key| (row(key, None).key, vec![9; 30]))
-            .collect();
-        let meta = SnapshotMeta {
-            last: Some(log_pos(100)),
-            membership: "m".into(),
-            membership_pos: Some(log_pos(90)),
-            row_count: 0,
-        };
-        let file = store.snapshots.create(meta, rows.iter().cloned()).unwrap();
-        let mut receiver = store.snapshots.receive("peer").unwrap();
-        for offset in (0..file.len()).step_by(1000) {
-            receiver
-                .write_at(offset, &file.read_chunk(offset, 1000).unwrap())
-                .unwrap();
-        }
-        assert!(receiver.write_at(file.len() + 1, b"x").is_err());
-        let file = receiver.finish().unwrap();
-        block_on(store.tables.replace(file)).unwrap();
-        // Simulate a crash before the log is purged.
-        drop(store);
-        let store = test_dir.open().unwrap();
-        assert_eq!(
-            store.log.bounds(),
-            LogBounds {
-                last_purged: Some(log_pos(100)),
-                last: Some(log_pos(100))
-            }
-        );
-        assert_eq!(
-            load(&store.tables),
-            (
-                rows.clone(),
-                TablesMeta {
-                    last_applied: Some(log_pos(100)),
-                    membership: Some((Some(log_pos(90)), "m".into()))
-                }
-            )
-        );
-        append(&store, entries(101..103, 10));
-        drop(store);
-
-        // Simulate a crash while loading the snapshot.
-        let dir = test_dir.settings().data_dir;
-        modify_database(&test_dir, "tables", |batch| {
-            batch.insert_with_checksum(
-                b"mloading",
-                &SnapshotMeta {
-                    last: Some(log_pos(100)),
-                    ..SnapshotMeta::default()
-                }
-                .encode(),
-            );
-            batch.remove(&[b"r", &row(7, None).key[..]].concat());
-        });
-        fs::write(dir.join("snapshots/left.part"), "half").unwrap();
-        let store = test_dir.open().unwrap();
-        assert_eq!(load(&store.tables).0, rows);
-        assert_eq!(store.log.bounds().last, Some(log_pos(102)));
-        assert!(!dir.join("snapshots/left.part").exists());
+    let test_dir = TestDir::new();
+    let store = test_dir.open().unwrap();
+    append(&store, entries(0..10, 10));
+    block_on(
+        store
+            .tables
+            .write(log_pos(5), None, vec![row(1, Some(b"old".to_vec()))]),
+    )
+    .unwrap();
+    let rows: Vec<_> = (2..2_500_u64)
+        .map(|key| (row(key, None).key, vec![9; 30]))
+        .collect();
+    let meta = SnapshotMeta {
+        last: Some(log_pos(100)),
+        membership: "m".into(),
+        membership_pos: Some(log_pos(90)),
+        row_count: 0,
+    };
+    let file = store.snapshots.create(meta, rows.iter().cloned()).unwrap();
+    let mut receiver = store.snapshots.receive("peer").unwrap();
+    for offset in (0..file.len()).step_by(1000) {
+        receiver
+            .write_at(offset, &file.read_chunk(offset, 1000).unwrap())
+            .unwrap();
     }
+    assert!(receiver.write_at(file.len() + 1, b"x").is_err());
+    let file = receiver.finish().unwrap();
+    block_on(store.tables.replace(file)).unwrap();
+    // Simulate a crash before the log is purged.
+    drop(store);
+    let store = test_dir.open().unwrap();
+    assert_eq!(
+        store.log.bounds(),
+        LogBounds {
+            last_purged: Some(log_pos(100)),
+            last: Some(log_pos(100))
+        }
+    );
+    assert_eq!(
+        load(&store.tables),
+        (
+            rows.clone(),
+            TablesMeta {
+                last_applied: Some(log_pos(100)),
+                membership: Some((Some(log_pos(90)), "m".into()))
+            }
+        )
+    );
+    append(&store, entries(101..103, 10));
+    drop(store);
+
+    // Simulate a crash while loading the snapshot.
+    let dir = test_dir.settings().data_dir;
+    modify_database(&test_dir, "tables", |batch| {
+        batch.insert_with_checksum(
+            b"mloading",
+            &SnapshotMeta {
+                last: Some(log_pos(100)),
+                ..SnapshotMeta::default()
+            }
+            .encode(),
+        );
+        batch.remove(&[b"r", &row(7, None).key[..]].concat());
+    });
+    fs::write(dir.join("snapshots/left.part"), "half").unwrap();
+    let store = test_dir.open().unwrap();
+    assert_eq!(load(&store.tables).0, rows);
+    assert_eq!(store.log.bounds().last, Some(log_pos(102)));
+    assert!(!dir.join("snapshots/left.part").exists());
 }
 
 #[test]
 fn large_values_do_not_create_blob_files() {
-    for test_dir in TestDir::all_formats() {
-        let store = test_dir.open().unwrap();
-        append(&store, entries(0..200, 10_000));
-        append(&store, entries(200..203, 1_000_000));
-        let build_rows = |len| {
-            (0..200)
-                .map(|key| row(key, Some(vec![key as u8; len])))
-                .collect::<Vec<_>>()
-        };
-        block_on(store.tables.write(log_pos(5), None, build_rows(12_000))).unwrap();
-        block_on(store.tables.sync()).unwrap();
-        block_on(store.tables.write(log_pos(6), None, build_rows(7_000))).unwrap();
-        block_on(
-            store
-                .tables
-                .write(log_pos(7), None, vec![row(3, None), row(4, Some(vec![4]))]),
-        )
-        .unwrap();
-        block_on(store.tables.sync()).unwrap();
-        for database in ["log", "tables"] {
-            let blobs = fs::read_dir(test_dir.settings().data_dir.join(database).join("blobs"))
-                .unwrap()
-                .count();
-            assert_eq!(
-                blobs, 0,
-                "{database} has pages in files that sled does not sync"
-            );
-        }
-        drop(store);
-        let store = test_dir.open().unwrap();
-        assert_eq!(block_on(store.log.read(0..300)).unwrap().len(), 203);
-        let (rows, _) = load(&store.tables);
-        assert_eq!(rows.len(), 199);
-        assert!(
-            rows.iter()
-                .all(|(key, value)| value.len() == if key[8] == 4 { 1 } else { 7_000 })
+    let test_dir = TestDir::new();
+    let store = test_dir.open().unwrap();
+    append(&store, entries(0..200, 10_000));
+    append(&store, entries(200..203, 1_000_000));
+    let build_rows = |len| {
+        (0..200)
+            .map(|key| row(key, Some(vec![key as u8; len])))
+            .collect::<Vec<_>>()
+    };
+    block_on(store.tables.write(log_pos(5), None, build_rows(12_000))).unwrap();
+    block_on(store.tables.sync()).unwrap();
+    block_on(store.tables.write(log_pos(6), None, build_rows(7_000))).unwrap();
+    block_on(
+        store
+            .tables
+            .write(log_pos(7), None, vec![row(3, None), row(4, Some(vec![4]))]),
+    )
+    .unwrap();
+    block_on(store.tables.sync()).unwrap();
+    for database in ["log", "tables"] {
+        let blobs = fs::read_dir(test_dir.settings().data_dir.join(database).join("blobs"))
+            .unwrap()
+            .count();
+        assert_eq!(
+            blobs, 0,
+            "{database} has pages in files that sled does not sync"
         );
     }
+    drop(store);
+    let store = test_dir.open().unwrap();
+    assert_eq!(block_on(store.log.read(0..300)).unwrap().len(), 203);
+    let (rows, _) = load(&store.tables);
+    assert_eq!(rows.len(), 199);
+    assert!(
+        rows.iter()
+            .all(|(key, value)| value.len() == if key[8] == 4 { 1 } else { 7_000 })
+    );
 }
 
 #[test]

@@ -1334,10 +1334,9 @@ fn level_23_matches_golden_bytes() {
         );
         cluster.is_drill = is_drill;
         state.restore(cluster).expect("a formed cluster");
-        (
-            name.to_owned(),
-            state.rows().next().expect("the cluster's row").1,
-        )
+        let mut row = state.cluster().expect("the cluster's row").clone();
+        row.format_level = 23;
+        (name.to_owned(), codec::encode(&row))
     });
     assert_golden("level-23.txt", &lines);
 }

@@ -17,8 +17,6 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::wait_until;
 use serde_json::{Value, json};
 
-const OLD_PEER_PROTOCOL: u64 = 13;
-
 fn cluster_status(cluster: &TestCluster, node: u64) -> Value {
     let response = cluster
         .client("test")
@@ -74,7 +72,7 @@ fn wait_for_outdated_members(cluster: &TestCluster, expected: &Value) {
 #[test]
 fn status_reports_freshness_outdated_members_and_leaders() {
     let cluster = TestCluster::prepare(ClusterPlan::new("cluster_view", 3).production_timers());
-    cluster.limit_protocol(3, OLD_PEER_PROTOCOL);
+    cluster.use_previous_protocol(3);
     cluster.start_all();
     cluster.wait_all_fresh();
     wait_for_freshness(&cluster, &json!([true, true, true]));

@@ -253,10 +253,6 @@ impl Log {
         Ok(())
     }
 
-    pub async fn upgrade_format(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
     pub fn vote(&self) -> Option<Vote> {
         self.disk.state().log.durable.vote
     }

@@ -1,16 +1,13 @@
 //! A rewrap reports completion only when no node needs the old secret.
 //!
-//! 1. Three nodes hold more stored sessions than one log entry can rewrap. Node 3 runs the previous
-//!    release.
-//! 2. All nodes get a new secret. A rewrap reports what remains and why. Replacing a compromised
-//!    secret refuses to keep the sessions.
-//! 3. Node 3 is upgraded but lists the old secret first, which a rewrap reports.
-//! 4. Node 3 lists the new secret first. A single rewrap migrates all keys while users log in
+//! 1. Three nodes hold more stored sessions than one log entry can rewrap.
+//! 2. All nodes get a new secret, but node 3 lists the old one first, which a rewrap reports.
+//! 3. Node 3 lists the new secret first. A single rewrap migrates all keys while users log in
 //!    through another node; each login moves its key to a new location.
-//! 5. With only the new secret, every node can decrypt every key.
+//! 4. With only the new secret, every node can decrypt every key.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use cluster_tests::cluster::{ClusterPlan, INITIAL_SECRET, TestCluster};
 use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::load;
@@ -21,8 +18,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const OLD_SECRET: &str = INITIAL_SECRET;
 const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const SESSIONS: u64 = 2_200;
-/// The peer protocol of the last release that rewraps only signing keys.
-const OLD_PROTOCOL: u64 = 20;
 
 #[test]
 fn rewrap_completes_or_reports_what_blocks_it() {
@@ -30,33 +25,11 @@ fn rewrap_completes_or_reports_what_blocks_it() {
     let plan = ClusterPlan::new("rewrap_of_stored_sessions", 3)
         .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS);
     let cluster = TestCluster::prepare(plan.redis(&["user_id"]));
-    cluster.limit_protocol(3, OLD_PROTOCOL);
     cluster.start_all();
     cluster.wait_all_fresh();
     let api_key = import_sessions(&cluster);
 
-    (1..=3).for_each(|node| restart_with_secrets(&cluster, node, &[NEW_SECRET, OLD_SECRET]));
-    let replace_request =
-        json!({"keep_sessions": true, "root_key_hash": URL_SAFE_NO_PAD.encode([1; 32])});
-    let client = cluster.client("test");
-    let rejection = wait_until("the cluster has a leader", || {
-        match client.admin_request(
-            1,
-            "POST",
-            "/admin/v1/secrets/replace",
-            Some(&replace_request),
-        ) {
-            Ok(response) if response.status != 503 => Ok(response),
-            other => Err(format!("{other:?}")),
-        }
-    });
-    assert!(
-        rejection.status == 409 && rejection.text.contains("do not keep the sessions"),
-        "{rejection:?}"
-    );
-    assert_obstacle(&rewrap(&cluster, 1), "a member runs an earlier release");
-
-    cluster.clear_protocol_limit(3);
+    (1..=2).for_each(|node| restart_with_secrets(&cluster, node, &[NEW_SECRET, OLD_SECRET]));
     restart_with_secrets(&cluster, 3, &[OLD_SECRET, NEW_SECRET]);
     assert_obstacle(&rewrap(&cluster, 1), "is not the first secret on node 3");
 
@@ -77,16 +50,12 @@ fn rewrap_completes_or_reports_what_blocks_it() {
         }
     };
     let report = load::with_workers(4, log_in, || {
-        wait_until("users log in, and the cluster has the new level", || {
+        wait_until("users log in", || {
             let logins = logins.load(Ordering::SeqCst);
             if logins < 20 {
                 return Err(format!("{logins} logins"));
             }
-            let report = rewrap(&cluster, 1);
-            match report["obstacles"].to_string() {
-                obstacles if obstacles.contains("earlier release") => Err(obstacles),
-                _ => Ok(report),
-            }
+            Ok(rewrap(&cluster, 1))
         })
     });
     assert_eq!(report["complete"], true, "{report}");

@@ -2,7 +2,7 @@
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::now_us;
-use cluster_tests::cluster::{ClusterPlan, TestCluster};
+use cluster_tests::cluster::{ClusterPlan, PREVIOUS_LEVEL, TestCluster};
 use cluster_tests::conditions::{assert_holds_for, wait_for, wait_until};
 use cluster_tests::load;
 use cluster_tests::rng::Rng;
@@ -193,10 +193,10 @@ fn completed_upgrade_triggers_backup() {
         "CURFEW__BACKUP__DIRECTORY",
         &destination.to_string_lossy(),
     );
-    cluster.limit_protocol(3, 22);
+    cluster.use_previous_protocol(3);
     cluster.start_all();
     cluster.wait_all_fresh();
-    let wait_for_level = |level: u32| {
+    let wait_for_level = |level: u64| {
         // The header of a backup is not encrypted.
         let header_text = format!("level {level}\"");
         wait_until(&format!("a backup has level {level}"), || {
@@ -207,9 +207,9 @@ fn completed_upgrade_triggers_backup() {
             has_level.then_some(()).ok_or_else(|| cluster.log(1))
         });
     };
-    wait_for_level(22);
+    wait_for_level(PREVIOUS_LEVEL);
     cluster.kill(3);
     cluster.clear_protocol_limit(3);
     cluster.start(3);
-    wait_for_level(26);
+    wait_for_level(PREVIOUS_LEVEL + 1);
 }

@@ -3,11 +3,7 @@
 
 use super::cells::{Cases, Cells};
 use super::entry_points::{EntryPoint, Login, Origin, Outcome};
-use super::fixture::{
-    Fixture, add_application, admin_request, caller_from_response, sign_in,
-    wait_for_verifier_result,
-};
-use super::provider::{add_provider_request, provider_settings};
+use super::fixture::{Fixture, add_application, admin_request, sign_in, wait_for_verifier_result};
 use cluster_tests::binary;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{INITIAL_SECRET, TestCluster};
@@ -18,8 +14,6 @@ use serde_json::json;
 
 pub(super) const SECOND_SECRET: &str = "second-cluster-secret-0123456789abcdef0123456789abcdef";
 pub(super) const THIRD_SECRET: &str = "third-cluster-secret-0123456789abcdef0123456789abcdef";
-/// The format level of the last release.
-const PREVIOUS_LEVEL: u64 = 20;
 
 struct SessionPair {
     active: Login,
@@ -39,24 +33,6 @@ fn create_pair(
     let [active, revoked] = [(); 2].map(|()| fixture.login(origin, node));
     fixture.client(entry_point, node).revoke(&revoked);
     SessionPair { active, revoked }
-}
-
-/// Like `create_pairs`, for a cluster with no provider yet. Provider cases revoke over HTTP, and
-/// only stored sessions get an ID token.
-fn create_pairs_without_provider(
-    cells: &Cells,
-    fixture: &Fixture,
-    node: u64,
-) -> Cases<SessionPair> {
-    cells.prepare(
-        |entry_point, origin| match (entry_point, origin.entry_point) {
-            (EntryPoint::Provider, EntryPoint::Http) => {
-                create_pair(fixture, EntryPoint::Http, EntryPoint::Http.into(), node)
-            }
-            (EntryPoint::Provider, _) => create_pair(fixture, EntryPoint::Http, origin, node),
-            _ => create_pair(fixture, entry_point, origin, node),
-        },
-    )
 }
 
 /// Asserts that both sessions kept their status and that `KEYS` still lists a stored session.
@@ -277,54 +253,21 @@ pub(super) fn restore(fixture: &mut Fixture, arguments: &[&str]) {
 
 pub(super) fn check_upgrade(cells: &Cells) {
     let cluster = TestCluster::prepare(Fixture::plan("upgrade", 3, MAX_STALENESS_MS));
-    (1..=3).for_each(|node| cluster.limit_protocol(node, PREVIOUS_LEVEL));
+    (1..=3).for_each(|node| cluster.use_previous_protocol(node));
     cluster.start_all();
     cluster.wait_all_fresh();
-    let key =
-        json!({"name": "shop", "scopes": ["sessions:read", "sessions:write", "sessions:revoke"]});
-    let key = admin_request(&cluster, "POST", "/admin/v1/api-keys")
-        .json(&key)
-        .expect_status(201);
-    let fixture = Fixture {
-        shop: caller_from_response(&cluster, "shop", &key),
-        cluster,
-    };
-    let add_forum = admin_request(&fixture.cluster, "POST", "/admin/v1/applications")
-        .json(&json!({"name": "forum"}));
-    let mut provider = provider_settings(&fixture.shop);
-    // Make logouts also revoke sessions that have no ID token.
-    provider["sub_is_user"] = json!(true);
-    let add_provider = add_provider_request(&fixture.cluster, &provider);
-
+    let shop = add_application(&cluster, "shop");
+    let fixture = Fixture { cluster, shop };
     let mut cases = Cases::new();
     for node in 1..=3 {
-        add_forum.expect_status(409);
-        add_provider.expect_status(409);
-        cases.extend(create_pairs_without_provider(cells, &fixture, node));
-        cases.extend(create_pairs_without_provider(cells, &fixture, 1));
+        cases.extend(create_pairs(cells, &fixture, node));
+        cases.extend(create_pairs(cells, &fixture, 1));
         restart(&fixture.cluster, node, || {
             fixture.cluster.clear_protocol_limit(node)
         });
     }
-    let forum = wait_until("the cluster has the new level", || match add_forum.send() {
-        response if response.status == 201 => Ok(caller_from_response(
-            &fixture.cluster,
-            "forum",
-            &response.body,
-        )),
-        response => Err(response.text),
-    });
-    add_provider.expect_status(201);
-    let linked_count = cases
-        .iter()
-        .filter(|(_, pair)| pair.active.id_token.is_some())
-        .count();
-    wait_until("the stored sessions are linked", || {
-        let list = admin_request(&fixture.cluster, "GET", "/admin/v1/providers").expect_status(200);
-        (list["providers"][0]["linked_sessions"] == linked_count)
-            .then_some(())
-            .ok_or(list.to_string())
-    });
+    fixture.cluster.wait_for_raised_level();
+    let forum = add_application(&fixture.cluster, "forum");
     cells.check(&cases, |entry_point, pair| {
         assert_unchanged(&fixture, entry_point, 2, pair);
         assert_eq!(

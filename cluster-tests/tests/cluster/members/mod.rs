@@ -3,6 +3,7 @@
 mod address_change;
 mod bootstrap;
 mod copies;
+mod outdated_peer;
 mod peer_encryption;
 mod preferred_leader;
 mod self_repair;

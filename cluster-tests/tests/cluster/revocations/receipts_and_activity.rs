@@ -192,18 +192,3 @@ fn assert_rejected_before_confirmation(revocation: &Value, node: u64) {
         "node {node} in {revocation}"
     );
 }
-
-#[test]
-fn no_receipt_while_a_member_runs_an_older_release() {
-    let cluster = TestCluster::prepare(ClusterPlan::new("receipts_and_activity-earlier", 3));
-    cluster.limit_protocol(3, 19);
-    cluster.start_all();
-    cluster.wait_all_fresh();
-    cluster.client("users").start_with_retry(1, "ann");
-    let revocation = revoke(&cluster, 1, "ann");
-    assert!(
-        revocation["revoked"] != 0 && revocation.get("receipt").is_none(),
-        "{revocation}"
-    );
-    conditions::assert_equal_digests(&cluster);
-}

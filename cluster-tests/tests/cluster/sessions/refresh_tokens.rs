@@ -1,5 +1,5 @@
 //! Refresh token rotation on three nodes. Reuse revokes a session everywhere, whereas replication
-//! lag, restores, and upgrades never log out an honest client.
+//! lag and restores never log out an honest client.
 //!
 //! The tests backdate a token instead of waiting 10 minutes for it to rotate.
 
@@ -19,8 +19,6 @@ use test_support::wait_until;
 
 const NODES: [u64; 3] = [1, 2, 3];
 const USER: &str = "ada";
-/// The last peer protocol without rotation.
-const EARLIER_PROTOCOL: u64 = 22;
 
 #[test]
 fn lagging_follower_accepts_a_newly_rotated_token() {
@@ -162,44 +160,6 @@ fn restore_does_not_trigger_false_reuse_detection() {
         "401 refresh_token_reused",
         "detection resumes"
     );
-    conditions::assert_equal_digests(&cluster);
-}
-
-#[test]
-fn rotation_is_rejected_until_every_member_is_upgraded() {
-    let cluster = TestCluster::prepare(ClusterPlan::new("refresh_upgrade", 3));
-    for node in NODES {
-        cluster.limit_protocol(node, EARLIER_PROTOCOL);
-    }
-    cluster.start_all();
-    cluster.wait_all_fresh();
-    let backend = Backend::new(&cluster);
-    let existing = backend.client.start_with_retry(1, USER);
-    for upgraded in NODES {
-        for node in NODES {
-            let response = backend.try_login(node);
-            assert_eq!(response.verdict(), "400 invalid_field");
-            assert!(
-                response.detail().contains("finish the upgrade"),
-                "{response:?}"
-            );
-        }
-        cluster.clear_protocol_limit(upgraded);
-        cluster.terminate(upgraded);
-        cluster.start(upgraded);
-        cluster.wait_all_fresh();
-    }
-    wait_until("the cluster allows rotation", || {
-        backend.try_login(1).status == 201
-    });
-    let mut token = backend.login(1).token;
-    for node in NODES {
-        token = backend.rotate(node, &token);
-        let outcome = backend
-            .client
-            .authenticate(node, &existing, ReadLevel::Local);
-        assert!(outcome.is_active(), "{outcome:?}");
-    }
     conditions::assert_equal_digests(&cluster);
 }
 

@@ -10,8 +10,6 @@ use std::fs::{self};
 use std::process::Command;
 
 const HOUR_MS: i64 = 3_600_000;
-/// A peer protocol version that predates the cluster CA.
-const OLD_PROTOCOL: u64 = 20;
 
 fn restart(cluster: &TestCluster, node: u64) {
     cluster.kill(node);
@@ -27,7 +25,7 @@ fn restart(cluster: &TestCluster, node: u64) {
 fn startup_and_upgrade_findings_appear_and_clear() {
     let cluster = TestCluster::prepare(ClusterPlan::new("findings-start", 3));
     cluster.set_env(2, "CURFEW__NODE__TLS", "true");
-    cluster.limit_protocol(3, OLD_PROTOCOL);
+    cluster.use_previous_protocol(3);
     cluster.set_env(3, "CURFEW__NODE__DISABLED_TASKS", "[\"expire\"]");
     cluster.start(1);
     wait_for_finding(&cluster, 1, "not_formed");

@@ -1,7 +1,7 @@
 //! Naming and retention of scheduled backups in a directory or bucket.
 
 use super::files::{BackupFiles, PendingBackup};
-use super::revocation_log;
+use super::old_formats;
 use crate::bucket::is_s3;
 use crate::format::{BackupError, BackupHeader};
 use curfew_model::domain::{ClusterId, NodeId, Timestamp};
@@ -212,7 +212,7 @@ impl BackupDirectory {
         let Some(oldest) = headers.map(|header| header.index).min() else {
             return Ok(());
         };
-        let mut log_files = revocation_log::list(&self.files, &self.path)?;
+        let mut log_files = old_formats::list(&self.files, &self.path)?;
         log_files.retain(|file| {
             let is_old = || match file.next_after {
                 Some(next) => next <= oldest,
@@ -420,7 +420,7 @@ mod tests {
         fs::create_dir(dir.path().join("revocations")).unwrap();
         let log_files = [(1, 2), (1, 8), (2, 4)].map(|(node, index)| {
             let cluster = CLUSTER;
-            let path = revocation_log::path(dir.path(), node, Position { cluster, index });
+            let path = old_formats::path(dir.path(), node, Position { cluster, index });
             write_backup_at_index(cluster, index + 2, &path, NOW);
             path
         });
@@ -479,7 +479,7 @@ mod tests {
         fs::create_dir(dir.path().join("revocations")).unwrap();
         let [old_log, _current_log] = [2, 4].map(|index| {
             let cluster = CLUSTER;
-            let path = revocation_log::path(dir.path(), 1, Position { cluster, index });
+            let path = old_formats::path(dir.path(), 1, Position { cluster, index });
             write_backup_at_index(cluster, index + 2, &path, NOW);
             path
         });

@@ -1,7 +1,7 @@
 //! Lists the clusters in a backup destination and selects the one to restore.
 
 use super::files::BackupFiles;
-use super::revocation_log::{self, RevocationLogFile};
+use super::old_formats::{self, RevocationLogFile};
 use super::storage::open_archive;
 use crate::RestoreError;
 use crate::archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, Head, none_if_lost};
@@ -171,7 +171,7 @@ impl Destination {
                     .map(|(_, head)| head);
             }
         }
-        let log_files = revocation_log::list(&self.files, &self.path).map_err(read_error)?;
+        let log_files = old_formats::list(&self.files, &self.path).map_err(read_error)?;
         for file in log_files.iter().filter(|file| file.next_after.is_none()) {
             match self.files.header(&file.path) {
                 Ok(header) => {

@@ -4,7 +4,7 @@ mod activity;
 pub(crate) mod directory;
 pub(crate) mod files;
 pub(crate) mod inventory;
-pub(crate) mod revocation_log;
+pub(crate) mod old_formats;
 mod stall;
 pub(crate) mod storage;
 

@@ -15,6 +15,7 @@ use curfew_model::domain::{
 use curfew_model::serde_string::AsText;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 
 pub(crate) const FORMAT_VERSION: u32 = 1;
 
@@ -126,6 +127,13 @@ pub struct ExistingApiKey {
     pub key_id: AsText<ApiKeyId>,
     /// If this differs from the API key's fingerprint in the backup, the secret has been replaced.
     pub fingerprint: AsText<Fingerprint>,
+}
+
+impl ExistingApiKey {
+    pub(crate) fn fingerprints(keys: &[Self]) -> HashMap<ApiKeyId, Fingerprint> {
+        let pair = |key: &Self| (key.key_id.0, key.fingerprint.0);
+        keys.iter().map(pair).collect()
+    }
 }
 
 /// The limits that a policy sets for a session when it is extended.

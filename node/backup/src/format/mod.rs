@@ -19,7 +19,6 @@ mod export_file;
 mod header;
 mod key;
 mod read;
-mod revocation_log;
 mod write;
 
 #[cfg(test)]
@@ -35,7 +34,6 @@ pub use export_file::{ExportError, ExportFile, ExportReader};
 pub use header::{BackupHeader, BackupKeySource};
 pub use key::{BackupKey, PASSPHRASE_MIN_CHARS};
 pub use read::{Backup, BackupReader, copy};
-pub use revocation_log::RevocationLogRecord;
 pub use write::{PendingBackupFile, write};
 
 /// The uncompressed size of a chunk.

@@ -1,7 +1,6 @@
 //! Builds the state that a restored cluster starts with.
 
-mod log_file;
-mod other_clusters;
+mod old_revocation_log;
 mod restore_point;
 mod revocation_replay;
 

@@ -1,7 +1,7 @@
 //! Combines the files in a backup destination into the state that a restore starts from.
 
-use super::other_clusters::replay_other_cluster_log;
-use super::revocation_replay::{ReplaySummary, replay_export, replay_revocation_log};
+use super::old_revocation_log::{replay_other_cluster_log, replay_revocation_log};
+use super::revocation_replay::{ReplaySummary, replay_export};
 use crate::RestoreError;
 use crate::archive::{ArchiveError, ArchivedState, GapPolicy};
 use crate::destination::inventory::{Destination, Inventory, StoredCluster};

@@ -1,24 +1,13 @@
-//! Replays later revocations from an export or the revocation log onto a backup's state.
+//! Replays later revocations from an export onto a backup's state.
 
-use super::log_file::{LogFileContents, fingerprints};
 use crate::RestoreError;
-use crate::destination::inventory::Destination;
-use crate::destination::revocation_log::{self, Gap, RevocationLogFile};
-use crate::format::{
-    BackupError, BackupHeader, ExistingApiKey, ExportError, ExportPart, ExportReader,
-    ExportedPolicy, RevocationLogRecord,
-};
+use crate::format::{ExistingApiKey, ExportError, ExportPart, ExportReader, ExportedPolicy};
 use curfew_model::codec::SEQUENCE_IDS_LEVEL;
-use curfew_model::domain::{
-    AllScope, ApiKey, Fingerprint, LogIndex, Position, RevocationScope, Timestamp,
-};
+use curfew_model::domain::{AllScope, Fingerprint, LogIndex, Position, RevocationScope, Timestamp};
 use curfew_state::State;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
-
-/// Revocation logging is assumed to have stopped if it lags the backup by more than this.
-const LOG_AGE_MAX_MS: u64 = 10_000;
 
 /// The changes since a backup, according to an export, a revocation log, or an archive.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,92 +74,20 @@ pub(super) fn replay_export(
     Ok(replay.finish(until, Vec::new()))
 }
 
-/// Like [`replay_export`], but reads the cluster's revocation log. Returns `None` if there is none.
-///
-/// # Errors
-/// The log has a gap, or an unreadable file may contain revocations that no other file has.
-pub(super) fn replay_revocation_log(
-    state: &mut State,
-    (backup, backup_time): (Position, Timestamp),
-    Destination {
-        files,
-        path,
-        secrets,
-    }: &Destination,
-    log_files: &[RevocationLogFile],
-    now: Timestamp,
-) -> Result<Option<ReplaySummary>, RestoreError> {
-    let restore_error = |reason: String| {
-        let hint = "To restore without the sessions, specify a single backup file";
-        RestoreError(format!("{reason}. {hint}"))
-    };
-    let needed_files = revocation_log::files_after(log_files.to_vec(), backup);
-    let mut replay = Replay::new(state, backup.index, now);
-    let mut log_end = None;
-    let mut unreadable = Vec::new();
-    let coverage = revocation_log::contiguous_end(&needed_files, backup.index, |file| {
-        match LogFileContents::read(files, file, secrets.as_deref())
-            .and_then(|contents| replay.apply_log_file(contents))
-        {
-            Ok(header) => {
-                log_end = log_end.max(Some((header.index, header.at)));
-                Some(header.index)
-            }
-            Err(error) => {
-                unreadable.push((file.clone(), format!("{} {error}", file.path.display())));
-                None
-            }
-        }
-    });
-    let (Ok(last_index) | Err(Gap(last_index, _))) = coverage;
-    let may_have_more = |file: &RevocationLogFile| match files.header(&file.path) {
-        Ok(header) => header.index > last_index,
-        Err(_) => file.next_after.is_none_or(|next| next > last_index),
-    };
-    if let Some((_, reason)) = unreadable
-        .iter()
-        .find(|(file, _)| log_end.is_none() || may_have_more(file))
-    {
-        let hint = "If you remove it and all later files, their logouts are undone";
-        return Err(restore_error(format!(
-            "{reason}. No other file contains its logouts. {hint}"
-        )));
-    }
-    coverage.map_err(|Gap(after, to)| {
-        restore_error(format!(
-            "the revocation log in {} has a gap between entries {after} and {to}. Use a later backup, or add the missing files from another copy",
-            path.display()
-        ))
-    })?;
-    let Some((_, until)) = log_end else {
-        return Ok(None);
-    };
-    let to_warning =
-        |(_, reason)| format!("{reason}. The backup or other files contain its logouts");
-    let mut warnings: Vec<_> = unreadable.into_iter().map(to_warning).collect();
-    if backup_time.ms_since(until) > LOG_AGE_MAX_MS {
-        warnings.push(format!(
-            "the logouts there end at {until}, before the backup was made, so no logout after the backup is known. \
-             Was backup.revocations off? To end all sessions, name the file of the backup alone"
-        ));
-    }
-    Ok(Some(replay.finish(until, warnings)))
-}
-
 /// Applies later changes to a backup's state. Duplicate changes are harmless.
-struct Replay<'a> {
-    state: &'a mut State,
-    backup_index: LogIndex,
+pub(super) struct Replay<'a> {
+    pub(super) state: &'a mut State,
+    pub(super) backup_index: LogIndex,
     now: Timestamp,
     active_before: u64,
     limits: StrictestLimits,
     /// If set, explains why early expirations of stored sessions are unknown.
     missing_expirations_reason: Option<&'static str>,
-    api_keys_revoked: u64,
+    pub(super) api_keys_revoked: u64,
 }
 
 impl<'a> Replay<'a> {
-    fn new(state: &'a mut State, backup_index: LogIndex, now: Timestamp) -> Self {
+    pub(super) fn new(state: &'a mut State, backup_index: LogIndex, now: Timestamp) -> Self {
         let active_before = state.count_active_at(now);
         let limits = StrictestLimits::from_state(state);
         Self {
@@ -185,37 +102,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn apply_log_file(&mut self, contents: LogFileContents) -> Result<BackupHeader, BackupError> {
-        if contents.header.index > self.backup_index {
-            let is_valid =
-                |key: &ApiKey| !contents.is_key_revoked(key) && !contents.is_key_rotated(key);
-            self.api_keys_revoked += self.state.retain_api_keys(is_valid);
-        }
-        let mut records = contents.records;
-        records.retain(|record| record.export.position.0.index > self.backup_index);
-        for RevocationLogRecord {
-            export,
-            without_user,
-            provider_logouts,
-        } in records
-        {
-            match without_user {
-                Some(ids) => ids
-                    .iter()
-                    .for_each(|id| self.state.replay_session_end(&id.0, export.until.0)),
-                None => self.state.revoke_all_anonymous_sessions(export.until.0),
-            }
-            for logout in provider_logouts {
-                self.state
-                    .restore_provider_logout(&logout)
-                    .map_err(|_| BackupError::Damaged)?;
-            }
-            self.apply_export_part(export);
-        }
-        Ok(contents.header)
-    }
-
-    fn apply_export_part(&mut self, part: ExportPart) {
+    pub(super) fn apply_export_part(&mut self, part: ExportPart) {
         if part.position.0.index <= self.backup_index {
             return;
         }
@@ -248,13 +135,13 @@ impl<'a> Replay<'a> {
     }
 
     fn retain_api_keys(&mut self, existing: &[ExistingApiKey]) {
-        let existing = fingerprints(existing);
+        let existing = ExistingApiKey::fingerprints(existing);
         self.api_keys_revoked += self
             .state
             .retain_api_keys(|key| existing.get(&key.id) == Some(&Fingerprint::from_api_key(key)));
     }
 
-    fn finish(self, until: Timestamp, mut warnings: Vec<String>) -> ReplaySummary {
+    pub(super) fn finish(self, until: Timestamp, mut warnings: Vec<String>) -> ReplaySummary {
         self.limits.apply(self.state, until);
         let now = self.now.max(until);
         let active_count = self.state.count_active_at(now);

@@ -109,7 +109,7 @@ impl BackupTasks {
             path,
             secrets,
         } = &watcher.destination;
-        let id = wait_until_formed(cluster).await;
+        let id = wait_until_servable(cluster).await;
         if cluster.view().read().is_drill() {
             tracing::warn!("this cluster is a restore drill, so it ignores backup.directory");
             return;
@@ -157,10 +157,12 @@ impl BackupTasks {
     }
 }
 
-async fn wait_until_formed(cluster: &Cluster) -> ClusterId {
+/// Waits until the cluster has formed and has a format level that this release serves.
+async fn wait_until_servable(cluster: &Cluster) -> ClusterId {
     loop {
-        if let Some(info) = cluster.view().read().cluster() {
-            return info.cluster_id;
+        let id = cluster.view().read().cluster().map(|info| info.cluster_id);
+        if let Some(id) = id.filter(|_| cluster.level_problem().is_none()) {
+            return id;
         }
         wait::sleep(Duration::from_millis(100)).await;
     }

@@ -15,7 +15,8 @@ use curfew_consensus::raft::{
 use curfew_crypto::secret::{ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
 use curfew_model::command::{
-    Command, CreateInvitation, Event, Init, Outcome, Revoke, Selector, Start, UserSelector,
+    Command, CreateInvitation, DisabledTasks, Event, Init, Outcome, Revoke, Selector, Start,
+    UserSelector,
 };
 use curfew_model::domain::{Blob, LogIndex, NodeId, Policy, SecretHash, TokenHash};
 use curfew_platform::clock::wait::Deadline;
@@ -45,6 +46,7 @@ pub(crate) struct NodeOptions {
     clock: Clock,
     discovery_ms: u64,
     has_backup_destination: bool,
+    disabled_tasks: DisabledTasks,
     advertised: Option<String>,
     runtime: Option<Handle>,
     key: NodeKey,
@@ -63,6 +65,7 @@ impl NodeOptions {
             clock: Clock::system(),
             discovery_ms: 0,
             has_backup_destination: false,
+            disabled_tasks: DisabledTasks::NONE,
             advertised: None,
             runtime: None,
             key: NodeKey::generate(),
@@ -72,6 +75,13 @@ impl NodeOptions {
     pub(crate) fn with_backup_destination(self) -> Self {
         Self {
             has_backup_destination: true,
+            ..self
+        }
+    }
+
+    pub(crate) fn disabled_tasks(self, disabled_tasks: DisabledTasks) -> Self {
+        Self {
+            disabled_tasks,
             ..self
         }
     }
@@ -345,7 +355,7 @@ impl TestNode {
                 snapshot_min_entries: options.snapshot_min_entries,
                 snapshot_state_share_percent: 0,
                 log_keep_entries: 0,
-                disabled_tasks: curfew_model::command::DisabledTasks::NONE,
+                disabled_tasks: options.disabled_tasks,
                 has_backup_destination: options.has_backup_destination,
                 recorded_protocols: BTreeMap::new(),
             },
@@ -575,7 +585,11 @@ fn bind_listener() -> (TcpListener, String) {
 
 /// Returns a factory for the `Init` command. The root key identifies the node that built the
 /// command.
-fn init_factory(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -> InitFactory {
+pub(crate) fn init_factory(
+    ring: Arc<SecretRing>,
+    id: NodeId,
+    can_init: Arc<AtomicBool>,
+) -> InitFactory {
     Arc::new(move |cluster_id, now| {
         if !can_init.load(Ordering::Relaxed) {
             return Err("the test has not begun".into());

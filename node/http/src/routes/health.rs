@@ -196,7 +196,9 @@ pub fn metrics_response(telemetry: &Telemetry) -> HttpResponse {
 fn conditions(shared: &ApiContext) -> Vec<Condition> {
     let cluster = &shared.cluster;
     let freshness = shared.cluster.freshness();
-    let staleness = describe_staleness(freshness);
+    let staleness = cluster
+        .level_problem()
+        .unwrap_or_else(|| describe_staleness(freshness));
     let blocker = cluster
         .bootstrap_blocker()
         .unwrap_or_else(|| "this node has not joined a cluster yet".to_owned());

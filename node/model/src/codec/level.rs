@@ -159,8 +159,10 @@ pub const KEY_ROLLBACK_LEVEL: u32 = 26;
 pub const WRAPPED_VALUES_LEVEL: u32 = 26;
 /// A declaration can name an owner.
 pub const OWNERS_LEVEL: u32 = 26;
-/// The level of the oldest releases that a cluster may still contain.
+/// The level of a record that uses no newer field.
 pub const OLDEST_LEVEL: u32 = 13;
+/// The previous release's level. Every peer supports it, and a node serves nothing below it.
+pub const OLDEST_SERVED_LEVEL: u32 = 26;
 /// The newest level that this release supports.
 pub const NEWEST_LEVEL: u32 = LEVELS[LEVELS.len() - 1].0;
 
@@ -190,6 +192,15 @@ pub(super) fn run_at_level<T>(level: u32, f: impl FnOnce() -> T) -> (T, u32) {
 pub fn require_level(level: u32) {
     let (current, required) = LEVEL.get();
     LEVEL.set((current, required.max(level)));
+}
+
+/// Returns the level that most requests require, as a hint for [`with_encoded`](super::with_encoded).
+#[must_use]
+pub fn likely_request_level(has_idempotency_key: bool) -> u32 {
+    match has_idempotency_key {
+        true => FAIR_CAPACITY_LEVEL,
+        false => SEQUENCE_IDS_LEVEL,
+    }
 }
 
 fn is_level_active(level: u32) -> bool {

@@ -167,16 +167,9 @@ impl DiskTracker {
     }
 
     /// Decides whether this node may work with `peer`, and records the state of the disks that it
-    /// accepts. `legacy_voters` run a release without disk reports, so their disks are assumed to
-    /// be consistent.
-    pub fn evaluate(
-        &mut self,
-        peer: NodeId,
-        local_id: NodeId,
-        voters: &[NodeId],
-        legacy_voters: &BTreeSet<NodeId>,
-    ) -> DiskVerdict {
-        let verdict = self.verdict(peer, local_id, voters, legacy_voters);
+    /// accepts.
+    pub fn evaluate(&mut self, peer: NodeId, local_id: NodeId, voters: &[NodeId]) -> DiskVerdict {
+        let verdict = self.verdict(peer, local_id, voters);
         match verdict {
             DiskVerdict::Consistent => {
                 if let Some(report) = self.reports.get(&peer) {
@@ -206,13 +199,7 @@ impl DiskTracker {
         verdict
     }
 
-    fn verdict(
-        &self,
-        peer: NodeId,
-        local_id: NodeId,
-        voters: &[NodeId],
-        legacy_voters: &BTreeSet<NodeId>,
-    ) -> DiskVerdict {
+    fn verdict(&self, peer: NodeId, local_id: NodeId, voters: &[NodeId]) -> DiskVerdict {
         let is_peer_rolled_back = |id: &NodeId| {
             self.reports
                 .get(id)
@@ -221,9 +208,7 @@ impl DiskTracker {
         if !is_peer_rolled_back(&peer) {
             return DiskVerdict::Consistent;
         }
-        let has_reported = |id: &NodeId| {
-            *id == local_id || self.reports.contains_key(id) || legacy_voters.contains(id)
-        };
+        let has_reported = |id: &NodeId| *id == local_id || self.reports.contains_key(id);
         let is_rolled_back = |id: &NodeId| {
             if *id == local_id {
                 self.is_rolled_back()
@@ -365,23 +350,12 @@ mod tests {
         let current = disk_state(&[1, 2, 3, 4, 55, 66], 5, 99);
         let mut tracker = tracker_with_reports(&known_disks, &[(1, old.clone())]);
         assert_eq!(
-            tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),
+            tracker.evaluate(1, 3, VOTERS),
             DiskVerdict::Undecided(vec![2])
         );
-        assert_eq!(
-            tracker.evaluate(1, 3, VOTERS, &BTreeSet::from([2])),
-            DiskVerdict::RolledBack,
-            "a legacy voter is assumed to be consistent"
-        );
         let mut tracker = tracker_with_reports(&known_disks, &[(1, old), (2, current)]);
-        assert_eq!(
-            tracker.evaluate(2, 3, VOTERS, &BTreeSet::new()),
-            DiskVerdict::Consistent
-        );
-        assert_eq!(
-            tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),
-            DiskVerdict::RolledBack
-        );
+        assert_eq!(tracker.evaluate(2, 3, VOTERS), DiskVerdict::Consistent);
+        assert_eq!(tracker.evaluate(1, 3, VOTERS), DiskVerdict::RolledBack);
     }
 
     #[test]
@@ -389,17 +363,11 @@ mod tests {
         let old = disk_state(&[11, 23], 1, 80);
         let current = disk_state(&[55], 1, 99);
         let mut tracker = tracker_with_reports(&[(1, known_disk(&[11, 22], 90))], &[(2, current)]);
-        assert_eq!(
-            tracker.evaluate(2, 3, VOTERS, &BTreeSet::new()),
-            DiskVerdict::Consistent
-        );
+        assert_eq!(tracker.evaluate(2, 3, VOTERS), DiskVerdict::Consistent);
         let _ =
             tracker.build_leader_report(3, StartHistory::default(), &BTreeMap::from([(2, 200)]));
         tracker.record_report(1, &old, None, &DiskState::default());
-        assert_eq!(
-            tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),
-            DiskVerdict::RolledBack
-        );
+        assert_eq!(tracker.evaluate(1, 3, VOTERS), DiskVerdict::RolledBack);
     }
 
     #[test]
@@ -441,20 +409,14 @@ mod tests {
         let first = disk_state(&[11, 23], 1, 80);
         let second = disk_state(&[1, 2, 3, 4, 56], 4, 85);
         let mut tracker = tracker_with_reports(&known_disks, &[(1, first.clone()), (2, second)]);
+        assert_eq!(tracker.evaluate(1, 3, VOTERS), DiskVerdict::ClusterRestored);
         assert_eq!(
-            tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),
-            DiskVerdict::ClusterRestored
-        );
-        assert_eq!(
-            tracker.evaluate(2, 3, VOTERS, &BTreeSet::new()),
+            tracker.evaluate(2, 3, VOTERS),
             DiskVerdict::Consistent,
             "the known state was reset"
         );
         let diverged = disk_state(&[1, 2, 3, 4, 56], 5, 85);
         let mut tracker = tracker_with_reports(&known_disks, &[(1, first), (2, diverged)]);
-        assert_eq!(
-            tracker.evaluate(1, 3, VOTERS, &BTreeSet::new()),
-            DiskVerdict::LeftBehind
-        );
+        assert_eq!(tracker.evaluate(1, 3, VOTERS), DiskVerdict::LeftBehind);
     }
 }

@@ -2,7 +2,6 @@
 //! replicated policy applies.
 
 use curfew_http::{AlgName, Exchange, LimitName, PolicyOverrides, diff_policies};
-use curfew_model::codec::MAX_AGE_LEVEL;
 use curfew_model::domain::{Policy, Preset, SETTINGS, find_setting};
 use curfew_state::State;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
@@ -59,10 +58,6 @@ impl PolicySettings {
         let changes = diff_policies(state.policy(), &self.policy()).into_iter();
         let arguments = changes
             .filter(|change| self.1.contains(&change.name))
-            // The cluster adopts a preset's maximum age when an upgrade completes.
-            .filter(|change| {
-                change.name != "session_max_age_seconds" || state.has_level(MAX_AGE_LEVEL)
-            })
             .map(|change| match change.to {
                 Value::String(text) => format!("{}={text}", change.name),
                 Value::Object(_) => format!(

@@ -7,7 +7,7 @@
 //! cluster     the cluster id, eight hexadecimal digits; written when the node forms or joins a cluster
 //! marker      what this disk must contain (marker.rs); marker.part is the spare file for the next write
 //! log/ tables/  two sled databases; tables.part/ and tables.old/ exist while the tables are replaced
-//! log/segments/  <number>.seg, the log entries; format 3 stores them in log/ (log/files.rs)
+//! log/segments/  <number>.seg, the log entries
 //! snapshots/  <index>.snap
 //! ballast     a file to delete when the disk is full (maintenance.rs)
 //! ```
@@ -30,13 +30,12 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::info;
 
 const FORMAT_VERSION: u16 = 4;
-/// The format that predates log segments and table blocks.
-const LEGACY_FORMAT_VERSION: u16 = 3;
+/// The format that `log/old_formats.rs` converts.
+const OLD_FORMAT_VERSION: u16 = 3;
 const MAGIC_LINE: &str = "curfew-store";
 /// Files that may exist before the store is created: provisioned secrets, metadata from a deleted
 /// store, ext4's `lost+found`, and an archived store.
@@ -59,7 +58,6 @@ pub struct Directory(Arc<DirectoryInner>);
 
 struct DirectoryInner {
     path: PathBuf,
-    has_latest_format: AtomicBool,
     _lock: DirectoryLock,
 }
 
@@ -68,6 +66,7 @@ pub struct OpenDirectory {
     pub(crate) directory: Directory,
     pub(crate) store_id: StoreUuid,
     pub(crate) already_existed: bool,
+    pub(crate) has_old_format: bool,
 }
 
 impl Directory {
@@ -82,25 +81,19 @@ impl Directory {
         }
         let directory = Self(Arc::new(DirectoryInner {
             path: path.clone(),
-            has_latest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
         move_retired_store(path).map_err(|error| {
             OpenError::io("move the old store to", &path.join(REJOIN_DIR), error)
         })?;
         let header = read_header(&directory.format_path())?;
-        if header.is_some_and(|(format, _)| format != FORMAT_VERSION) {
-            directory
-                .0
-                .has_latest_format
-                .store(false, Ordering::Relaxed);
-        }
         directory.make_private()?;
         match header {
-            Some((_, store_id)) => Ok(OpenDirectory {
+            Some((format, store_id)) => Ok(OpenDirectory {
                 directory,
                 store_id,
                 already_existed: true,
+                has_old_format: format == OLD_FORMAT_VERSION,
             }),
             None => {
                 directory.create_store(settings, new_id)?;
@@ -109,6 +102,7 @@ impl Directory {
                     directory,
                     store_id: new_id,
                     already_existed: false,
+                    has_old_format: false,
                 })
             }
         }
@@ -120,7 +114,6 @@ impl Directory {
         check_vacant(path)?;
         let directory = Self(Arc::new(DirectoryInner {
             path: path.to_owned(),
-            has_latest_format: AtomicBool::new(true),
             _lock: lock(path)?,
         }));
         directory.make_private()?;
@@ -154,8 +147,7 @@ impl Directory {
             disk::remove(&leftover).map_err(create_error(&leftover))?;
         }
         Database::create(&self.log_dir(), settings.log_cache_bytes, store_id)?;
-        self.create_segments_dir()
-            .map_err(create_error(&self.segments_dir()))?;
+        disk::create_empty_dir(&self.segments_dir()).map_err(create_error(&self.segments_dir()))?;
         Database::create(&self.tables_dir(), settings.tables_cache_bytes, store_id)?;
         disk::clean_up_replaced_dir(&self.tables_dir())
             .map_err(create_error(&self.tables_dir()))?;
@@ -166,27 +158,10 @@ impl Directory {
         Marker::create(self.marker_path(), store_id).map_err(create_error(&self.marker_path()))
     }
 
-    pub(crate) fn has_latest_format(&self) -> bool {
-        self.0.has_latest_format.load(Ordering::Relaxed)
-    }
-
-    /// Upgrades a format 3 store to the latest format.
-    pub fn upgrade_format(&self, store_id: StoreUuid) -> Result<(), StoreError> {
-        let segments_dir = self.segments_dir();
+    pub(crate) fn write_current_format(&self, store_id: StoreUuid) -> Result<(), StoreError> {
         let format_path = self.format_path();
-        self.create_segments_dir()
-            .map_err(|error| StoreError::io("create", &segments_dir, error))?;
         disk::replace(&format_path, encode_header(store_id).as_bytes())
-            .map_err(|error| StoreError::io("write", &format_path, error))?;
-        self.0.has_latest_format.store(true, Ordering::Relaxed);
-        Ok(())
-    }
-
-    fn create_segments_dir(&self) -> io::Result<()> {
-        let segments_dir = self.segments_dir();
-        disk::remove(&segments_dir)?;
-        DirBuilder::new().mode(0o700).create(&segments_dir)?;
-        disk::sync_parent(&segments_dir)
+            .map_err(|error| StoreError::io("write", &format_path, error))
     }
 
     /// Marks the store as complete by renaming its header into place.
@@ -488,7 +463,7 @@ fn read_header(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
         .and_then(|line| line.strip_prefix("format "))
         .unwrap_or_default()
         .to_owned();
-    let supported = [LEGACY_FORMAT_VERSION, FORMAT_VERSION];
+    let supported = [OLD_FORMAT_VERSION, FORMAT_VERSION];
     let Some(format) = supported
         .into_iter()
         .find(|version| found == version.to_string())

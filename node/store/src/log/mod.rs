@@ -7,11 +7,11 @@
 mod files;
 mod layout;
 mod memory;
+pub(crate) mod old_formats;
 mod recovery;
 mod segments;
 mod sizes;
 mod state;
-mod write_batch;
 mod writer;
 
 pub(crate) use files::LogFiles;
@@ -170,16 +170,6 @@ impl Log {
             Ok(memory.purge(upto).then_some(LogOperation::Purge(upto)))
         })
         .await
-    }
-
-    /// Upgrades a format 3 store, which enables log segments and table blocks. Releases that
-    /// support only format 3 can no longer open it.
-    ///
-    /// # Errors
-    /// Fails if the store fails.
-    pub async fn upgrade_format(&self) -> Result<(), StoreError> {
-        self.submit_and_wait(|_| Ok(Some(LogOperation::UpgradeFormat)))
-            .await
     }
 
     /// Returns the log's bounds, including unsynced entries.

@@ -17,8 +17,7 @@ pub(crate) struct RecoveredLog {
     vote: Option<Vote>,
     committed: Option<LogPos>,
     sizes: LogSizes,
-    /// `None` in a format 3 store.
-    segments: Option<SegmentScan>,
+    segments: SegmentScan,
 }
 
 impl RecoveredLog {
@@ -26,17 +25,13 @@ impl RecoveredLog {
     /// committed entry matches the marker.
     pub(crate) fn read(files: &LogFiles, marker: &Marker) -> Result<Self, OpenError> {
         let db = &files.db;
-        let segments = files
-            .directory
-            .has_latest_format()
-            .then(|| SegmentScan::scan(&files.segments, files.store_id))
-            .transpose()?;
+        let segments = SegmentScan::scan(&files.segments, files.store_id)?;
         let purged = layout::read_purged(db)?;
         let durable_committed = marker.data().committed;
         let first_index = next_index(purged);
         let mut last = purged;
         let mut sizes = LogSizes::default();
-        for entry in files.entries(first_index..u64::MAX)? {
+        for entry in files.segments.entries(first_index..u64::MAX) {
             let entry = entry?;
             let expected = next_index(last);
             if entry.pos.index != expected {
@@ -59,14 +54,11 @@ impl RecoveredLog {
             last_purged: purged,
             last,
         };
-        let committed = layout::read_committed(db)?;
         Ok(Self {
             bounds,
             first_index,
             vote: layout::read_vote(db)?,
-            committed: segments
-                .as_ref()
-                .map_or(committed, |scan| scan.committed_or(committed)),
+            committed: segments.committed_or(None),
             sizes,
             segments,
         })
@@ -121,7 +113,7 @@ impl RecoveredLog {
             .last_purged
             .filter(|purged| purged.index == index);
         if index >= self.first_index {
-            for entry in files.entries(index..index.saturating_add(1))? {
+            for entry in files.segments.entries(index..index.saturating_add(1)) {
                 pos = Some(entry?.pos);
             }
         }
@@ -148,7 +140,7 @@ impl RecoveredLog {
         Ok(())
     }
 
-    pub(super) fn into_parts(self) -> (LogMemory, Option<SegmentScan>) {
+    pub(super) fn into_parts(self) -> (LogMemory, SegmentScan) {
         let memory = LogMemory::new(
             self.bounds,
             self.first_index,

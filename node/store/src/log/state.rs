@@ -58,7 +58,7 @@ impl LogState {
             memory: Arc::new(Mutex::new(memory)),
             synced,
             tail_entries,
-            segment_scan: Mutex::new(segment_scan),
+            segment_scan: Mutex::new(Some(segment_scan)),
         }
     }
 
@@ -135,7 +135,7 @@ impl LogState {
         if range.is_empty() {
             return Ok(entries);
         }
-        let mut stored_entries = self.files.entries(range.clone())?;
+        let mut stored_entries = self.files.segments.entries(range.clone());
         for index in range.clone() {
             let entry = stored_entries.next().transpose()?;
             let Some(entry) = entry.filter(|entry| entry.pos.index == index) else {

@@ -25,7 +25,6 @@ pub(super) type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StoreErro
 /// Fills a new database with rows that are sorted by key. Returns their count and total size.
 pub(super) fn write(
     db: &Database,
-    use_blocks: bool,
     produce_rows: impl FnOnce(&mut RowVisitor<'_>) -> Result<(), StoreError>,
 ) -> Result<(usize, u64), StoreError> {
     let mut loader = BulkLoader::new(db, UNSYNCED_BYTES_MAX);
@@ -42,7 +41,7 @@ pub(super) fn write(
         key.clone_into(&mut last_key);
         count += 1;
         bytes += row::stored_size(key, value.len());
-        if use_blocks && value.len() <= blocks::VALUE_BYTES_MAX {
+        if value.len() <= blocks::VALUE_BYTES_MAX {
             return block.add(&mut loader, key, value);
         }
         let record = row::encode_row(key, value);

@@ -1,9 +1,9 @@
-//! Packs small rows into blocks that share one key (since format 4), because sled spends about 10
+//! Packs small rows into blocks that share one key, because sled spends about 10
 //! µs per key regardless of value size.
 //!
 //! A block's key is `b` + its last row's key. Its value is a checksum followed by
 //! `[key length u16][value length u16][key][value]` for each row, in key order. Blocks never
-//! overlap. All keys in a block start with the same byte, which releases before level 22 rely on.
+//! overlap. All keys in a block start with the same byte.
 
 use super::super::codec::{
     CHECKSUM_BYTES, CHUNK_BYTES, FieldReader, add_checksum, verify_checksum,

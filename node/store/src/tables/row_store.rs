@@ -233,8 +233,7 @@ impl RowStore {
             // sled discards the end of a corrupt file. Mark the base as incomplete first, so that
             // such a loss is detected.
             Manifest::incomplete().write_base(&db)?;
-            let (count, rows_bytes) =
-                base::write(&db, self.directory.has_latest_format(), produce_rows)?;
+            let (count, rows_bytes) = base::write(&db, produce_rows)?;
             manifest.write_base(&db)?;
             db.sync()?;
             Stats::add(&self.health.stats().table_batches, 1);

@@ -2,13 +2,9 @@
 
 use super::*;
 
-fn entry_key(index: u64) -> Vec<u8> {
-    [&b"e"[..], &index.to_be_bytes()].concat()
-}
-
-/// Creates a format 3 store with committed entries 0 to 9, each synced separately.
+/// Creates a store with committed entries 0 to 9, each synced separately.
 fn create_populated_store() -> TestDir {
-    let test_dir = TestDir::with_legacy_format();
+    let test_dir = TestDir::new();
     let store = test_dir.open().unwrap();
     (0..10).for_each(|index| append(&store, entries(index..index + 1, 10)));
     store.log.save_committed(Some(log_pos(9)));
@@ -47,60 +43,6 @@ fn corrupt_snapshot(test_dir: &TestDir, index: u64) {
 
 fn newest_snapshot_pos(store: &OpenStore) -> Option<LogPos> {
     store.snapshots.newest().and_then(|file| file.meta().last)
-}
-
-#[test]
-fn open_fails_if_log_entries_are_missing() {
-    for (removed_range, first_missing) in [(0..1, 0), (0..4, 0), (3..5, 3)] {
-        let test_dir = create_populated_store();
-        modify_database(&test_dir, "log", |batch| {
-            removed_range
-                .clone()
-                .for_each(|index| batch.remove(&entry_key(index)))
-        });
-        let error = expect_open_error(&test_dir);
-        assert!(
-            error.contains(&format!("entry {first_missing} is missing")),
-            "without {removed_range:?}: {error}"
-        );
-    }
-}
-
-#[test]
-fn log_must_start_right_after_purged_position() {
-    let test_dir = create_populated_store();
-    modify_database(&test_dir, "tables", |batch| {
-        batch.insert_with_checksum(b"mapplied", &log_pos(9).to_bytes())
-    });
-    modify_database(&test_dir, "log", |batch| {
-        batch.insert_with_checksum(b"mpurged", &log_pos(3).to_bytes());
-        // Simulate an interrupted purge that left entries 0 and 1 behind.
-        (2..4).for_each(|index| batch.remove(&entry_key(index)));
-    });
-    let store = test_dir.open().unwrap();
-    assert_eq!(block_on(store.log.read(0..20)).unwrap(), entries(4..10, 10));
-    drop(store);
-    modify_database(&test_dir, "log", |batch| batch.remove(&entry_key(4)));
-    let error = expect_open_error(&test_dir);
-    assert!(error.contains("entry 4 is missing"), "{error}");
-}
-
-#[test]
-fn open_fails_if_log_entry_is_corrupt() {
-    let test_dir = create_populated_store();
-    let mut record = Vec::new();
-    entries(4..5, 10)[0].encode_to(&mut record);
-    record[14] ^= 1;
-    let len = u32::try_from(record.len()).unwrap();
-    let run = [&len.to_be_bytes()[..], &record].concat();
-    modify_database(&test_dir, "log", |batch| batch.insert(&entry_key(4), &run));
-    let error = expect_open_error(&test_dir);
-    assert!(error.contains("entry 4 has a wrong checksum"), "{error}");
-    // A corrupt length prefix is also detected.
-    let run = [&(len + 1).to_be_bytes()[..], &record].concat();
-    modify_database(&test_dir, "log", |batch| batch.insert(&entry_key(4), &run));
-    let error = expect_open_error(&test_dir);
-    assert!(error.contains("entry 4 has a wrong checksum"), "{error}");
 }
 
 #[test]

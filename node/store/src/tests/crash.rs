@@ -176,53 +176,52 @@ fn acknowledged_writes_survive_a_kill() {
     if let Some(dir) = env::var_os(DATA_DIR_ENV) {
         return write_until_killed(dir.into());
     }
-    for test_dir in TestDir::all_formats() {
-        let mut acked = AcknowledgedWrites::default();
-        for ack_count in [1, 30, 3, 75, 200] {
-            let child = child_command()
-                .env(DATA_DIR_ENV, test_dir.settings().data_dir)
-                .spawn()
-                .unwrap();
-            kill_after(child, ack_count, &mut acked);
+    let test_dir = TestDir::new();
+    let mut acked = AcknowledgedWrites::default();
+    for ack_count in [1, 30, 3, 75, 200] {
+        let child = child_command()
+            .env(DATA_DIR_ENV, test_dir.settings().data_dir)
+            .spawn()
+            .unwrap();
+        kill_after(child, ack_count, &mut acked);
 
-            let store = test_dir.open().unwrap();
-            let LogBounds { last_purged, last } = store.log.bounds();
-            let first = last_purged.map_or(0, |purged| purged.index + 1);
-            let end = last.map_or(0, |last| last.index + 1);
-            assert!(
-                acked.entry < Some(end),
-                "{acked:?}, and the log ends before {end}"
-            );
-            assert_eq!(
-                block_on(store.log.read(0..end)).unwrap(),
-                (first..end).map(entry).collect::<Vec<_>>()
-            );
-            assert!(
-                store.log.vote().map_or(0, |vote| vote.term) >= acked.vote,
-                "{acked:?}, and the vote is {:?}",
-                store.log.vote()
-            );
-            let (rows, meta) = load(&store.tables);
-            let applied = meta.last_applied.map(|applied| applied.index);
-            assert!(
-                applied >= acked.tables,
-                "{acked:?}, and the tables end at {applied:?}"
-            );
-            let latest_rows = (0..=applied.unwrap_or(0))
-                .rev()
-                .take(KEY_COUNT as usize)
-                .map(row_for_entry);
-            let expected: BTreeMap<_, _> = latest_rows
-                .map(|row| (row.key, row.value.unwrap().to_vec()))
-                .collect();
-            assert_eq!(
-                rows.into_iter().collect::<BTreeMap<_, _>>(),
-                if applied.is_some() {
-                    expected
-                } else {
-                    BTreeMap::new()
-                }
-            );
-        }
+        let store = test_dir.open().unwrap();
+        let LogBounds { last_purged, last } = store.log.bounds();
+        let first = last_purged.map_or(0, |purged| purged.index + 1);
+        let end = last.map_or(0, |last| last.index + 1);
+        assert!(
+            acked.entry < Some(end),
+            "{acked:?}, and the log ends before {end}"
+        );
+        assert_eq!(
+            block_on(store.log.read(0..end)).unwrap(),
+            (first..end).map(entry).collect::<Vec<_>>()
+        );
+        assert!(
+            store.log.vote().map_or(0, |vote| vote.term) >= acked.vote,
+            "{acked:?}, and the vote is {:?}",
+            store.log.vote()
+        );
+        let (rows, meta) = load(&store.tables);
+        let applied = meta.last_applied.map(|applied| applied.index);
+        assert!(
+            applied >= acked.tables,
+            "{acked:?}, and the tables end at {applied:?}"
+        );
+        let latest_rows = (0..=applied.unwrap_or(0))
+            .rev()
+            .take(KEY_COUNT as usize)
+            .map(row_for_entry);
+        let expected: BTreeMap<_, _> = latest_rows
+            .map(|row| (row.key, row.value.unwrap().to_vec()))
+            .collect();
+        assert_eq!(
+            rows.into_iter().collect::<BTreeMap<_, _>>(),
+            if applied.is_some() {
+                expected
+            } else {
+                BTreeMap::new()
+            }
+        );
     }
 }

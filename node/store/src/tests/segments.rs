@@ -12,11 +12,6 @@ fn segment_files(test_dir: &TestDir) -> Vec<PathBuf> {
     files
 }
 
-fn read_format(test_dir: &TestDir) -> String {
-    let header = fs::read_to_string(test_dir.settings().data_dir.join("FORMAT")).unwrap();
-    header.lines().nth(1).unwrap().to_owned()
-}
-
 /// Syncs the tables and then purges the log, both up to `upto`.
 fn purge(store: &OpenStore, upto: LogPos) {
     block_on(store.tables.write(upto, None, Vec::new())).unwrap();
@@ -158,26 +153,6 @@ fn purge_deletes_segments_only_after_table_sync() {
     );
 }
 
-#[test]
-fn legacy_format_is_preserved_until_upgrade() {
-    let test_dir = TestDir::with_legacy_format();
-    let store = test_dir.open().unwrap();
-    append(&store, entries(0..10, 4_000));
-    drop(store);
-    let store = test_dir.open().unwrap();
-    assert_eq!(read_format(&test_dir), "format 3");
-    block_on(store.log.upgrade_format()).unwrap();
-    assert_eq!(read_format(&test_dir), "format 4");
-    append(&store, entries(10..20, 4_000));
-    drop(store);
-    assert_eq!(segment_files(&test_dir).len(), 1);
-    let store = test_dir.open().unwrap();
-    assert!(block_on(store.log.read(0..99)).unwrap() == entries(0..20, 4_000));
-    // A purge removes the earlier entries from the database.
-    purge(&store, log_pos(12));
-    wait_until_purged(&store, 10);
-}
-
 /// An operation in a randomized log test.
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -188,7 +163,6 @@ enum Step {
     Purge(usize),
     /// Installs a snapshot that is this far ahead of the log.
     InstallSnapshot(u64),
-    UpgradeFormat,
     Restart,
 }
 
@@ -198,7 +172,6 @@ fn any_step() -> impl Strategy<Value = Step> {
         2 => (1..9_usize).prop_map(Step::Truncate),
         2 => (1..9_usize).prop_map(Step::Purge),
         1 => (1..9_u64).prop_map(Step::InstallSnapshot),
-        2 => Just(Step::UpgradeFormat),
         2 => Just(Step::Restart),
     ]
 }
@@ -261,7 +234,6 @@ impl ExpectedLog {
                 block_on(store.tables.replace(file)).unwrap();
                 block_on(store.log.purge(self.purged.unwrap())).unwrap();
             }
-            Step::UpgradeFormat => block_on(store.log.upgrade_format()).unwrap(),
             Step::Restart => {}
         }
     }
@@ -271,8 +243,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn log_matches_model_in_both_formats(steps in prop::collection::vec(any_step(), 1..40)) {
-        let test_dir = TestDir::with_legacy_format();
+    fn log_matches_model(steps in prop::collection::vec(any_step(), 1..40)) {
+        let test_dir = TestDir::new();
         // Disable the cache so that every read goes to disk.
         let settings = DataSettings { log_tail_entries: 0, ..test_dir.settings() };
         let mut store = Store::open(&settings, STORE_ID).unwrap();

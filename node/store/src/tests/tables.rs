@@ -85,17 +85,11 @@ fn open_with_sync_hook(
 }
 
 #[test]
-fn legacy_format_does_not_use_blocks() {
-    for (test_dir, expected) in TestDir::all_formats().iter().zip([(0, 210), (10, 0)]) {
-        create_base_and_run(test_dir);
-        assert_eq!(
-            (
-                read_raw_records(test_dir, b'b').len(),
-                read_raw_records(test_dir, b'r').len()
-            ),
-            expected
-        );
-    }
+fn small_rows_are_stored_in_blocks() {
+    let test_dir = TestDir::new();
+    create_base_and_run(&test_dir);
+    let count = |prefix| read_raw_records(&test_dir, prefix).len();
+    assert_eq!((count(b'b'), count(b'r')), (10, 0));
 }
 
 #[test]
@@ -159,15 +153,14 @@ fn churn_does_not_grow_the_tables() {
 
 #[test]
 fn bloated_file_is_compacted_while_idle() {
-    for test_dir in TestDir::all_formats() {
-        let expected = ExpectedRows::write_bloated_tables(&test_dir.open().unwrap());
-        assert!(table_files_size(&test_dir.settings().data_dir) > 30_000_000);
-        let store = test_dir.open().unwrap();
-        assert!(expected.matches_store(&store));
-        wait_until_compacted(&test_dir);
-        drop(store);
-        assert!(expected.matches_store(&test_dir.open().unwrap()));
-    }
+    let test_dir = TestDir::new();
+    let expected = ExpectedRows::write_bloated_tables(&test_dir.open().unwrap());
+    assert!(table_files_size(&test_dir.settings().data_dir) > 30_000_000);
+    let store = test_dir.open().unwrap();
+    assert!(expected.matches_store(&store));
+    wait_until_compacted(&test_dir);
+    drop(store);
+    assert!(expected.matches_store(&test_dir.open().unwrap()));
 }
 
 #[test]

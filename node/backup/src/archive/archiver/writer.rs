@@ -4,7 +4,6 @@ use super::progress::{ArchiveStatus, Progress, has_elapsed};
 use crate::archive::files::{Archive, ArchiveError, Head, Tip, none_if_lost};
 use crate::archive::layout::ArchiveFile;
 use crate::format::BackupHeader;
-use curfew_model::codec::TIMELINE_LEVEL;
 use curfew_model::domain::{HistoryPoint, NodeId, Timestamp};
 use curfew_state::{ChangeSet, ChangeTracker, View};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -91,7 +90,6 @@ impl Archiver {
         let point = state.history_point();
         let contains_all = |tips: &[Tip]| tips.iter().all(|tip| state.history_contains(tip.point));
         progress.status.is_writer
-            && state.has_level(TIMELINE_LEVEL)
             && point.confirmed_index < Some(point.index)
             && progress.tips.as_deref().is_some_and(contains_all)
     }

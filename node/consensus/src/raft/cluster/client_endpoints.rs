@@ -14,7 +14,7 @@ pub struct MemberEndpoints {
     pub node_id: NodeId,
     /// The `api` address recorded in the membership.
     pub recorded_api: String,
-    /// The endpoints that the member reported, or `None` if it timed out or runs an older release.
+    /// The endpoints that the member reported, or `None` if it timed out.
     pub reported: Option<ClientEndpoints>,
 }
 

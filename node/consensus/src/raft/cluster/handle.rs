@@ -13,6 +13,7 @@ use super::rewrap::{
 use super::status::{ClusterStatus, NodeStatus};
 use crate::feed::{AckError, FreshnessFields};
 use crate::propose::{CommittedWrite, ProposeError, WriteDeadline};
+use crate::raft::engine::level_gate;
 use crate::raft::lifecycle_error::{EngineError, ShutdownError, SnapshotError};
 use crate::raft::peers::join::invitation_code::InvitationCode;
 use crate::raft::peers::wire::{Ack, MemberHealth, NewLearner, PeerRequest, Replacement};
@@ -283,6 +284,12 @@ impl Cluster {
     pub fn data_problem(&self) -> Option<String> {
         let contradiction = self.contradiction().map(str::to_owned);
         contradiction.or_else(|| self.dispute())
+    }
+
+    /// Describes what this node is waiting for if the cluster's format level is too old to serve.
+    #[must_use]
+    pub fn level_problem(&self) -> Option<String> {
+        level_gate::describe(&self.0.local.view.read())
     }
 
     /// Describes why replication to this node, or from this leader, has stalled.

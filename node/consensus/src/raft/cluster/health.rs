@@ -59,7 +59,7 @@ pub(crate) struct HealthTracker {
 }
 
 impl HealthTracker {
-    /// Returns why a member is unhealthy. A member that runs an earlier release sends no report.
+    /// Returns why a member is unhealthy. There is no report until it has answered a ping.
     pub(crate) fn fault(
         &self,
         member: &MemberInfo,

@@ -86,7 +86,7 @@ fn warn_about_unseen_members(local: &LocalNode, missed_intervals: &mut BTreeMap<
             let reason = format!(
                 "this node has never heard from node {id} at {address}, which may be running an earlier release"
             );
-            let message = "if this node is the leader, audit log entries and invitations are on hold; start that member or remove it";
+            let message = "if this node is the leader, the features of the newest release are on hold; start that member or remove it";
             local.warn_throttled(&address, &reason, message);
         }
     }

@@ -37,15 +37,7 @@ impl Handler for ClusterCore {
             PeerRequest::Propose(requests) => {
                 self.writes.propose_forwarded(requests, from.protocol).await
             }
-            PeerRequest::Members => {
-                let mut members = self.monitor.member_states();
-                if from.protocol < codec::SPARES_LEVEL {
-                    for member in &mut members {
-                        (member.fault, member.zone) = (None, None);
-                    }
-                }
-                PeerResponse::Members(members)
-            }
+            PeerRequest::Members => PeerResponse::Members(self.monitor.member_states()),
             PeerRequest::RepairStatus => PeerResponse::RepairStatus(self.monitor.repair_status()),
             PeerRequest::AcceptClock(wall_ms) => {
                 clock_recovery::handle_accept_clock(&self.local, wall_ms)
@@ -53,7 +45,7 @@ impl Handler for ClusterCore {
             PeerRequest::Clock => outage::handle_clock_request(&self.local),
             PeerRequest::Ack(ack) => self.acks.handle_forwarded_ack(&ack),
             PeerRequest::Info => PeerResponse::Info(self.status.node_info()),
-            PeerRequest::Health => PeerResponse::Health(self.status.health(from.protocol)),
+            PeerRequest::Health => PeerResponse::Health(self.status.health()),
             PeerRequest::Confirm(query) => self.confirmations.handle_request(&query).await,
             PeerRequest::OlderVerifiers => {
                 PeerResponse::OlderVerifiers(self.acks.hub.legacy_verifier_count())
@@ -68,7 +60,7 @@ impl Handler for ClusterCore {
                     .handle_announce(from, addresses)
                     .await
             }
-            change => self.changes.execute(change, from.node_id, from.key).await,
+            change => self.changes.execute(change).await,
         }
     }
 

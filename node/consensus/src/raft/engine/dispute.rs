@@ -13,10 +13,7 @@ use tokio::sync::Notify;
 pub(crate) type Digests = BTreeMap<NodeId, [u8; 32]>;
 
 /// Whether the selected nodes are a majority of each set of voters. A joint configuration has two.
-pub(crate) fn is_majority(
-    voters: &[BTreeSet<NodeId>],
-    is_selected: impl Fn(NodeId) -> bool,
-) -> bool {
+fn is_majority(voters: &[BTreeSet<NodeId>], is_selected: impl Fn(NodeId) -> bool) -> bool {
     let count_selected = |set: &BTreeSet<NodeId>| set.iter().filter(|id| is_selected(**id)).count();
     !voters.is_empty() && voters.iter().all(|set| count_selected(set) * 2 > set.len())
 }

@@ -2,6 +2,7 @@
 //!
 //! Only the store's types are persisted or sent: openraft promises no stable format.
 
+use super::old_formats::{self, OldMember};
 #[cfg(curfew_simulation)]
 use crate::machine::RaftRuntime;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -18,7 +19,6 @@ use openraft::type_config::alias::{
     CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
 };
 use openraft::{EntryPayload, LogId, Membership, StoredMembership};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,8 +43,7 @@ pub struct Member {
     /// The API listener's advertised address.
     pub(crate) api: String,
     pub store_uuid: StoreUuid,
-    /// The hash of the node's TLS key, or `None` if it has only run releases that predate node
-    /// keys.
+    /// The hash of the node's TLS key, or `None` until the node has announced it.
     pub(crate) key: Option<NodeKeyHash>,
     /// Only relevant for learners.
     pub(crate) promotion: Promotion,
@@ -150,55 +149,13 @@ pub(crate) fn to_raft_vote(vote: Vote) -> VoteOf<TypeConfig> {
 }
 
 #[derive(Serialize, Deserialize)]
-struct MembershipRecord<M> {
+struct MembershipRecord {
     configs: Vec<BTreeSet<NodeId>>,
-    nodes: BTreeMap<NodeId, M>,
+    nodes: BTreeMap<NodeId, Member>,
 }
 
-/// The member encoding used by the earliest releases.
-#[derive(Serialize, Deserialize)]
-struct MemberWithoutNodeKey {
-    peer: String,
-    api: String,
-    store_uuid: StoreUuid,
-}
-
-impl From<MemberWithoutNodeKey> for Member {
-    fn from(
-        MemberWithoutNodeKey {
-            peer,
-            api,
-            store_uuid,
-        }: MemberWithoutNodeKey,
-    ) -> Self {
-        Self {
-            peer,
-            api,
-            store_uuid,
-            key: None,
-            promotion: Promotion::default(),
-        }
-    }
-}
-
-/// The member encoding used while every `promotion` has its default value.
-#[derive(Serialize, Deserialize)]
-struct MemberWithNodeKey {
-    peer: String,
-    api: String,
-    store_uuid: StoreUuid,
-    key: Option<NodeKeyHash>,
-}
-
-impl From<MemberWithNodeKey> for Member {
-    fn from(
-        MemberWithNodeKey {
-            peer,
-            api,
-            store_uuid,
-            key,
-        }: MemberWithNodeKey,
-    ) -> Self {
+impl From<OldMember> for Member {
+    fn from((peer, api, store_uuid, key): OldMember) -> Self {
         Self {
             peer,
             api,
@@ -209,57 +166,17 @@ impl From<MemberWithNodeKey> for Member {
     }
 }
 
-impl From<Member> for MemberWithNodeKey {
-    fn from(
-        Member {
-            peer,
-            api,
-            store_uuid,
-            key,
-            promotion: _,
-        }: Member,
-    ) -> Self {
-        Self {
-            peer,
-            api,
-            store_uuid,
-            key,
-        }
-    }
-}
+/// The first byte of an encoded [`MembershipRecord`].
+const MEMBERSHIP_FORMAT: u8 = b'P';
 
-/// The format tag for a membership with node keys. The earliest format has no tag and starts with
-/// its version byte.
-const FORMAT_WITH_KEYS: u8 = b'K';
-/// The format tag for a membership that also includes each member's [`Promotion`].
-const FORMAT_WITH_PROMOTIONS: u8 = b'P';
-
-/// Encodes a membership in a format that older releases can read, unless a member that joined by
-/// invitation requires the newer format.
 pub(crate) fn encode_membership(membership: &Membership<NodeId, Member>) -> Bytes {
-    fn encode<M: From<Member> + Serialize>(
-        format_tag: u8,
-        membership: &Membership<NodeId, Member>,
-    ) -> Bytes {
-        let nodes: BTreeMap<NodeId, M> = membership
-            .nodes()
-            .map(|(id, member)| (*id, member.clone().into()))
-            .collect();
-        let mut bytes = vec![format_tag];
-        bytes.extend(codec::encode(&MembershipRecord {
-            configs: membership.get_joint_config().clone(),
-            nodes,
-        }));
-        Bytes::from(bytes)
-    }
-    if membership
-        .nodes()
-        .all(|(_, member)| member.promotion == Promotion::default())
-    {
-        encode::<MemberWithNodeKey>(FORMAT_WITH_KEYS, membership)
-    } else {
-        encode::<Member>(FORMAT_WITH_PROMOTIONS, membership)
-    }
+    let nodes = membership.nodes().map(|(id, member)| (*id, member.clone()));
+    let mut bytes = vec![MEMBERSHIP_FORMAT];
+    bytes.extend(codec::encode(&MembershipRecord {
+        configs: membership.get_joint_config().clone(),
+        nodes: nodes.collect(),
+    }));
+    Bytes::from(bytes)
 }
 
 /// Returns the IDs of all members, including learners.
@@ -283,27 +200,18 @@ pub enum InvalidMembership {
 pub(crate) fn decode_membership(
     bytes: &[u8],
 ) -> Result<Membership<NodeId, Member>, InvalidMembership> {
-    if bytes.is_empty() {
-        return Ok(Membership::default());
-    }
-    fn decode<M: Into<Member> + DeserializeOwned>(
-        bytes: &[u8],
-    ) -> Result<MembershipRecord<Member>, DecodeError> {
-        let MembershipRecord { configs, nodes } = codec::decode::<MembershipRecord<M>>(bytes)?;
-        Ok(MembershipRecord {
-            configs,
-            nodes: nodes
-                .into_iter()
-                .map(|(id, member)| (id, member.into()))
-                .collect(),
-        })
-    }
-    let decoded = match bytes.split_first() {
-        Some((&FORMAT_WITH_PROMOTIONS, rest)) => decode::<Member>(rest),
-        Some((&FORMAT_WITH_KEYS, rest)) => decode::<MemberWithNodeKey>(rest),
-        _ => decode::<MemberWithoutNodeKey>(bytes),
+    let record = match bytes.split_first() {
+        None => return Ok(Membership::default()),
+        Some((&MEMBERSHIP_FORMAT, rest)) => codec::decode(rest)?,
+        Some(_) => {
+            let (configs, members) = old_formats::decode_membership(bytes)?;
+            let nodes = members.into_iter().map(|(id, old)| (id, old.into()));
+            MembershipRecord {
+                configs,
+                nodes: nodes.collect(),
+            }
+        }
     };
-    let record = decoded?;
     if record.configs.is_empty() {
         return Ok(Membership::default());
     }
@@ -413,36 +321,6 @@ mod tests {
             };
             assert_eq!(to_store_vote(&to_raft_vote(vote)), vote);
         }
-    }
-
-    #[test]
-    fn decodes_legacy_membership_without_keys() {
-        let member = |n: u8| MemberWithoutNodeKey {
-            peer: format!("127.0.0.1:{n}"),
-            api: format!("127.0.0.1:1{n}"),
-            store_uuid: StoreUuid([n; 16]),
-        };
-        let configs = vec![[1, 2].into()];
-        let nodes = [(1, member(1)), (2, member(2))].into();
-        let decoded = decode_membership(&codec::encode(&MembershipRecord { configs, nodes }))
-            .expect("a membership of an earlier release");
-        assert_eq!(decoded.get_node(&2), Some(&member(2).into()));
-    }
-
-    #[test]
-    fn membership_without_invited_nodes_uses_the_older_format() {
-        let encode = |promotion| {
-            let member = Member {
-                promotion,
-                ..Member::default()
-            };
-            encode_membership(
-                &Membership::new(vec![[1].into()], BTreeMap::from([(1, member)]))
-                    .expect("a membership"),
-            )
-        };
-        assert_eq!(encode(Promotion::default())[0], FORMAT_WITH_KEYS);
-        assert_eq!(encode(Promotion::WhenCaughtUp)[0], FORMAT_WITH_PROMOTIONS);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 use super::wire::rejection::{PeerRejection, RejectionCode};
 use curfew_model::domain::{DiskState, DiskTracker, DiskVerdict, KnownDisk, LogIndex, NodeId};
 use curfew_store::HistoryFile;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -92,7 +92,6 @@ impl DiskHistory {
     }
 
     /// Checks a peer's disk for a rollback, and returns whether its log may have shrunk.
-    /// `legacy_voters` run releases that don't report their disk state.
     ///
     /// # Errors
     /// Returns the problem and its remedy if the peer must be rejected.
@@ -101,11 +100,8 @@ impl DiskHistory {
         peer: NodeId,
         local_id: NodeId,
         voters: &[NodeId],
-        legacy_voters: &BTreeSet<NodeId>,
     ) -> Result<bool, PeerRejection> {
-        let verdict = self
-            .tracker()
-            .evaluate(peer, local_id, voters, legacy_voters);
+        let verdict = self.tracker().evaluate(peer, local_id, voters);
         let problem = format!(
             "node {peer} has an older disk than the cluster remembers, as if it was restored from a copy"
         );

@@ -14,7 +14,7 @@ use super::spare_connections::SpareConnections;
 use super::tls::Tls;
 use super::wire::rejection::PeerRejection;
 use super::wire::{ClientEndpoints, InheritedSettings, LeaderRank, MemberReport};
-use super::wire::{DISK_REPORTS_SINCE, OLDEST_PROTOCOL, PROTOCOL};
+use super::wire::{OLDEST_PROTOCOL, PROTOCOL};
 use crate::raft::engine::Raft;
 use crate::raft::engine::consistency::ConsistencyGuard;
 use crate::raft::engine::dispute::Dispute;
@@ -22,7 +22,6 @@ use crate::raft::engine::pending_writes::PendingWrites;
 use crate::raft::engine::types::{Member, TypeConfig};
 use arc_swap::ArcSwap;
 use curfew_crypto::secret::SecretRing;
-use curfew_model::codec::LAST_UNRECORDED_LEVEL;
 use curfew_model::command::DisabledTasks;
 use curfew_model::domain::{ClusterId, DiskState, NodeId, StoreUuid};
 use curfew_platform::clock::{BootTime, Clock, ClusterClock};
@@ -321,17 +320,7 @@ impl LocalNode {
             return Ok(());
         };
         let voters: Vec<NodeId> = membership.voter_ids().collect();
-        let legacy_voters = voters
-            .iter()
-            .filter(|id| {
-                self.peer_protocol(**id)
-                    .is_some_and(|protocol| protocol < DISK_REPORTS_SINCE)
-            })
-            .copied()
-            .collect();
-        let log_may_have_shrunk =
-            self.disks
-                .check_peer(peer, self.node_id(), &voters, &legacy_voters)?;
+        let log_may_have_shrunk = self.disks.check_peer(peer, self.node_id(), &voters)?;
         if let Some(raft) = self
             .raft()
             .filter(|_| log_may_have_shrunk && self.is_leader())
@@ -380,17 +369,6 @@ impl LocalNode {
     pub(crate) fn member(&self, id: NodeId) -> Option<Member> {
         self.effective_membership()
             .and_then(|membership| membership.get_node(&id).cloned())
-    }
-
-    /// Returns the last index that this node has both applied and synced.
-    pub(crate) fn durable_index(&self) -> u64 {
-        let synced = self
-            .store
-            .log
-            .watch_synced()
-            .borrow()
-            .map_or(0, |pos| pos.index);
-        synced.min(self.view.read().last_applied())
     }
 
     /// Whether this node is a voter in the effective membership.
@@ -568,14 +546,13 @@ impl LocalNode {
     }
 
     /// Returns the IDs and peer addresses of members that have never announced a protocol version.
-    /// Members without a key are excluded, because their release is too old to connect.
     pub(crate) fn members_with_unknown_protocol(&self) -> Vec<(NodeId, String)> {
         let Some(membership) = self.effective_membership() else {
             return Vec::new();
         };
-        let unknown = membership.nodes().filter(|(id, member)| {
-            **id != self.node_id() && member.key.is_some() && self.peer_protocol(**id).is_none()
-        });
+        let unknown = membership
+            .nodes()
+            .filter(|(id, _)| **id != self.node_id() && self.peer_protocol(**id).is_none());
         unknown
             .map(|(id, member)| (*id, member.peer.clone()))
             .collect()
@@ -589,10 +566,11 @@ impl LocalNode {
     }
 
     /// Returns the newest protocol version that every member is known to support. This includes
-    /// members that are down, because they will later read the entries written now.
+    /// members that are down, because they will later read the entries written now. A member
+    /// that last ran a release below [`OLDEST_PROTOCOL`] can't return without an upgrade.
     pub(crate) fn common_protocol(&self) -> u32 {
         if self.members_with_unknown_protocol().is_empty() {
-            self.min_known_protocol()
+            self.min_known_protocol().max(OLDEST_PROTOCOL)
         } else {
             OLDEST_PROTOCOL
         }
@@ -613,11 +591,10 @@ impl LocalNode {
 
     /// Returns the newest format level that every member can read.
     pub(crate) fn writable_level(&self) -> u32 {
-        let common = self.common_protocol();
-        match self.view.read().cluster() {
-            None => common,
-            // Levels up to `LAST_UNRECORDED_LEVEL` are not recorded in the cluster state.
-            Some(cluster) => common.min(LAST_UNRECORDED_LEVEL).max(cluster.format_level),
+        let is_initialized = self.view.read().cluster().is_some();
+        match is_initialized {
+            true => self.oldest_protocol(),
+            false => self.common_protocol(),
         }
     }
 

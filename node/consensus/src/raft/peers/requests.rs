@@ -110,8 +110,8 @@ async fn respond(
             vote: local.reliable_vote(),
             leader_rank: (!local.report().is_stopping && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),
-            durable_index: local.durable_index(),
-            report: (hello.protocol >= codec::MEMORY_LEVEL).then(|| local.report()),
+            unused: 0,
+            report: Some(local.report()),
         }),
         PeerRequest::ArchiveCheck
             if local.settings.has_backup_destination && !local.consistency.is_archive_checked() =>

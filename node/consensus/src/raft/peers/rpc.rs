@@ -185,21 +185,11 @@ impl PeerCalls {
         request: PeerRequest,
     ) -> Result<InFlightRequest, WireError> {
         let request_id = channel.next_request_id.fetch_add(1, Ordering::Relaxed);
-        let required_protocol = request.required_protocol();
         let frame = Bytes::from(codec::encode(&Envelope {
             request_id,
             body: request,
         }));
         let connection = self.get_or_connect(channel, target, address).await?;
-        // A node closes the connection if it cannot decode a request, which would fail other
-        // requests too.
-        if required_protocol
-            .is_some_and(|protocol| self.local.known_peers.has_protocol_below(target, protocol))
-        {
-            return Err(WireError::Rejected(
-                "its release does not know this request".to_owned(),
-            ));
-        }
         let connection = connection.as_ref().ok_or(WireError::Closed)?;
         connection.enqueue(request_id, frame)
     }

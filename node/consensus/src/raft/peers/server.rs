@@ -188,14 +188,13 @@ async fn serve_connection<H: Handler>(
             "a peer connection was closed",
         );
     }
-    let protocol = hello.protocol.min(local.protocol());
     let result = match hello.connection_kind {
         ConnectionKind::Calls => requests::serve(local, &server.handler, frames, hello).await,
         ConnectionKind::Appends if in_same_cluster(local, &hello) => {
-            append_receiver::serve(local, frames, protocol).await
+            append_receiver::serve(local, frames).await
         }
         ConnectionKind::Snapshot if in_same_cluster(local, &hello) => {
-            snapshot_receiver::serve(local, frames, protocol).await
+            snapshot_receiver::serve(local, frames).await
         }
         _ => Err(WireError::Rejected(
             "this node does not belong to the cluster yet".to_owned(),

@@ -5,9 +5,8 @@ use super::local_node::LocalNode;
 use super::rpc::PeerCalls;
 use super::wire::{DigestRequest, PeerRequest, PeerResponse};
 use crate::machine;
-use crate::raft::engine::dispute::{Digests, is_majority, list_nodes, majority_digest};
+use crate::raft::engine::dispute::{Digests, list_nodes, majority_digest};
 use crate::raft::engine::state_machine::AppliedIndex;
-use curfew_model::codec::DIGEST_VOTE_LEVEL;
 use curfew_platform::clock::wait::{Deadline, sleep, timeout};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -86,24 +85,11 @@ pub(crate) async fn compare(local: &LocalNode, calls: &PeerCalls) {
         .map(request_digest)
         .collect();
     let mut digests = Digests::from([(local.node_id(), local_digest)]);
-    // An earlier release can't respond, but it compares its state with the leader's. During an
-    // upgrade, such voters count in this node's favor as long as no node disagrees.
-    let is_unopposed = |digests: &Digests| {
-        let is_older_release = |id| local.known_peers.has_protocol_below(id, DIGEST_VOTE_LEVEL);
-        !local.dispute.is_open()
-            && digests.values().all(|digest| *digest == local_digest)
-            && is_majority(voters, |id| {
-                digests.contains_key(&id) || is_older_release(id)
-            })
-    };
     while majority_digest(voters, &digests).is_none()
         && let Some((id, response)) = pending.next().await
     {
         if let Ok(PeerResponse::Digest(Some(digest))) = response {
             digests.insert(id, digest);
-        }
-        if is_unopposed(&digests) {
-            local.dispute.confirm(index, local.leader());
         }
     }
     match majority_digest(voters, &digests) {

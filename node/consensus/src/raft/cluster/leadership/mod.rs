@@ -3,7 +3,7 @@
 //! that is better placed.
 //!
 //! The leader probes the other members' disks with a `Propose` request that contains no command. A
-//! node running an older release responds with an empty list and is treated as healthy.
+//! healthy member responds with an empty list.
 
 mod placement;
 pub(crate) mod slow_disk;

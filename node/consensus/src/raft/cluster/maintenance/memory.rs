@@ -1,14 +1,13 @@
 //! Keeps the state's memory limit equal to that of the smallest voter.
 
 use crate::raft::cluster::core::ClusterCore;
-use curfew_model::codec::MEMORY_LEVEL;
 use curfew_model::command::Command;
 use curfew_platform::random;
 
 /// On the leader, records the memory of the smallest voter if it has changed.
 pub(super) async fn record_voter_memory(core: &ClusterCore) {
     let local = &core.local;
-    if !local.is_leader() || !local.view.read().has_level(MEMORY_LEVEL) {
+    if !local.is_leader() || local.view.read().cluster().is_none() {
         return;
     }
     let recorded = local.view.read().voter_memory();

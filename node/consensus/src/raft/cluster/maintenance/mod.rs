@@ -11,8 +11,8 @@ use super::members::repair::MemberRepair;
 use super::reads::Reads;
 use super::status::failure_tolerance::ToleranceLogger;
 use crate::machine;
+use crate::raft::engine::level_gate;
 use crate::raft::peers::local_node::LocalNode;
-use curfew_model::codec;
 use curfew_model::command::{Command, Init, Outcome, PeriodicTask};
 use curfew_platform::clock::{BootTime, wait};
 use curfew_platform::random;
@@ -62,14 +62,13 @@ pub(crate) async fn run(core: Arc<ClusterCore>, build_init: InitFactory) {
 /// Proposes the leader's periodic writes until this node stops. These can block on a slow disk, so
 /// they are kept out of [`run`], which has to detect slow disks.
 pub(crate) async fn run_periodic_writes(core: Arc<ClusterCore>) {
-    let mut is_upgraded = false;
     let is_enabled = |task| !core.local.settings.disabled_tasks.contains(task);
     while !core.local.is_draining() {
         wait::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
-        if is_enabled(PeriodicTask::RaiseLevel) {
-            core.changes.membership.raise_format_level().await;
+        core.changes.membership.raise_format_level().await;
+        if level_gate::is_closed(&core.local.view.read()) {
+            continue;
         }
-        is_upgraded = is_upgraded || upgrade_format(&core.local).await;
         if is_enabled(PeriodicTask::BoundSessionBytes) {
             limit_session_bytes(&core).await;
         }
@@ -83,14 +82,6 @@ pub(crate) async fn run_periodic_writes(core: Arc<ClusterCore>) {
             record_time(&core).await;
         }
     }
-}
-
-/// Upgrades the data directory to the newest format once no member can be downgraded. Returns
-/// whether the format is now current.
-async fn upgrade_format(local: &LocalNode) -> bool {
-    local.oldest_protocol() >= codec::FORMAT_4_LEVEL
-        && local.store.health.is_writable()
-        && local.store.log.upgrade_format().await.is_ok()
 }
 
 /// Proposes `Init` if the cluster is uninitialized and this node is responsible for it.
@@ -178,17 +169,14 @@ async fn limit_session_bytes(core: &ClusterCore) {
     }
 }
 
-/// Divides the audit log's capacity by entry kind once all members support that.
+/// Divides the audit log's capacity by entry kind.
 async fn partition_audit_log(core: &ClusterCore) {
     let command = Command::ShareAuditLog;
     let is_due = core.local.is_leader() && {
         let state = core.local.view.read();
         state.cluster().is_some() && state.needs_audit_log_sharing()
     };
-    if is_due
-        && core.local.writable_level() >= codec::required_level(&command)
-        && let Err(error) = core.writes.propose(random::command_id(), command).await
-    {
+    if is_due && let Err(error) = core.writes.propose(random::command_id(), command).await {
         tracing::debug!(%error, "the audit log's capacity is not divided by entry kind yet; the leader will retry");
     }
 }

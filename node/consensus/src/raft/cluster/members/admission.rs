@@ -10,7 +10,6 @@ use crate::raft::engine::types::{Member, Promotion};
 use crate::raft::peers::join::{check_address, root_invitation};
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::InvitedNode;
-use crate::raft::peers::wire::rejection::REMOVED_TEXT;
 use curfew_model::command::{Command, Outcome, UseInvitation};
 use curfew_model::domain::{Invitation, NodeId};
 use curfew_platform::random;
@@ -74,7 +73,7 @@ impl Admission {
         }
         if let Some(id) = retired_id {
             return reject(format!(
-                "this data directory belonged to node {id}, which {REMOVED_TEXT}: join with an empty one"
+                "this data directory belonged to node {id}, which was removed from the cluster: join with an empty one"
             ));
         }
         let members = self.local.members();

@@ -8,8 +8,7 @@
 use super::membership::{MembershipManager, check_addresses};
 use super::seeds::seed_addresses;
 use crate::machine;
-use crate::raft::cluster::leadership::require_leader;
-use crate::raft::cluster::membership_error::{MembershipError, MembershipResult};
+use crate::raft::cluster::membership_error::MembershipError;
 use crate::raft::cluster::reads::Reads;
 use crate::raft::peers::addresses::{is_loopback, suggest_address_fix};
 use crate::raft::peers::handshake::{dial, dial_address};
@@ -17,8 +16,7 @@ use crate::raft::peers::join::check_address;
 use crate::raft::peers::local_node::{AdvertisedAddresses, LocalNode};
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    ANNOUNCE_SINCE, Addresses, AnnounceResponse, ConnectionKind, Hello, PeerRequest, PeerResponse,
-    WireError,
+    Addresses, AnnounceResponse, ConnectionKind, Hello, PeerRequest, PeerResponse, WireError,
 };
 use curfew_model::domain::{NodeId, NodeKeyHash};
 use curfew_platform::clock::wait;
@@ -190,17 +188,8 @@ impl Announcer {
     /// Fails with an explanation if a member cannot reach this node.
     async fn announce(&self, advertised: &Addresses) -> Result<bool, String> {
         let peers = self.local.newest_addresses();
-        let is_legacy = |id| {
-            self.local
-                .known_peers
-                .has_protocol_below(id, ANNOUNCE_SINCE)
-        };
         let requests = peers.iter().map(|(id, address)| async move {
-            let request = if is_legacy(*id) {
-                PeerRequest::SetAddresses(advertised.clone())
-            } else {
-                PeerRequest::Announce(advertised.clone())
-            };
+            let request = PeerRequest::Announce(advertised.clone());
             (
                 address,
                 self.calls.request(*id, request, ANNOUNCE_TIMEOUT_MS).await,
@@ -221,7 +210,6 @@ impl Announcer {
                     is_recorded |= recorded;
                     self.record_moved_members(members);
                 }
-                Ok(PeerResponse::MembershipChanged(_)) => is_recorded = true,
                 Ok(PeerResponse::Rejected(rejection)) => {
                     if let MembershipError::Rejected(reason) =
                         MembershipError::from_rejection(rejection)
@@ -232,12 +220,9 @@ impl Announcer {
                 _ => {}
             }
         }
-        // Members running an older release cannot check the address.
-        let may_record =
-            is_reachable || last_rejection.is_none() && peers.iter().any(|(id, _)| is_legacy(*id));
         if is_recorded
             || self.local.is_leader()
-                && may_record
+                && is_reachable
                 && self.commit_local_addresses(advertised.clone()).await
         {
             return Ok(true);
@@ -397,19 +382,6 @@ impl Announcer {
             is_recorded,
             members,
         })
-    }
-
-    /// Checks and records the addresses of a member running an older release. Succeeds only on the
-    /// leader.
-    pub(crate) async fn handle_set_addresses(
-        &self,
-        id: NodeId,
-        key: NodeKeyHash,
-        addresses: Addresses,
-    ) -> MembershipResult {
-        require_leader(&self.local)?;
-        self.verify_addresses(id, key, &addresses).await?;
-        self.membership.set_addresses(id, key, addresses).await
     }
 
     /// Checks that a member's addresses are valid and that this node can reach it.

@@ -9,7 +9,6 @@ use crate::raft::cluster::membership_error::{MembershipError, MembershipResult, 
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::{PeerCallError, PeerCalls};
 use crate::raft::peers::wire::{PeerRequest, PeerResponse};
-use curfew_model::domain::{NodeId, NodeKeyHash};
 use curfew_platform::clock::BootTime;
 use std::sync::Arc;
 
@@ -27,8 +26,7 @@ impl ChangeDispatcher {
     pub(crate) async fn submit(&self, request: PeerRequest) -> MembershipResult {
         let leader = self.local.leader().ok_or(MembershipError::NoLeader)?;
         let response = if leader == self.local.node_id() {
-            self.execute(request, leader, self.local.tls.key_hash())
-                .await
+            self.execute(request).await
         } else {
             match self.calls.request(leader, request, CHANGE_TIMEOUT_MS).await {
                 Ok(response) => response,
@@ -43,13 +41,8 @@ impl ChangeDispatcher {
         }
     }
 
-    /// Executes a change on the leader. `from` and `key` are the requesting node's ID and TLS key.
-    pub(crate) async fn execute(
-        &self,
-        request: PeerRequest,
-        from: NodeId,
-        key: NodeKeyHash,
-    ) -> PeerResponse {
+    /// Executes a change on the leader.
+    pub(crate) async fn execute(&self, request: PeerRequest) -> PeerResponse {
         to_peer_response(match request {
             PeerRequest::AddLearner(learner) => self.membership.add_learner(learner).await,
             PeerRequest::Admit(newcomer) => self.admission.admit(newcomer).await,
@@ -58,11 +51,6 @@ impl ChangeDispatcher {
             PeerRequest::Replace(replacement) => self.membership.replace(replacement).await,
             PeerRequest::Remove(id) => self.membership.remove(id).await,
             PeerRequest::TransferTo(id) => self.leadership.transfer(id).await,
-            PeerRequest::SetAddresses(addresses) => {
-                self.announcer
-                    .handle_set_addresses(from, key, addresses)
-                    .await
-            }
             _ => Err(MembershipError::Rejected(
                 "not a membership change".to_owned(),
             )),

@@ -3,7 +3,6 @@
 use super::changes::ChangeDispatcher;
 use crate::raft::engine::types::Promotion;
 use crate::raft::peers::wire::{PeerRequest, PeerResponse};
-use curfew_model::codec::SPARES_LEVEL;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::{sleep, timeout};
 use futures::future::join_all;
@@ -53,9 +52,8 @@ impl ChangeDispatcher {
                 .report(*id)
                 .is_none_or(|report| !report.is_stopping)
         };
-        let is_old_leader = |id| local.known_peers.has_protocol_below(id, SPARES_LEVEL);
         // The planner never demotes the leader, so another voter has to lead.
-        if !voters.iter().any(is_running) || local.leader().is_some_and(is_old_leader) {
+        if !voters.iter().any(is_running) {
             return false;
         }
         let intended = local.view.read().policy().voters;

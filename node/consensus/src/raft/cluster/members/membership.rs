@@ -11,9 +11,10 @@ use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::engine::types::{Member, Promotion, TypeConfig};
 use crate::raft::peers::handshake::dial;
 use crate::raft::peers::local_node::LocalNode;
-use crate::raft::peers::wire::{Addresses, ConnectionKind, NewLearner, Replacement};
-use curfew_model::codec::LAST_UNRECORDED_LEVEL;
-use curfew_model::command::{Command, Outcome, RetireNode};
+use crate::raft::peers::wire::{
+    Addresses, ConnectionKind, NewLearner, OLDEST_PROTOCOL, Replacement,
+};
+use curfew_model::command::{Command, Outcome, PeriodicTask, RetireNode};
 use curfew_model::domain::{AuditRecord, NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::clock::wait::{TimedOut, sleep, timeout};
 use curfew_platform::random;
@@ -86,6 +87,12 @@ pub(crate) struct MembershipManager {
 }
 
 impl MembershipManager {
+    /// Keeps the format level from being raised until the guard is dropped.
+    #[cfg(test)]
+    pub(crate) async fn hold_format_level(&self) -> OwnedMutexGuard<()> {
+        self.write_lock.clone().lock_owned().await
+    }
+
     pub(crate) fn new(
         local: Arc<LocalNode>,
         writes: Arc<Writes>,
@@ -537,23 +544,27 @@ impl MembershipManager {
 
     /// On the leader, raises the cluster's format level to the highest one that all members
     /// support. Holding the lock prevents an older node from joining in the meantime.
+    ///
+    /// Neither an absent member nor a disabled task keeps the level below [`OLDEST_PROTOCOL`],
+    /// because the cluster would serve nothing.
     pub(crate) async fn raise_format_level(&self) {
         let Ok(_write_guard) = self.write_lock.try_lock() else {
             return;
         };
         let current_level = (self.local.view.read().cluster()).map(|cluster| cluster.format_level);
-        let level = self.local.common_protocol();
-        if !self.local.is_leader()
-            || level <= LAST_UNRECORDED_LEVEL
-            || current_level.is_none_or(|current_level| current_level >= level)
-        {
+        let disabled_tasks = &self.local.settings.disabled_tasks;
+        let level = match disabled_tasks.contains(PeriodicTask::RaiseLevel) {
+            true => OLDEST_PROTOCOL,
+            false => self.local.common_protocol(),
+        };
+        if !self.local.is_leader() || current_level.is_none_or(|current| current >= level) {
             return;
         }
         let command = Command::RaiseLevel(level);
         match self.writes.propose(random::command_id(), command).await {
             Ok(_) => tracing::info!(
                 level,
-                "all members support a newer format level; the cluster uses it from now on"
+                "the cluster uses a newer format level from now on, so it can't be rolled back"
             ),
             Err(error) => {
                 tracing::debug!(%error, "the format level was not raised; the leader will retry")

@@ -10,6 +10,7 @@ pub(crate) mod pair_read;
 pub(crate) mod read_index;
 
 use super::batching::DeliveryTracker;
+use crate::raft::engine::level_gate;
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::local_node::LocalNode;
 use arc_swap::ArcSwapOption;
@@ -101,7 +102,10 @@ impl Reads {
     pub(crate) fn freshness_at(&self, reading: ClockReading) -> Freshness {
         let lease = self.lease.load();
         let lease = lease.as_deref().filter(|_| !self.local.is_data_suspect());
-        Lease::evaluate(lease, reading, self.max_staleness_ms())
+        let state = self.local.view.read();
+        // A lease can predate `Init`, to which the previous release may give an old level.
+        let lease = lease.filter(|_| !level_gate::is_closed(&state));
+        Lease::evaluate(lease, reading, state.policy().max_staleness_ms)
     }
 
     /// Returns the leader if this node is fresh. With pre-vote, openraft keeps reporting a dead
@@ -187,7 +191,9 @@ async fn run_rounds(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     let mut readers: Option<DeliveryTracker> = None;
     let run_round = async |round: u64| {
         let request = LeaseRequest::new(reads.local.clock.read(), reads.max_staleness_ms());
-        (round, request, reads.rounds.run().await)
+        let index = reads.rounds.run().await;
+        let is_gated = level_gate::is_closed(&reads.local.view.read());
+        (round, request, index.filter(|_| !is_gated))
     };
     loop {
         let has_capacity = rounds.len() < ROUNDS_MAX;

@@ -8,8 +8,8 @@
 use crate::machine;
 use crate::raft::cluster::monitor::OFFSET_AGE_MAX_MS;
 use crate::raft::peers::wire::{
-    CallRejection, DISK_REPORTS_SINCE, Hello, LeaderState, PING_SINCE, PeerRequest, PeerResponse,
-    REJECTED_CLOCK, REJECTED_NOT_LEADER, REJECTED_NOT_MEMBER, ReadIndexRequest, ReadIndexResponse,
+    CallRejection, Hello, LeaderState, PeerRequest, PeerResponse, REJECTED_CLOCK,
+    REJECTED_NOT_LEADER, REJECTED_NOT_MEMBER, ReadIndexRequest, ReadIndexResponse,
 };
 use curfew_model::domain::{LogIndex, Stamp};
 use curfew_platform::clock::wait::timeout;
@@ -302,8 +302,7 @@ impl ReadIndexRounds {
             wall_ms: before.wall_ms,
             verifiers: self.verifier_tracker.local_counts(),
         };
-        let lacks_pair_reads = (self.local.known_peers).has_protocol_below(leader, PING_SINCE);
-        let request = match self.local.reliable_vote().filter(|_| !lacks_pair_reads) {
+        let request = match self.local.reliable_vote() {
             Some(vote) => PeerRequest::PairRead((body, vote)),
             None => PeerRequest::ReadIndex(body),
         };
@@ -410,13 +409,7 @@ impl ReadIndexRounds {
             .await
         {
             Ok(PeerResponse::LeaderState(state)) => state,
-            _ => {
-                return trusted.is_some()
-                    || self
-                        .local
-                        .known_peers
-                        .has_protocol_below(leader, DISK_REPORTS_SINCE);
-            }
+            _ => return trusted.is_some(),
         };
         self.applied.wait_for(state.applied).await;
         let Some(local_digest) = self.local.consistency.digest_at(state.applied) else {

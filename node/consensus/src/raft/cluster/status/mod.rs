@@ -14,12 +14,8 @@ use crate::raft::engine::types::{Promotion, TypeConfig};
 use crate::raft::peers::local_node::{LocalNode, RELEASE};
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::{
-    BackupStatus, MemberFault, MemberHealth, MemberInfo, NodeInfo, PROTOCOL, PeerRequest,
-    PeerResponse, ProductionReadiness,
-};
-use curfew_model::codec::{
-    DIRECT_USE_LEVEL, IGNORED_SETTINGS_LEVEL, LINEAGE_LEVEL, REJECTED_PEERS_LEVEL,
-    SEQUENCE_IDS_LEVEL, SPARES_LEVEL, TIMELINE_LEVEL,
+    BackupStatus, MemberFault, MemberHealth, MemberInfo, NodeInfo, PeerRequest, PeerResponse,
+    ProductionReadiness,
 };
 use curfew_model::digest::DigestAlgorithm;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, StoreUuid, Timestamp};
@@ -80,7 +76,7 @@ pub struct MemberStatus {
     /// An upper bound on the age of the member's state.
     pub staleness_ms: Option<u64>,
     pub backups: Option<BackupStatus>,
-    /// `None` if the member did not respond or runs an older release.
+    /// `None` if the member did not respond.
     pub health: Option<MemberHealth>,
 }
 
@@ -204,7 +200,7 @@ impl StatusReporter {
     /// reach.
     async fn add_self_reported_status(&self, member: MemberStatus) -> MemberStatus {
         let (info, health) = if member.node_id == self.local.node_id() {
-            (Some(self.node_info()), self.health(PROTOCOL))
+            (Some(self.node_info()), self.health())
         } else if member.reachable == Some(false) {
             (None, None)
         } else {
@@ -279,43 +275,22 @@ impl StatusReporter {
         (membership.voter_ids().count(), tolerance)
     }
 
-    /// Returns this node's health, omitting the fields that `protocol` does not support.
-    pub(crate) fn health(&self, protocol: u32) -> Option<MemberHealth> {
+    pub(crate) fn health(&self) -> Option<MemberHealth> {
         let seconds = Stats::get(&self.local.store.health.stats().seconds_until_full);
         let mut health = self.health.get()?()?;
-        health.disk_full_in_seconds =
-            (seconds > 0 && protocol >= SEQUENCE_IDS_LEVEL).then_some(seconds);
-        health
-            .rejected_commands
-            .retain(|_| protocol >= SEQUENCE_IDS_LEVEL);
-        health
-            .failed_handshakes
-            .take_if(|_| protocol < SEQUENCE_IDS_LEVEL);
-        health
-            .used_directly_at
-            .take_if(|_| protocol < DIRECT_USE_LEVEL);
-        if protocol >= REJECTED_PEERS_LEVEL {
-            health.rejected_peers = self.local.known_peers.rejected();
-        }
+        health.disk_full_in_seconds = (seconds > 0).then_some(seconds);
+        health.rejected_peers = self.local.known_peers.rejected();
         let mut readiness = self
             .production_readiness
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        readiness
-            .foreign_backups
-            .retain(|_| protocol >= LINEAGE_LEVEL);
         if let Some(probe) = self.readiness_probe.get() {
             probe(&mut readiness);
         }
-        readiness
-            .ignored_settings
-            .retain(|_| protocol >= IGNORED_SETTINGS_LEVEL);
         readiness.memory_bytes = self.local.memory_limit();
-        readiness.rejoin_problem =
-            find_rejoin_problem(&self.local).filter(|_| protocol >= SPARES_LEVEL);
-        readiness.is_rollback_unchecked &= protocol >= TIMELINE_LEVEL;
-        health.production_readiness = (protocol >= SEQUENCE_IDS_LEVEL).then_some(readiness);
+        readiness.rejoin_problem = find_rejoin_problem(&self.local);
+        health.production_readiness = Some(readiness);
         Some(health)
     }
 

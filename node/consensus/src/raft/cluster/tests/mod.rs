@@ -2,4 +2,5 @@
 
 mod archive_check;
 mod connections;
+mod level_gate;
 mod pair_reads;

@@ -9,6 +9,7 @@ pub(crate) mod write_queues;
 
 use crate::feed::Hub;
 use crate::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
+use crate::raft::engine::level_gate;
 use crate::raft::engine::pending_writes::{PendingWrite, WriteStatus};
 use crate::raft::engine::state_machine::AppliedIndex;
 use crate::raft::peers::local_node::LocalNode;
@@ -98,12 +99,9 @@ impl Writes {
             idempotency,
             sequence_id: pending.as_ref().map(|pending| pending.sequence_id),
         };
-        let likely_level = match request.idempotency {
-            Some(_) => Some(codec::FAIR_CAPACITY_LEVEL),
-            None => request.sequence_id.map(|_| codec::SEQUENCE_IDS_LEVEL),
-        };
+        let likely_level = codec::likely_request_level(request.idempotency.is_some());
         let (mut body, required_protocol) =
-            codec::with_encoded(&request, likely_level, |bytes, level| {
+            codec::with_encoded(&request, Some(likely_level), |bytes, level| {
                 (Bytes::copy_from_slice(bytes), level)
             });
         if body.len() > WRITE_BYTES_MAX {
@@ -237,10 +235,10 @@ impl Writes {
         }
     }
 
-    /// Allocates a write sequence ID. Returns `None` until every member supports them.
+    /// Allocates a write sequence ID. Returns `None` until this node has applied `Init`.
     fn register_write(&self) -> Option<PendingWrite<'_>> {
-        let has_sequence_ids = self.local.view.read().has_level(codec::SEQUENCE_IDS_LEVEL);
-        has_sequence_ids.then(|| self.local.pending_writes.register())
+        let is_initialized = self.local.view.read().cluster().is_some();
+        is_initialized.then(|| self.local.pending_writes.register())
     }
 
     /// Encodes the request as a new write, with a new sequence ID if they are in use.
@@ -294,6 +292,9 @@ impl Writes {
     }
 
     async fn attempt(&self, body: Bytes, required_protocol: u32, is_urgent: bool) -> AttemptResult {
+        if level_gate::is_closed(&self.local.view.read()) && !level_gate::lets_through(&body) {
+            return ProposalResult::NotApplied(NOT_APPLIED_NO_LEADER).into();
+        }
         let queue = match self.local.leader() {
             None => return ProposalResult::NotApplied(NOT_APPLIED_NO_LEADER).into(),
             Some(leader) if leader == self.local.node_id() => &self.queues.propose,

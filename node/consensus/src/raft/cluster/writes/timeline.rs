@@ -69,7 +69,7 @@ impl Timeline {
     pub(super) fn begin_request(&self, view: &View, now: Timestamp) -> Option<Bytes> {
         let id = self.refresh_id();
         let state = view.read();
-        if !state.has_level(codec::TIMELINE_LEVEL) || state.history_point().timeline == Some(id) {
+        if state.cluster().is_none() || state.history_point().timeline == Some(id) {
             return None;
         }
         let request = Request {

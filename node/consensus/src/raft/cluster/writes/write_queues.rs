@@ -4,6 +4,7 @@
 use super::timeline::Timeline;
 use super::write_lease::wait_for_write_lease;
 use crate::raft::cluster::batching::{BatchGuard, DeliveryGuard, InFlightBatch};
+use crate::raft::engine::level_gate;
 use crate::raft::engine::types::{BATCH_BYTES_MAX, Proposal, TypeConfig};
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::{PeerCallError, PeerCalls};
@@ -256,9 +257,13 @@ async fn run_propose_loop(local: Arc<LocalNode>, mut queue: WriteReceiver) {
             reject_all(batch.drain(..), NOT_APPLIED_NO_LEADER);
             continue;
         }
-        // A leader with an unconfirmed clock or a disputed state could report wrong outcomes, so it
-        // accepts only repair commands.
-        if !local.time.is_settled() || local.dispute.is_open() {
+        if level_gate::is_closed(&local.view.read()) {
+            // This doesn't wait for the clock, because confirming the time takes another write.
+            let rejected = batch.extract_if(.., |write| !level_gate::lets_through(&write.body));
+            reject_all(rejected, NOT_APPLIED_NO_LEADER);
+        } else if !local.time.is_settled() || local.dispute.is_open() {
+            // A leader with an unconfirmed clock or a disputed state could report wrong outcomes,
+            // so it accepts only repair commands.
             let rejected = batch.extract_if(.., |write| needs_cluster_time(&write.body));
             reject_all(rejected, NOT_APPLIED_NO_LEADER);
         }
@@ -441,15 +446,9 @@ fn needs_cluster_time(body: &[u8]) -> bool {
     })
 }
 
-/// Whether members at the given format level can decode the request. The full request is decoded
-/// only for levels that predate the level header.
+/// Whether members at the given format level can decode the request.
 fn is_readable(body: &[u8], level: u32) -> bool {
-    match codec::header_level(body) {
-        Some(required) => required <= level,
-        None if level >= codec::LAST_UNRECORDED_LEVEL => true,
-        None => codec::decode::<Request>(body)
-            .is_ok_and(|request| codec::required_level(&request) <= level),
-    }
+    codec::header_level(body).is_none_or(|required| required <= level)
 }
 
 #[cfg(test)]
@@ -511,8 +510,8 @@ mod tests {
             })
         };
         let old = request(Command::Note(1));
-        let new = request(Command::ShareAuditLog);
-        assert!(is_readable(&old, 13) && is_readable(&new, 14) && !is_readable(&new, 13));
+        let new = request(Command::SetMemory(1));
+        assert!(is_readable(&old, 25) && is_readable(&new, 26) && !is_readable(&new, 25));
     }
 
     #[test]

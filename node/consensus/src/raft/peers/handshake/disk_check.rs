@@ -3,9 +3,8 @@
 use super::copy_check::{check_identity_is_free, yield_to_original};
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::{
-    DISK_REPORTS_SINCE, DiskReport, FramedStream, HandshakeResult, Hello, WireError, receive, send,
+    DiskReport, FramedStream, HandshakeResult, Hello, WireError, receive, send,
 };
-use curfew_model::codec::COPY_CHECK_LEVEL;
 use curfew_model::domain::{DiskState, KnownDisk, LogIndex, NodeId};
 
 pub(super) struct DiskCheck<'a> {
@@ -34,15 +33,10 @@ impl<'a> DiskCheck<'a> {
         peer_hello: &Hello,
     ) -> Result<Option<HandshakeResult>, WireError> {
         let local = self.local;
-        let protocol = local_hello.protocol.min(peer_hello.protocol);
-        if protocol < DISK_REPORTS_SINCE {
-            return Ok(None);
-        }
         let sent = DiskReport {
             sender_disk: local.disk_state(),
             receiver_disk: self.last_known.clone(),
-            is_serving: protocol >= COPY_CHECK_LEVEL
-                && local.holders.is_serving(local.clock.boot()),
+            is_serving: local.holders.is_serving(local.clock.boot()),
         };
         send(frames, &sent).await?;
         let received: DiskReport = receive(frames).await?;
@@ -102,7 +96,6 @@ impl<'a> DiskCheck<'a> {
 mod tests {
     use super::*;
     use crate::raft::testing::{NodeOptions, TestNode};
-    use std::collections::BTreeSet;
 
     fn known_disk(acknowledged: LogIndex) -> KnownDisk {
         KnownDisk {
@@ -133,7 +126,7 @@ mod tests {
                     is_serving: false,
                 },
             );
-            let result = local.disks.check_peer(2, 1, &[1], &BTreeSet::new());
+            let result = local.disks.check_peer(2, 1, &[1]);
             assert_eq!(result.is_ok(), is_accepted, "{result:?}");
         }
     }

@@ -7,14 +7,13 @@
 
 mod copy_check;
 mod disk_check;
+mod outdated_peer;
 
 use super::known_peers::PeerInfo;
 use super::latency::{WORST_CASE_RTT_MS, extra_timeout_ms};
 use super::local_node::LocalNode;
 use super::tls::TlsConnection;
-use super::wire::rejection::{
-    PeerRejection, REMOVED_TEXT, REPLACED_TEXT, RejectionCode, SAME_ID_TEXT, STOPPED_COPY_TEXT,
-};
+use super::wire::rejection::{PeerRejection, RejectionCode};
 use super::wire::{
     ConnectionKind, FRAME_MAX_BYTES, FramedStream, HandshakeResult, Hello, Proof, RequiredSecrets,
     WireError, into_framed, receive, send, with_timeout,
@@ -22,7 +21,6 @@ use super::wire::{
 use crate::machine::{self, TcpStream, lookup_host, prepare};
 use curfew_crypto::secret::{PeerKey, SECRETS_MAX, SecretRing, hex};
 use curfew_model::codec;
-use curfew_model::codec::{REJECTION_CODES_LEVEL, TIMELINE_LEVEL};
 use curfew_model::domain::{ClusterId, Fence, NodeId, NodeKeyHash, StoreUuid};
 use curfew_platform::random;
 use disk_check::DiskCheck;
@@ -278,7 +276,7 @@ fn handle_result(
     let PeerRejection { code, message } = match result {
         HandshakeResult::Accepted => return Ok(()),
         HandshakeResult::Coded(rejection) => rejection,
-        HandshakeResult::Rejected(reason) => PeerRejection::from_earlier_release(reason),
+        HandshakeResult::Rejected(reason) => RejectionCode::Other.with(reason),
         HandshakeResult::Fenced((reason, Fence::RolledBack(point))) => {
             local.consistency.record_rolled_back_peer(
                 peer.node_id,
@@ -350,7 +348,10 @@ async fn respond(
     let mut frames = into_framed(stream);
     let peer_hello: Hello = receive(&mut frames).await?;
     local.former_cluster.record_inbound(&peer_hello);
-    let local_hello = build_hello(local, peer_hello.connection_kind);
+    let mut local_hello = build_hello(local, peer_hello.connection_kind);
+    if outdated_peer::can_be_told(&peer_hello) {
+        local_hello.oldest_protocol = peer_hello.protocol;
+    }
     // Send the hello before any checks, so that the peer can determine why it is being rejected.
     send(&mut frames, &local_hello).await?;
     let key = derive_shared_key(&local.secret, &local_hello, &peer_hello)?;
@@ -374,6 +375,10 @@ async fn respond(
     ) {
         return Err(authentication_error(&peer_hello));
     }
+    if let Some(reason) = outdated_peer::describe(&local_hello, &peer_hello) {
+        outdated_peer::reject(local, &mut frames, reason.clone()).await?;
+        return Err(WireError::Rejected(reason));
+    }
     local.record_peer_cluster(peer_hello.cluster, false);
     local.former_cluster.record_authenticated(&peer_hello);
     let rejection = disk_check
@@ -389,15 +394,12 @@ async fn respond(
     match check_peer(local, &identity, &peer_hello, &proof.required_secrets).await {
         Ok(()) => send(&mut frames, &HandshakeResult::Accepted).await?,
         Err(rejection) => {
-            let shares_fence =
-                peer_hello.cluster == local.cluster_id() && peer_hello.protocol >= TIMELINE_LEVEL;
-            let has_codes = peer_hello.protocol.min(local_hello.protocol) >= REJECTION_CODES_LEVEL;
+            let shares_fence = peer_hello.cluster == local.cluster_id();
             let result = match local.consistency.current_fence() {
                 Some(fence) if shares_fence && fence != Fence::Copied => {
                     HandshakeResult::Fenced((rejection.message.clone(), fence))
                 }
-                _ if has_codes => HandshakeResult::Coded(rejection.clone()),
-                _ => HandshakeResult::Rejected(rejection.message.clone()),
+                _ => HandshakeResult::Coded(rejection.clone()),
             };
             send(&mut frames, &result).await?;
             return Err(to_wire_error(local, &peer_hello, rejection));
@@ -421,7 +423,10 @@ async fn check_peer(
     required_secrets: &RequiredSecrets,
 ) -> Result<(), PeerRejection> {
     if local.consistency.current_fence() == Some(Fence::Copied) {
-        return Err(RejectionCode::SenderIsStoppedCopy.with(STOPPED_COPY_TEXT));
+        // This names no node, because the copy has the ID of a healthy one.
+        return Err(RejectionCode::SenderIsStoppedCopy.with(
+            "the node at this address is a copy and has stopped serving: on that machine, move the data directory aside and join as a new node",
+        ));
     }
     if let Some(reason) = local.consistency.stop_reason() {
         // The peer logs this message, so make clear which node "this node" refers to.
@@ -432,7 +437,7 @@ async fn check_peer(
     }
     if let Some(old) = peer_hello.cluster.filter(|id| local.replaces(*id)) {
         return Err(RejectionCode::ClusterReplaced.with(format!(
-            "the cluster {old} was replaced by a restore or a recovery, or {REPLACED_TEXT}"
+            "the cluster {old} was replaced by a restore or a recovery, or was replaced after an entry that no member could apply"
         )));
     }
     check_identity(
@@ -580,12 +585,15 @@ fn derive_shared_key(
     {
         let version_range =
             |hello: &Hello| format!("{} to {}", hello.oldest_protocol, hello.protocol);
-        return Err(WireError::Rejected(format!(
-            "node {} speaks peer protocols {}, this node {}",
-            peer_hello.node_id,
-            version_range(peer_hello),
-            version_range(local_hello)
-        )));
+        let reason = outdated_peer::describe(local_hello, peer_hello).unwrap_or_else(|| {
+            format!(
+                "node {} speaks peer protocols {}, this node {}: upgrade the older node",
+                peer_hello.node_id,
+                version_range(peer_hello),
+                version_range(local_hello)
+            )
+        });
+        return Err(WireError::Rejected(reason));
     }
     if peer_hello.secret_ids.len() > SECRETS_MAX {
         return Err(WireError::Rejected(format!(
@@ -628,7 +636,7 @@ fn local_identity(local: &LocalNode, required_secrets: RequiredSecrets) -> Local
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KnownMember {
     pub(crate) is_retired: bool,
-    /// `None` if the member has only run releases that predate node keys.
+    /// `None` until the member has announced its key.
     key: Option<NodeKeyHash>,
 }
 
@@ -669,13 +677,13 @@ fn check_identity(
     }
     if peer.node_id == identity.node_id {
         return Err(RejectionCode::SameId.with(format!(
-            "{SAME_ID_TEXT} {}: set another node.id on one of them, unless it is about to join under a new id",
+            "both nodes have the id {}: set another node.id on one of them, unless it is about to join under a new id",
             identity.node_id
         )));
     }
     if member.is_retired {
         return Err(RejectionCode::Removed.with(format!(
-            "node {} {REMOVED_TEXT}; an id is never used again. To bring the machine back, move its data directory aside and join it as a new node",
+            "node {} was removed from the cluster; an id is never used again. To bring the machine back, move its data directory aside and join it as a new node",
             peer.node_id
         )));
     }
@@ -948,8 +956,8 @@ mod tests {
             "node 2 and this node have no cluster secret in common"
         );
         let older = Hello {
-            protocol: 5,
-            oldest_protocol: 1,
+            protocol: OLDEST_PROTOCOL - 1,
+            oldest_protocol: 13,
             ..node_2()
         };
         let newer = Hello {
@@ -957,14 +965,13 @@ mod tests {
             oldest_protocol: PROTOCOL + 1,
             ..node_2()
         };
-        assert_eq!(
-            rejection(&older),
-            format!("node 2 speaks peer protocols 1 to 5, this node 13 to {PROTOCOL}")
-        );
+        assert!(rejection(&older).ends_with(
+            "upgrade every node to 0.6.0 first, or stop all nodes and start them with the new binary"
+        ));
         assert_eq!(
             rejection(&newer),
             format!(
-                "node 2 speaks peer protocols {} to {}, this node 13 to {PROTOCOL}",
+                "node 2 speaks peer protocols {} to {}, this node {OLDEST_PROTOCOL} to {PROTOCOL}: upgrade the older node",
                 PROTOCOL + 1,
                 PROTOCOL + 2
             )

@@ -12,12 +12,13 @@ pub(crate) mod invitation_code;
 use super::handshake::{CONNECT_TIMEOUT_MS, HANDSHAKE_TIMEOUT_MS, connect};
 use super::local_node::{LocalNode, RELEASE, RootKey};
 use super::tls::{NodeKey, Tls, TlsConnection};
-use super::wire::rejection::{NO_CLUSTER_TEXT, PeerRejection, RejectionCode};
+use super::wire::rejection::{PeerRejection, RejectionCode};
 use super::wire::{
     FRAME_MAX_BYTES, FramedStream, InheritedSettings, InvitedNode, WireError, into_framed, receive,
     send, with_timeout,
 };
 use crate::machine::{BoundListener, TcpListener, prepare};
+use crate::raft::engine::level_gate::{PREVIOUS_RELEASE, upgrade_advice};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use curfew_crypto::tokens::{hash_api_key, keys_equal};
@@ -43,8 +44,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY_MS: u64 = 500;
 /// The domain separation label for the member's proof.
 const PROOF_LABEL: &[u8] = b"curfew join v1";
-const RELEASES_WITHOUT_CODES: [&str; 6] = ["0.0.", "0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
-const RELEASES_WITHOUT_PREVIEW: [&str; 4] = ["0.0.", "0.1.", "0.2.", "0.3."];
+/// The releases whose peer protocol is too old.
+const OUTDATED_RELEASES: [&str; 5] = ["0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
 
 /// The new node's first message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -57,14 +58,13 @@ struct JoinRequest {
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     enum JoinResponse {
-        /// The proof that the member knows the invitation.
-        1 => Proof([u8; 32]),
+        /// A rejection that every release can read.
         2 => Rejected(String),
         /// The member does not know the invitation; another member may.
         3 => Unknown,
-        /// Like `Proof`, for a new node that runs version 0.4.0 or later.
-        4 => ProofWithPreview(([u8; 32], JoinPreview)),
-        /// Like `Rejected`, for a new node that runs version 0.6.0 or later.
+        /// The proof that the member knows the invitation.
+        4 => Proof(([u8; 32], JoinPreview)),
+        /// A rejection that the new node may have to act on.
         5 => Coded(PeerRejection),
     }
 }
@@ -90,13 +90,13 @@ struct AdmissionRequest {
 
 tagged! {
     /// The response to an [`AdmissionRequest`]. On success, [`InheritedSettings`] follows in a
-    /// separate message, which older releases neither send nor read.
+    /// separate message.
     #[derive(Clone, PartialEq, Eq)]
     pub(crate) enum AdmissionResponse {
         1 => Admitted(JoinGrant),
         2 => Rejected(String),
         3 => RetryLater(String),
-        /// Like `Rejected`, for a new node that runs version 0.6.0 or later.
+        /// A rejection that the new node may have to act on.
         4 => Coded(PeerRejection),
     }
 }
@@ -134,7 +134,6 @@ pub(crate) fn root_invitation(
 pub(crate) struct PendingJoin {
     frames: FramedStream,
     pub(crate) node: InvitedNode,
-    has_codes: bool,
 }
 
 /// Runs the member's side of the mutual authentication. Returns `None` after sending a rejection.
@@ -154,26 +153,26 @@ pub(crate) async fn authenticate(
         invitation,
         release,
     } = receive(&mut frames).await?;
+    if OUTDATED_RELEASES.iter().any(|old| release.starts_with(old)) {
+        let reason = format!("this release is too old for the cluster: install Curfew {RELEASE}");
+        return send(&mut frames, &JoinResponse::Rejected(reason))
+            .await
+            .map(|()| None);
+    }
     let local_cluster = local.cluster_id();
-    let has_codes = !RELEASES_WITHOUT_CODES
-        .iter()
-        .any(|old| release.starts_with(old));
     if local_cluster != Some(cluster) {
         let (code, description) = match local_cluster {
             Some(local_cluster) => (RejectionCode::Other, format!("cluster {local_cluster}")),
             None => (
                 RejectionCode::SenderHasNoCluster,
-                NO_CLUSTER_TEXT.to_owned(),
+                "no cluster yet".to_owned(),
             ),
         };
         let reason = format!(
             "node {} belongs to {description}, and the invitation is from cluster {cluster}",
             local.node_id()
         );
-        let response = match has_codes {
-            true => JoinResponse::Coded(code.with(reason)),
-            false => JoinResponse::Rejected(reason),
-        };
+        let response = JoinResponse::Coded(code.with(reason));
         return send(&mut frames, &response).await.map(|()| None);
     }
     let (root_hash, root_key_hash) = root_invitation(local, invitation).unzip();
@@ -192,25 +191,11 @@ pub(crate) async fn authenticate(
         .as_ref()
         .try_into()
         .expect("HMAC-SHA256 has 32 bytes");
-    let is_outdated = RELEASES_WITHOUT_PREVIEW
-        .iter()
-        .any(|old| release.starts_with(old));
-    if is_outdated && local.view.read().has_level(codec::TIMELINE_LEVEL) {
-        let reason = format!("this release is too old for the cluster: install Curfew {RELEASE}");
-        return send(&mut frames, &JoinResponse::Rejected(reason))
-            .await
-            .map(|()| None);
-    }
-    let response = if is_outdated {
-        JoinResponse::Proof(proof)
-    } else {
-        let preview = JoinPreview {
-            inherited: local.settings.inherited,
-            secret_ids: local.secret.ids(),
-        };
-        JoinResponse::ProofWithPreview((proof, preview))
+    let preview = JoinPreview {
+        inherited: local.settings.inherited,
+        secret_ids: local.secret.ids(),
     };
-    send(&mut frames, &response).await?;
+    send(&mut frames, &JoinResponse::Proof((proof, preview))).await?;
     let AdmissionRequest {
         secret,
         store_uuid,
@@ -235,7 +220,6 @@ pub(crate) async fn authenticate(
     frames.codec_mut().set_max_frame_length(FRAME_MAX_BYTES);
     Ok(Some(PendingJoin {
         frames,
-        has_codes,
         node: InvitedNode {
             invitation,
             store_uuid,
@@ -259,12 +243,6 @@ impl PendingJoin {
                 message: reason, ..
             }) => local.warn_throttled(peer, reason, "a new node was not admitted"),
         }
-        let response = match response {
-            AdmissionResponse::Coded(rejection) if !self.has_codes => {
-                &AdmissionResponse::Rejected(rejection.message.clone())
-            }
-            response => response,
-        };
         if let Err(error) = response.send(&mut self.frames).await {
             local.warn_throttled(
                 peer,
@@ -485,8 +463,9 @@ async fn request_admission(
     } = with_timeout(HANDSHAKE_TIMEOUT_MS, tls.connect_to_join(prepare(stream))).await?;
     if !is_join {
         return Ok(JoinOutcome::Rejected(RejectionCode::Other.with(format!(
-            "{address} runs an earlier release, which does not support invitations: upgrade the cluster first"
-))));
+            "{address} runs a release before {PREVIOUS_RELEASE}: {}",
+            upgrade_advice()
+        ))));
     }
     let mut frames = into_framed(stream);
     let exchange = async {
@@ -504,13 +483,10 @@ async fn request_admission(
     let (proof, preview) = match with_timeout(HANDSHAKE_TIMEOUT_MS, exchange).await? {
         JoinResponse::Coded(rejection) => return Ok(JoinOutcome::Rejected(rejection)),
         JoinResponse::Rejected(reason) => {
-            return Ok(JoinOutcome::Rejected(PeerRejection::from_earlier_release(
-                reason,
-            )));
+            return Ok(JoinOutcome::Rejected(RejectionCode::Other.with(reason)));
         }
         JoinResponse::Unknown => return Ok(JoinOutcome::UnknownInvitation),
-        JoinResponse::Proof(proof) => (proof, None),
-        JoinResponse::ProofWithPreview((proof, preview)) => (proof, Some(preview)),
+        JoinResponse::Proof(proof) => proof,
     };
     let key = hmac::Key::new(hmac::HMAC_SHA256, &code.hash().0);
     if hmac::verify(&key, &[PROOF_LABEL, &binding].concat(), &proof).is_err() {
@@ -518,7 +494,7 @@ async fn request_admission(
             "{address} does not know the invitation: another program or another cluster uses this address"
 ))));
     }
-    if let Some((preflight, preview)) = node.preflight.as_ref().zip(preview)
+    if let Some(preflight) = &node.preflight
         && let Err(reason) = preflight(&preview)
     {
         let reason = format!("{reason}. The invitation was not used");
@@ -543,27 +519,16 @@ async fn request_admission(
         .await?
         {
             AdmissionResponse::Admitted(grant) => JoinOutcome::Admitted(JoinGrant {
-                inherited: receive_inherited_settings(&mut frames).await?,
+                inherited: with_timeout(HANDSHAKE_TIMEOUT_MS, receive(&mut frames)).await?,
                 ..grant
             }),
             AdmissionResponse::Coded(rejection) => JoinOutcome::Rejected(rejection),
             AdmissionResponse::Rejected(reason) => {
-                JoinOutcome::Rejected(PeerRejection::from_earlier_release(reason))
+                JoinOutcome::Rejected(RejectionCode::Other.with(reason))
             }
             AdmissionResponse::RetryLater(reason) => JoinOutcome::RetryLater(reason),
         },
     )
-}
-
-/// Falls back to the defaults if the member runs an older release, which just closes the
-/// connection.
-async fn receive_inherited_settings(
-    frames: &mut FramedStream,
-) -> Result<InheritedSettings, WireError> {
-    match with_timeout(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
-        Err(WireError::Closed | WireError::Io(_)) => Ok(InheritedSettings::default()),
-        result => result,
-    }
 }
 
 /// Checks that the node with this key responds at an address.

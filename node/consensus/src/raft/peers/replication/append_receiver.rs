@@ -9,7 +9,6 @@ use crate::raft::engine::types::{
 };
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::wire::{AppendRequest, AppendResponse, FramedStream, WireError};
-use curfew_model::codec::PROGRESS_LEVEL;
 use curfew_platform::clock::wait::ticker;
 use curfew_store::LogPos;
 use futures::{StreamExt as _, stream};
@@ -25,14 +24,10 @@ const QUEUED_MAX: usize = 8;
 /// How long a response that acknowledges no new entries may wait for the next one.
 const HOLD_MAX: Duration = Duration::from_millis(20);
 
-/// Serves one connection until it closes. `protocol` is the newest one that both sides support.
-pub(crate) async fn serve(
-    local: &LocalNode,
-    frames: FramedStream,
-    protocol: u32,
-) -> Result<(), WireError> {
+/// Serves one connection until it closes.
+pub(crate) async fn serve(local: &LocalNode, frames: FramedStream) -> Result<(), WireError> {
     let raft = local.raft().ok_or(WireError::Closed)?;
-    let mut link = Link::new(frames, protocol);
+    let mut link = Link::new(frames);
     let (requests, mut requests_rx) = mpsc::channel(QUEUED_MAX);
     let results = raft.stream_append(stream::poll_fn(move |context| {
         requests_rx.poll_recv(context)
@@ -51,7 +46,7 @@ pub(crate) async fn serve(
         let is_due = tokio::select! {
             biased;
             result = results.next() => match result {
-                Some(Ok(result)) => responses.push(to_response(result, protocol)),
+                Some(Ok(result)) => responses.push(to_response(result)),
                 _ => return Ok(()),
             },
             () = hold_timer.next(), if !responses.unsent.is_empty() => true,
@@ -116,16 +111,16 @@ fn validate_append(
     })
 }
 
-fn to_response(result: AppendResult<TypeConfig>, protocol: u32) -> AppendResponse {
+fn to_response(result: AppendResult<TypeConfig>) -> AppendResponse {
     match result {
         Ok(last) => AppendResponse::Success(last.as_ref().map(to_log_pos)),
         Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(to_store_vote(&vote)),
         Err(AppendError::Conflict { log_id, hint }) => match hint {
-            Some(hint) if protocol >= PROGRESS_LEVEL => AppendResponse::ConflictWithHint((
+            Some(hint) => AppendResponse::ConflictWithHint((
                 to_log_pos(&log_id),
                 hint.log_ids.iter().map(to_log_pos).collect(),
             )),
-            _ => AppendResponse::Conflict(to_log_pos(&log_id)),
+            None => AppendResponse::Conflict(to_log_pos(&log_id)),
         },
     }
 }

@@ -9,9 +9,7 @@ use crate::raft::engine::types::{
 };
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::local_node::LocalNode;
-use crate::raft::peers::wire::{
-    AppendRequest, AppendResponse, ConnectionKind, OLDEST_PROTOCOL, WireError,
-};
+use crate::raft::peers::wire::{AppendRequest, AppendResponse, ConnectionKind, WireError};
 use curfew_model::domain::NodeId;
 use curfew_store::LogPos;
 use futures::{Stream, StreamExt as _, stream};
@@ -81,8 +79,7 @@ impl AppendSender {
                 Some(spare) => spare,
                 None => dial_member(&self.local, self.target, address, kind).await?,
             };
-            // Responses are short, so this side has no progress to report.
-            self.link = Some(Link::new(frames, OLDEST_PROTOCOL));
+            self.link = Some(Link::new(frames));
         }
         self.link.as_mut().ok_or(WireError::Closed)
     }

@@ -5,7 +5,7 @@
 
 use crate::raft::peers::wire::{FramedStream, WireError};
 use bytes::Bytes;
-use curfew_model::codec::{self, PROGRESS_LEVEL};
+use curfew_model::codec;
 use curfew_platform::clock::wait::{Deadline, Ticker, ticker};
 use futures::{FutureExt as _, SinkExt, StreamExt as _};
 use serde::Serialize;
@@ -26,8 +26,6 @@ pub(super) fn backoff_ms(base_ms: u64, failures: u32) -> u64 {
 
 pub(super) struct Link {
     frames: FramedStream,
-    /// The newest peer protocol that both sides support.
-    pub(super) protocol: u32,
     ticker: Ticker,
     /// How much of an incomplete message had arrived at the last check.
     partial_bytes: usize,
@@ -36,10 +34,9 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(frames: FramedStream, protocol: u32) -> Self {
+    pub(super) fn new(frames: FramedStream) -> Self {
         Self {
             frames,
-            protocol,
             ticker: ticker(CHECK_INTERVAL),
             partial_bytes: 0,
             deadline: None,
@@ -120,9 +117,7 @@ impl Link {
     }
 
     fn report_progress(&mut self) {
-        if self.protocol >= PROGRESS_LEVEL {
-            // If the connection has failed, the next message reports the error.
-            let _ = self.frames.send(Bytes::new()).now_or_never();
-        }
+        // If the connection has failed, the next message reports the error.
+        let _ = self.frames.send(Bytes::new()).now_or_never();
     }
 }

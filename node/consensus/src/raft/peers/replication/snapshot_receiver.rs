@@ -12,14 +12,10 @@ use curfew_store::{SnapshotFile, StoreError, Vote};
 use openraft::Snapshot;
 use std::fmt::Display;
 
-/// Serves one transfer. `protocol` is the newest one that both sides support.
-pub(crate) async fn serve(
-    local: &LocalNode,
-    frames: FramedStream,
-    protocol: u32,
-) -> Result<(), WireError> {
+/// Serves one transfer.
+pub(crate) async fn serve(local: &LocalNode, frames: FramedStream) -> Result<(), WireError> {
     let id = local.node_id();
-    let mut link = Link::new(frames, protocol);
+    let mut link = Link::new(frames);
     let offer: SnapshotOffer = link.receive(Some(STALL_TIMEOUT_MS)).await?;
     let transfer = async {
         let file = download(local, &mut link, &offer).await?;
@@ -124,7 +120,7 @@ fn rejection(cause: impl Display) -> WireError {
 mod tests {
     use super::*;
     use crate::raft::peers::handshake::dial_member;
-    use crate::raft::peers::wire::{ConnectionKind, PROTOCOL};
+    use crate::raft::peers::wire::ConnectionKind;
     use crate::raft::testing::{NodeOptions, TestNode, wait_for};
     use openraft::async_runtime::WatchReceiver as _;
 
@@ -148,7 +144,7 @@ mod tests {
             let mut meta = installed.meta().clone();
             meta.last.as_mut().unwrap().index += u64::from(!is_repeated);
             let frames = dial_member(local, 2, &address, ConnectionKind::Snapshot).await;
-            let mut link = Link::new(frames.unwrap(), PROTOCOL);
+            let mut link = Link::new(frames.unwrap());
             link.queue(&SnapshotOffer {
                 vote,
                 meta,

@@ -10,7 +10,6 @@ use crate::raft::peers::state_comparison;
 use crate::raft::peers::wire::{
     ConnectionKind, SnapshotChunk, SnapshotOffer, SnapshotResponse, WireError,
 };
-use curfew_model::codec::PROGRESS_LEVEL;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::sleep;
 use curfew_store::{SnapshotFile, StoreError, Vote};
@@ -21,8 +20,6 @@ use std::time::Duration;
 pub(super) const STALL_TIMEOUT_MS: u64 = 10_000;
 /// The initial delay before retrying a failed transfer.
 const RETRY_MS: u64 = 250;
-/// The slowest expected installation rate on older releases, which don't report progress.
-const INSTALL_BYTES_PER_MS: u64 = 1_000;
 
 pub(crate) struct SnapshotSender {
     local: Arc<LocalNode>,
@@ -54,7 +51,7 @@ impl SnapshotSender {
         let target = self.target;
         let kind = ConnectionKind::Snapshot;
         let peer = dial(&self.local, Some(target), address, kind).await?;
-        let link = Link::new(peer.frames, peer.hello.protocol.min(self.local.protocol()));
+        let link = Link::new(peer.frames);
         let result = self.transfer(link, vote, file).await;
         match &result {
             Ok(_) => self.local.stalls.clear(target),
@@ -79,10 +76,7 @@ impl SnapshotSender {
         // Register only after connecting, so that no log is retained for a member that is down.
         let _retention_guard = local.snapshot_receivers.register(&local.clock, self.target);
         let bytes = file.len();
-        let mut stall_ms = backoff_ms(STALL_TIMEOUT_MS, self.timeouts);
-        if link.protocol < PROGRESS_LEVEL {
-            stall_ms += bytes / INSTALL_BYTES_PER_MS;
-        }
+        let stall_ms = backoff_ms(STALL_TIMEOUT_MS, self.timeouts);
         self.check_undisputed()?;
         let meta = file.meta().clone();
         link.queue(&SnapshotOffer { vote, meta, bytes })?;
@@ -160,7 +154,6 @@ mod tests {
     use super::super::send_window::INITIAL_WINDOW_BYTES;
     use super::*;
     use crate::raft::peers::handshake::{InboundConnection, accept};
-    use crate::raft::peers::wire::PROTOCOL;
     use crate::raft::testing::{HANG_TIMEOUT, NodeOptions, TestNode, wait_for};
     use curfew_model::domain::Blob;
     use curfew_platform::clock::wait::timeout;
@@ -204,7 +197,7 @@ mod tests {
                 if let Ok(InboundConnection::Peer(peer)) =
                     accept(nodes[1].cluster.local(), stream).await
                 {
-                    let mut link = Link::new(peer.frames, PROTOCOL);
+                    let mut link = Link::new(peer.frames);
                     if link.receive::<SnapshotOffer>(None).await.is_ok() {
                         break link;
                     }

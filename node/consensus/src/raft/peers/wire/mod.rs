@@ -31,21 +31,7 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 /// rows.
 pub(crate) const PROTOCOL: u32 = codec::NEWEST_LEVEL;
 /// The oldest supported protocol version.
-pub(crate) const OLDEST_PROTOCOL: u32 = codec::OLDEST_LEVEL;
-/// The first version in which nodes exchange disk reports.
-pub(crate) const DISK_REPORTS_SINCE: u32 = 14;
-/// The version that introduced [`PeerRequest::Announce`].
-pub(crate) const ANNOUNCE_SINCE: u32 = 14;
-/// The version that introduced [`PeerRequest::Clock`].
-const CLOCK_SINCE: u32 = 14;
-/// The version that introduced [`PeerRequest::OlderVerifiers`].
-const OLDER_VERIFIERS_SINCE: u32 = 17;
-/// The version that introduced [`PeerRequest::Redis`] and [`PeerRequest::Endpoints`].
-const REDIS_SINCE: u32 = 21;
-/// The version that introduced [`PeerRequest::Health`].
-const HEALTH_SINCE: u32 = 21;
-/// The version that introduced [`PeerRequest::Ping`] and [`PeerRequest::PairRead`].
-pub(crate) const PING_SINCE: u32 = 21;
+pub(crate) const OLDEST_PROTOCOL: u32 = codec::OLDEST_SERVED_LEVEL;
 /// The maximum frame size. Appends are split to fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
 /// The maximum frame size before the peer is authenticated.
@@ -160,8 +146,8 @@ tagged! {
     }
 }
 
-/// The first handshake message, sent before authentication. Its format has been fixed since version
-/// 13 so that any two releases can negotiate a version. Add new fields to [`Proof`] instead.
+/// The first handshake message, sent before authentication. Its format never changes, so
+/// that any two releases can negotiate a version. Add new fields to [`Proof`] instead.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) protocol: u32,
@@ -173,7 +159,7 @@ pub(crate) struct Hello {
     pub(crate) store_uuid: StoreUuid,
     /// The hash of the sender's TLS key.
     pub(crate) key: NodeKeyHash,
-    /// Starts with the sender's process ID in protocol 25 and later.
+    /// Starts with the sender's process ID.
     pub(crate) nonce: [u8; 32],
     /// The IDs of the sender's cluster secrets. The first secret wraps keys.
     pub(crate) secret_ids: Vec<[u8; 8]>,
@@ -187,8 +173,7 @@ pub(crate) struct Hello {
 
 impl Hello {
     pub(crate) fn process(&self) -> Option<ProcessId> {
-        let process = self.nonce.first_chunk().copied();
-        process.filter(|_| self.protocol >= codec::COPY_CHECK_LEVEL)
+        self.nonce.first_chunk().copied()
     }
 }
 
@@ -208,7 +193,7 @@ pub(crate) struct Proof {
     pub(crate) tag: [u8; 32],
 }
 
-/// The disk information that a node sends after its [`Proof`]. Added in protocol 14.
+/// The disk information that a node sends after its [`Proof`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct DiskReport {
     pub(crate) sender_disk: DiskState,
@@ -226,9 +211,9 @@ tagged! {
         2 => Rejected(String),
         /// A rejection by a fenced node, for peers that may be unable to read the backups.
         3 => Fenced((String, Fence)),
-        /// The initiator is a copy of a node that is running. Added in protocol 25.
+        /// The initiator is a copy of a node that is running.
         4 => Copied(String),
-        /// Replaces `Rejected` from protocol 26.
+        /// A rejection that the receiver may have to act on.
         5 => Coded(PeerRejection),
     }
 }
@@ -259,7 +244,6 @@ tagged! {
         /// The receiver has seen a higher vote.
         3 => HigherVote(Vote),
         /// Like `Conflict`, with positions in the receiver's log that shorten the leader's search.
-        /// Added in protocol 24.
         4 => ConflictWithHint((LogPos, Vec<LogPos>)),
     }
 }
@@ -334,8 +318,8 @@ pub(crate) struct Pong {
     pub(crate) vote: Option<Vote>,
     /// `None` if the node is shutting down or ineligible to lead.
     pub(crate) leader_rank: Option<LeaderRank>,
-    /// The last entry that the node has both applied and synced. Only protocols 21 to 23 use it.
-    pub(crate) durable_index: LogIndex,
+    /// Part of protocol 26, but ignored.
+    pub(crate) unused: u64,
     #[serde(with = "codec::Since::<26>")]
     pub(crate) report: Option<MemberReport>,
 }
@@ -419,7 +403,6 @@ pub(crate) struct MemberInfo {
 }
 
 impl MemberInfo {
-    /// A leader that runs an earlier release reports only whether the member is reachable.
     pub(crate) fn is_healthy(&self) -> bool {
         self.reachable && self.fault.is_none()
     }
@@ -488,7 +471,7 @@ pub struct ProductionReadiness {
     pub rejoin_problem: Option<RejoinProblem>,
 }
 
-/// The status of a node's archive. Nodes below level 23 report their revocation log instead.
+/// The status of a node's archive.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ArchiveStatus {
     /// The time up to which the archive is complete, or the node's start time if that is unknown.
@@ -711,7 +694,6 @@ tagged! {
         8 => Promote(NodeId),
         9 => Remove(NodeId),
         10 => TransferTo(Option<NodeId>),
-        11 => SetAddresses(Addresses),
         /// An acknowledgment that arrived at a node that does not serve the stream.
         12 => Ack(Ack),
         /// An operator has confirmed the sender's wall clock, given here in milliseconds.
@@ -757,24 +739,6 @@ impl PeerRequest {
             return false;
         };
         requests.iter().map(Bytes::len).sum::<usize>() > SMALL_WRITES_MAX_BYTES
-    }
-
-    /// Returns the protocol version that introduced this request, or `None` if all peers support
-    /// it.
-    pub(crate) fn required_protocol(&self) -> Option<u32> {
-        match self {
-            Self::LeaderState => Some(DISK_REPORTS_SINCE),
-            Self::Announce(_) => Some(ANNOUNCE_SINCE),
-            Self::Clock => Some(CLOCK_SINCE),
-            Self::OlderVerifiers => Some(OLDER_VERIFIERS_SINCE),
-            Self::Redis | Self::Endpoints => Some(REDIS_SINCE),
-            Self::Health => Some(HEALTH_SINCE),
-            Self::Ping | Self::PairRead(_) => Some(PING_SINCE),
-            Self::Digest(_) => Some(codec::DIGEST_VOTE_LEVEL),
-            Self::ArchiveCheck => Some(codec::TIMELINE_LEVEL),
-            Self::RepairStatus => Some(codec::SPARES_LEVEL),
-            _ => None,
-        }
     }
 }
 

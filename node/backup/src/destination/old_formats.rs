@@ -1,12 +1,19 @@
-//! The revocation log that version 0.2.0 stored alongside its backups. Later versions only read and
-//! delete it. Each file covers a range of log indexes, and ranges from different nodes overlap.
+//! Reads the revocation log that version 0.2.0 stored alongside its backups. Later versions only
+//! read and delete it. Each file covers a range of log indexes, and ranges from different nodes overlap.
 //!
-//! A file is named `revocations/CLUSTER-NODE-INDEX.ended` and begins after that index. Its header
-//! specifies where it ends.
+//! A file is named `revocations/CLUSTER-NODE-INDEX.ended` and begins after that index. It uses the
+//! backup file format, with the end of its range in the header and one JSON record per line.
 
 use super::files::BackupFiles;
-use curfew_model::domain::{ClusterId, LogIndex, NodeId, Position};
-use std::io;
+use crate::format::{BackupError, BackupHeader, BackupReader, ExistingApiKey, ExportPart};
+use curfew_crypto::secret::SecretRing;
+use curfew_model::domain::{
+    ApiKey, ApiKeyId, ClusterId, Fingerprint, LogIndex, NodeId, Position, SessionId,
+};
+use curfew_model::serde_string::AsText;
+use serde::Deserialize;
+use std::collections::HashMap;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 const DIRECTORY: &str = "revocations";
@@ -102,11 +109,75 @@ pub(crate) fn contiguous_end(
         })
 }
 
+/// The revocations between two reads of the state. Empty records are not written.
+#[derive(Deserialize)]
+pub(crate) struct RevocationLogRecord {
+    /// The data that a revocation export would also contain.
+    pub(crate) export: ExportPart,
+    /// The anonymous sessions that ended, or `None` if the node did not have a complete list.
+    pub(crate) without_user: Option<Vec<AsText<SessionId>>>,
+    /// Logouts reported by identity providers, in the state's storage encoding.
+    pub(crate) provider_logouts: Vec<Vec<u8>>,
+}
+
+pub(crate) struct LogFileContents {
+    pub(crate) header: BackupHeader,
+    pub(crate) records: Vec<RevocationLogRecord>,
+    after: LogIndex,
+    /// The API keys at the end of the file, or `None` if they didn't change.
+    api_keys: Option<HashMap<ApiKeyId, Fingerprint>>,
+}
+
+impl LogFileContents {
+    pub(crate) fn read(
+        files: &BackupFiles,
+        file: &RevocationLogFile,
+        ring: Option<&SecretRing>,
+    ) -> Result<Self, BackupError> {
+        let mut content = BackupReader::decrypt(files.reader(&file.path)?, ring)?;
+        let mut lines = Vec::new();
+        let header = content.header().clone();
+        // The file name isn't authenticated, so check it against the header. Otherwise, a renamed
+        // file could hide a gap.
+        if (header.cluster, header.after) != (file.cluster, Some(file.after)) {
+            return Err(BackupError::Damaged);
+        }
+        content.read_to_end(&mut lines)?;
+        let records = serde_json::Deserializer::from_slice(&lines).into_iter();
+        let records: Result<Vec<RevocationLogRecord>, _> = records.collect();
+        let records = records.map_err(|_| BackupError::Damaged)?;
+        let latest_keys = records
+            .iter()
+            .rev()
+            .find_map(|record| record.export.api_keys.as_deref());
+        Ok(Self {
+            api_keys: latest_keys.map(ExistingApiKey::fingerprints),
+            after: file.after,
+            header,
+            records,
+        })
+    }
+
+    /// Whether `key` was revoked by the end of this file. A key created and revoked between two
+    /// records leaves the key list unchanged, but a backup may still contain that key.
+    pub(crate) fn is_key_revoked(&self, key: &ApiKey) -> bool {
+        let is_absent = match &self.api_keys {
+            Some(existing) => !existing.contains_key(&key.id),
+            None => key.index > self.after,
+        };
+        key.index <= self.header.index && is_absent
+    }
+
+    pub(crate) fn is_key_rotated(&self, key: &ApiKey) -> bool {
+        let listed = self.api_keys.as_ref().and_then(|keys| keys.get(&key.id));
+        listed.is_some_and(|fingerprint| *fingerprint != Fingerprint::from_api_key(key))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use std::collections::HashMap;
     use std::fs;
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
