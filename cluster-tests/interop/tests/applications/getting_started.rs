@@ -110,7 +110,6 @@ fn guide_matches_tested_commands() {
             "curfew serve --advertise 10.0.0.1 --tls --redis",
             "curfew cluster invite --uses 2",
             "curfew join",
-            "umask 077",
             "curfew applications add shop > shop.env",
             "node --env-file=shop.env app.js",
         ]
