@@ -28,8 +28,6 @@ declare global {
   }
 }
 
-/** @hidden Internal. A request that has passed through the `curfew()` middleware. */
-export type CurfewRequest = IncomingMessage & { curfew: RequestSession };
 /** Calls the next middleware, or the error handler. */
 export type Next = (error?: unknown) => void;
 export type Middleware = (request: IncomingMessage, response: ServerResponse, next: Next) => void;

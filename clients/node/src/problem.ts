@@ -33,7 +33,7 @@ export class StepUpChallenge extends StepUpRequired {
   }
 }
 
-/** @hidden Internal. Converts an error to a problem document response (RFC 9457). */
+/** Converts an error to a problem document response (RFC 9457). */
 export function problem(error: CurfewError): Answer {
   const publicError = sanitize(error);
   const document = {

@@ -25,8 +25,6 @@ OPERATIONS = [
 ]
 POSITIONAL = {"StartRequest": {"user_id"}}
 """Fields that a method takes as separate parameters, and that are therefore omitted from its options."""
-ADDED_FIELDS = {"SessionShape": {"rotation"}, "StoreReport": {"has_visible_users"}}
-"""Fields that were added to a released type. They are optional, because older programs and nodes omit them."""
 HEADER = '''\
 """The requests and responses of the HTTP API, as docs/reference/openapi.json describes them.
 
@@ -83,7 +81,7 @@ def _render(name: str, schema: dict[str, Any], is_request: bool) -> str:
         kind = _type(value)
         if not is_request and field not in schema.get("required", ()) and "`null`" not in value.get("description", ""):
             kind = kind.removesuffix(" | None")
-        if field not in schema.get("required", ()) or field in ADDED_FIELDS.get(name, ()):
+        if field not in schema.get("required", ()):
             kind = f"NotRequired[{kind}]"
         lines.append(f"    {field}: {kind}")
         if "description" in value:

@@ -14,7 +14,6 @@ const MISCONFIGURATIONS: [&str; 4] = [
 
 const LOGIN_PAGE_DELAY_SECONDS: u32 = 10;
 const DATA_TOO_LARGE: &str = "session_data_too_large";
-const UPGRADE_REQUIRED: &str = "upgrade_required";
 
 /// The category of an [`Error`], which determines how to handle it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,11 +126,6 @@ impl Error {
             return Self::new(ErrorKind::Invalid, DATA_TOO_LARGE, message);
         }
         match self.code() {
-            "unknown_field" | "not_found" | "method_not_allowed" => {
-                let message =
-                    "session data requires version 0.6.0 on every node; upgrade the cluster first";
-                Self::new(ErrorKind::Unavailable, UPGRADE_REQUIRED, message)
-            }
             "conflict" => Self::foreign_data(),
             _ => self,
         }
@@ -217,7 +211,7 @@ impl Error {
                 headers.push(("www-authenticate", self.www_authenticate()));
                 (self.code(), self.message.as_str())
             }
-            500 | 503 if [DATA_TOO_LARGE, UPGRADE_REQUIRED].contains(&self.code()) => {
+            500 if self.code() == DATA_TOO_LARGE => {
                 warn(self);
                 (self.code(), self.message.as_str())
             }

@@ -434,7 +434,7 @@ export interface components {
              * @description Whether a user has been identified recently, even if nobody is logged in now.
              * @default false
              */
-            has_visible_users?: any;
+            has_visible_users: boolean;
             /**
              * Format: uint64
              * @description The number of non-session keys that the application has.

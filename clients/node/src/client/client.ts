@@ -73,27 +73,20 @@ export class Client {
     this.#transport = new FailoverTransport(resolveSettings(settings));
   }
 
-  /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars --
-   * The type parameter lets a fake or subclass implement only the overloads without rotation. TypeScript infers a fake's
-   * parameter types only if every overload declares it with the same constraint. */
   /** Creates a session from a request of type `any`. Its `rotation` field determines which of the two tokens is present. */
-  async start<Result extends RotatingSession>(
+  async start(
     request: StartRequest & { user_id: string } & Untyped,
     options?: WriteOptions,
-  ): Promise<StartedSession & Result>;
+  ): Promise<StartedSession & RotatingSession>;
   /** Creates a session with refresh token rotation. The response contains `refresh_token` instead of `session_token`. */
-  async start<Result extends RotatingSession>(
+  async start(
     request: StartRequest & { user_id: string; rotation: true },
     options?: WriteOptions,
-  ): Promise<Result>;
+  ): Promise<RotatingSession>;
   /** Creates a session. Store its `session_token` in the user's cookie, because only this response contains it. */
-  async start<_Result extends RotatingSession>(
-    request: StartRequest & { user_id: string },
-    options?: WriteOptions,
-  ): Promise<StartedSession>;
+  async start(request: StartRequest & { user_id: string }, options?: WriteOptions): Promise<StartedSession>;
   /** Without `user_id`, creates an anonymous session. */
-  async start<_Result extends RotatingSession>(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
-  /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
+  async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
   async start(request: StartRequest, options?: WriteOptions): Promise<SessionAnswer> {
     checkIdToken("start: id_token", request.id_token);
     return this.#write("POST", "/v1/sessions", request, options);
@@ -144,7 +137,7 @@ export class Client {
 
   /**
    * Changes `attributes` and `claims`, or adds a factor. Adding a factor returns a new `session_token` for the cookie.
-   * With `apply: "now"`, verifiers reject JWTs issued before the change, and the next `authenticate` returns a new one.
+   * If you change or remove a claim, verifiers reject the session's earlier JWTs, unless you pass `apply: "next_jwt"`.
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
     return this.#write(

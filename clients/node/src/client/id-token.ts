@@ -10,7 +10,7 @@ export function checkIdToken(name: string, value: unknown): void {
   );
 }
 
-/** Converts the `idToken` login option to its HTTP API field. Nodes from earlier releases reject this field. */
+/** Converts the `idToken` login option to its HTTP API field. */
 export function idTokenField(idToken: string | undefined): { id_token?: string } {
   checkIdToken("login: idToken", idToken);
   return idToken === undefined ? {} : { id_token: idToken };

@@ -45,17 +45,12 @@ export class TestCluster {
   /** @internal Follows the test runner's fake timers without registering a clock jump. */
   readonly clock: Clock = { bootUs: () => Date.now() * 1000, wallMs: () => Date.now(), suspendedMs: () => [0, 0] };
 
-  /* eslint-disable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars -- See `Client.start`. */
   /** Starts a session from options of type `any`. Their `rotation` field determines which credentials are present. */
-  login<Result extends RotatingTestLogin>(userId: string, options: TestLoginOptions & Untyped): TestLogin & Result;
+  login(userId: string, options: TestLoginOptions & Untyped): TestLogin & RotatingTestLogin;
   /** Starts a session with refresh token rotation. */
-  login<Result extends RotatingTestLogin>(
-    userId: string,
-    options: TestLoginOptions & { rotation: "cookie" | "body" },
-  ): Result;
+  login(userId: string, options: TestLoginOptions & { rotation: "cookie" | "body" }): RotatingTestLogin;
   /** Starts a session, as if the user had logged in with another browser. */
-  login<_Result extends RotatingTestLogin>(userId: string, options?: TestLoginOptions): TestLogin;
-  /* eslint-enable @typescript-eslint/no-unnecessary-type-parameters, @typescript-eslint/no-unused-vars */
+  login(userId: string, options?: TestLoginOptions): TestLogin;
   login(
     userId: string,
     { factors = [], idToken, remember, rotation, ...fields }: Omit<LoginOptions, "actor"> = {},

@@ -1,5 +1,6 @@
 /** The fake cluster's sessions. */
 import { randomBytes } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 import type {
   ActorRequest,
   ChangeRequest,
@@ -240,7 +241,9 @@ export class Store {
   change(record: SessionRecord, request: ChangeRequest): void {
     const { session } = record;
     checkFields(request, ["claims", "attributes", "add_factor", "apply", "confirm"]);
-    session.claims = mergePatch(session.claims, checkClaims(request.claims));
+    const claims = mergePatch(session.claims, checkClaims(request.claims));
+    const altersClaim = Object.entries(session.claims).some(([name, value]) => !isDeepStrictEqual(claims[name], value));
+    session.claims = claims;
     session.attributes = mergePatch(session.attributes, request.attributes);
     session.version++;
     if (request.add_factor) {
@@ -249,7 +252,7 @@ export class Store {
       record.token = newToken();
       record.rotation &&= new Rotation(session.started_at);
     }
-    if (request.apply !== "now") return;
+    if ((request.apply ?? (altersClaim ? "now" : "next_jwt")) !== "now") return;
     record.changeIndex = ++this.index;
     this.#feed.publish({
       scope: "change",

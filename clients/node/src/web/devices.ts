@@ -1,7 +1,7 @@
 import type { Client } from "../client/client.js";
 import type { WebRequest } from "./request.js";
 
-/** @hidden Internal. A device on which the user is logged in. */
+/** A device on which the user is logged in. */
 export interface Device {
   session_id: string;
   /** Whether this device sent the current request. */

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from "node:http";
 
-/** @hidden Internal. A framework-independent view of an HTTP request. */
+/** A framework-independent view of an HTTP request. */
 export interface WebRequest {
   readonly method: string;
   /** Returns a header's value, or `null`. The name must be lowercase. */

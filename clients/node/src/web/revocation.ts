@@ -1,7 +1,7 @@
 /** Revokes the sessions that a request presents, at logout and at login. */
 import type { RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
-import { CurfewError, hasCode, LoginRequired, RequestRefused } from "../errors.js";
+import { CurfewError, hasCode, LoginRequired } from "../errors.js";
 import type { PresentedCredential } from "./identity/identify.js";
 import { peekClaims } from "./identity/jwt.js";
 import { NEW_LOGIN_REASON } from "./identity/rejection-cache.js";
@@ -27,15 +27,7 @@ export async function revokePresented(
     entries.map((entry) => [entry.sessionId ?? entry.credential.value, { ...toRevokeRequest(entry), reason }]),
   );
   const remaining = [...requests.values()];
-  try {
-    if (browserId !== undefined) {
-      await client.revoke({ ...remaining[0], reason, browser_id: browserId });
-      remaining.shift();
-    }
-  } catch (error) {
-    // Nodes before 0.6.0 don't know browser IDs.
-    if (!hasCode(error, "unknown_field")) throw error;
-  }
+  if (browserId !== undefined) await client.revoke({ ...remaining.shift(), reason, browser_id: browserId });
   for (const request of remaining) await client.revoke(request);
   for (const entry of entries) recordRevocation(services, entry, reason === NEW_LOGIN_REASON ? "replaced" : "logout");
 }
@@ -96,30 +88,17 @@ export async function replaceSession(
   request: LoginRequest,
   browserId: string | undefined,
 ): Promise<StartedSession> {
-  const start = (fields: StartRequest): Promise<StartedSession> =>
-    services.checker.breaker.runWrite((options) => services.client.start({ ...fields, ...request }, options));
   const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
   const previous = cookies.length > 0 ? cookies : presented.filter(({ state }) => state === "active");
   const first = previous[0]?.credential.kind === "token" ? previous[0] : undefined;
-  const replaced = first && { replaces_token: first.credential.value };
-  let started: StartedSession | null = null;
-  // Nodes from earlier releases reject `browser_id`, `inherit_data`, or `replaces_token`.
-  if (browserId !== undefined) {
-    started = await start({ ...replaced, browser_id: browserId }).catch((error: unknown) => {
-      if (hasCode(error, "unknown_field")) return null;
-      throw error;
-    });
-  }
-  if (replaced !== undefined) {
-    started ??= await start({ ...replaced, ...(request.data == null && { inherit_data: true }) }).catch(
-      (error: unknown) => {
-        if (error instanceof RequestRefused && error.status === 400) return null;
-        throw error;
-      },
-    );
-  }
-  const remaining = previous.filter((entry) => started === null || entry !== first);
-  started ??= await start({});
+  const fields: StartRequest = {};
+  if (first !== undefined) fields.replaces_token = first.credential.value;
+  if (browserId !== undefined) fields.browser_id = browserId;
+  else if (first !== undefined && request.data == null) fields.inherit_data = true;
+  const started = await services.checker.breaker.runWrite((options) =>
+    services.client.start({ ...fields, ...request }, options),
+  );
+  const remaining = previous.filter((entry) => entry !== first);
   await revokePresented(services, remaining, NEW_LOGIN_REASON);
   // This also keeps in-flight requests that carry a rejected cookie from deleting the new one.
   for (const entry of presented)

@@ -58,24 +58,15 @@ export interface LoginOptions extends Omit<
   actor?: { reason: string } | undefined;
 }
 
-/**
- * `LoginOptions`, or a type derived from `StartRequest`, which was compatible until both gained a `rotation` field. Only
- * that field's exact type, `boolean | null`, is let through, so `rotation: true` remains a compile error.
- */
-interface LoginArgument<Rotation> extends Omit<LoginOptions, "rotation"> {
-  /** See {@link LoginOptions.rotation}. */
-  rotation?:
-    | LoginOptions["rotation"]
-    // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Only `any` keeps this type assignable to `LoginOptions`.
-    | (Rotation & ([Rotation, null] extends [StartRequest["rotation"], Rotation] ? any : never));
-}
-
 /** Changes to a session, as merge patches (RFC 7396): nested objects are merged, and only `null` removes a field. */
 export interface SessionChanges {
   claims?: Record<string, unknown> | undefined;
   attributes?: Record<string, unknown> | undefined;
-  /** With `now`, every service that has a verifier immediately rejects JWTs that carry the old claims. */
-  apply?: "now" | undefined;
+  /**
+   * When verifiers stop accepting the session's earlier JWTs: `now`, or with `next_jwt` only once they expire. The
+   * default is `now` if you change or remove an existing claim, and otherwise `next_jwt`.
+   */
+  apply?: ChangeRequest["apply"] | undefined;
 }
 
 /** The session of one HTTP request. It identifies the logged-in user and provides login and logout methods. */
@@ -212,7 +203,6 @@ export class RequestSession {
    * Logs the user in. Call it after you have checked the password. Any earlier session in this browser is revoked,
    * which prevents session fixation.
    */
-  login<Rotation>(userId: string, options?: LoginArgument<Rotation>): Promise<void>;
   login(userId: string, options: LoginOptions = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
       const { checker, crossSite, loginDefaults } = this.#services;
@@ -225,7 +215,7 @@ export class RequestSession {
       const { actor, factors = [], idToken, remember, rotation, ...fields } = options;
       if (![undefined, "cookie", "body"].includes(rotation))
         throw new TypeError('login: rotation must be "cookie" or "body"');
-      const { browser, legacy, refresh, retired } = this.#cookies;
+      const { browser, refresh, retired } = this.#cookies;
       const attributes = {
         ...deviceAttributes(this.#request),
         ...fields.attributes,
@@ -265,7 +255,6 @@ export class RequestSession {
         ).catch(ignoreMissingScope);
       }
       await revokePresented(this.#services, retired.map(fromToken), NEW_LOGIN_REASON);
-      if (hasBrowser) legacy.clear();
       if (hasBrowser && remember === false) browser.endWithBrowser();
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
@@ -357,37 +346,27 @@ export class RequestSession {
     return this.#change(changes);
   }
 
-  /** @hidden Internal. Lists the devices on which the user is logged in, starting with the current one. */
-  devices(): Promise<Device[]>;
-  devices(unexpected: unknown = {}): Promise<Device[]> {
-    return this.#withErrorHandling(() => {
-      checkOptions("devices", unexpected, []);
-      return listDevices(this.#services.client, this.#requireUserToken());
-    });
+  /** @internal Lists the devices on which the user is logged in, starting with the current one. */
+  devices(): Promise<Device[]> {
+    return this.#withErrorHandling(() => listDevices(this.#services.client, this.#requireUserToken()));
   }
 
-  /** @hidden Internal. Logs the user out on one device, or on all others. */
+  /** @internal Logs the user out on one device, or on all others. */
   endDevice(which: { session_id: string } | { others: true }): Promise<void> {
     return this.#withErrorHandling(async () => {
-      checkOptions("endDevice", which, ["session_id", "others"]);
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
       await revokeDevices(this.#services.client, this.#requireUserToken(), which);
     });
   }
 
-  /** @hidden Internal. Returns the cookie to set. Adapters call this just before sending the headers. */
-  cookieAtBegin(cacheControl?: number | string | string[]): Cookie | null {
-    const isShared = isPublic(cacheControl === undefined ? null : String(cacheControl), this.#wasRead);
+  /** @internal Returns the cookies to set just before the headers are sent. Some gateways keep only the last one. */
+  cookiesAtBegin(cacheControl?: string): Cookie[] {
+    const isShared = isPublic(cacheControl ?? null, this.#wasRead);
     if (this.#wasRead && !isShared && this.#login !== null) {
       const token = this.#login.credential.value;
       this.#cookies.extend(token, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
     }
-    return this.#cookies.finalize(isShared);
-  }
-
-  /** @internal Like `cookieAtBegin`, but includes the SDK's other cookies. Some gateways keep only the last one. */
-  cookiesAtBegin(cacheControl?: string): Cookie[] {
-    return [...this.#cookies.otherChanges, this.cookieAtBegin(cacheControl)].filter((cookie) => cookie !== null);
+    return [...this.#cookies.otherChanges, this.#cookies.finalize(isShared)].filter((cookie) => cookie !== null);
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
@@ -542,7 +521,6 @@ export class RequestSession {
     for (const { name, token } of this.#cookies.refresh.found) {
       try {
         const { active, session, successor } = await this.#services.checker.refresh(token);
-        await this.#cookies.legacy.rejectLateLogin(token, active.sessionId);
         if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
         this.#setRotatingLogin(active);
         return;
@@ -584,11 +562,8 @@ export class RequestSession {
 
   /** Returns the login fields for data that a node can't find by a token or by the browser ID. */
   async #dataToCarry(userId: string, previous: readonly PresentedCredential[]): Promise<StartRequest> {
-    const { browser, legacy } = this.#cookies;
-    if (this.#login === null)
-      return browser.isUsable && legacy.anonymousToken !== undefined ? { visitor_token: legacy.anonymousToken } : {};
     const hasToken = previous.some(({ credential, state }) => credential.kind === "token" && state !== "rejected");
-    if (hasToken || this.#login.session.userId !== userId || this.actor !== null) return {};
+    if (hasToken || this.#login?.session.userId !== userId || this.actor !== null) return {};
     const entries = await this.withStore((store) => store.read()).catch((error: unknown) => {
       // A login requires neither a valid earlier session nor readable data.
       if (error instanceof Unavailable) throw error;
@@ -602,15 +577,8 @@ export class RequestSession {
     reason: string,
     browserId: string | undefined,
   ): Promise<StartedSession> {
-    const { client } = this.#services;
-    const request = { ...fields, actor: { session_token: this.#requireToken(), reason } };
-    return client
-      .start({ ...request, ...(browserId !== undefined && { browser_id: browserId }) })
-      .catch((error: unknown) => {
-        // Nodes before 0.6.0 don't know browser IDs.
-        if (hasCode(error, "unknown_field")) return client.start(request);
-        throw error;
-      });
+    const actor = { session_token: this.#requireToken(), reason };
+    return this.#services.client.start({ ...fields, actor, ...(browserId !== undefined && { browser_id: browserId }) });
   }
 
   #isInCookie(sessionId: string): boolean {
@@ -638,9 +606,8 @@ export class RequestSession {
     this.#cookies.assertWritable();
     this.#requireCheckedCredentials();
     const { crossSite } = this.#services;
-    const { browser, found, legacy, retired, refresh } = this.#cookies;
-    const anonymous = legacy.anonymousToken === undefined ? [] : [legacy.anonymousToken];
-    const hasToken = found.length + retired.length + refresh.revocable.length + anonymous.length > 0;
+    const { browser, found, retired, refresh } = this.#cookies;
+    const hasToken = found.length + retired.length + refresh.revocable.length > 0;
     const isCrossSite = crossSite.isForged(this.#request) || crossSite.violatesLax(this.#request) || !browser.isUsable;
     // Nothing but a bearer credential makes a request from another site legitimate.
     if (isCrossSite && (hasToken || (browser.wasSent && this.#presented.length === 0))) throw new CrossSiteRequest();
@@ -652,7 +619,7 @@ export class RequestSession {
     const browserId = isForBrowser ? (browser.id ?? (hasToken ? newBrowserId() : undefined)) : undefined;
     await this.#store?.settled;
     await this.#withoutWatch(async () => {
-      const tokens = [...refresh.revocable.filter((token) => !kept.includes(token)), ...retired, ...anonymous];
+      const tokens = [...refresh.revocable.filter((token) => !kept.includes(token)), ...retired];
       if (revocation !== null) await this.#services.client.revoke(revocation);
       await revokePresented(this.#services, [...this.#presented, ...tokens.map(fromToken)], "logout", browserId);
       await revokeRejected(this.#services, this.#presented);
@@ -665,10 +632,7 @@ export class RequestSession {
     this.#rejection = null;
     this.#presented = [];
     this.#wasRead = true;
-    if (isForBrowser) {
-      legacy.clear();
-      browser.replace();
-    }
+    if (isForBrowser) browser.replace();
     refresh.clear(kept);
     this.#cookies.remove();
     if (this.#isLongLived)

@@ -94,7 +94,7 @@ export class Sessions {
    * Returns a request's session, even if no user is logged in. Throws `Unavailable` if no node can check it, and
    * `CrossSiteRequest` for a cross-site request with the user's cookie.
    *
-   * @hidden Internal. Use `handle`, `fetch`, or `upgrade`.
+   * @internal
    */
   async open(
     request: IncomingMessage | Request,
@@ -105,7 +105,7 @@ export class Sessions {
     return this.openFacts(webRequest, response);
   }
 
-  /** @hidden Internal. Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
+  /** @internal Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
   async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
     // This may be a nested request, such as SvelteKit's `event.fetch`.
     currentFetchSession.getStore()?.markAsRead();

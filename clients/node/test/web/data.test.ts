@@ -2,7 +2,6 @@
 import { cluster } from "../../src/testing.js";
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { CurfewError } from "../../src/index.js";
 import { type RequestSession, returnPath, Sessions } from "../../src/web/index.js";
 
 declare module "../../src/web/index.js" {
@@ -100,27 +99,4 @@ test("a return path stays on the site", () => {
     assert.equal(returnPath(value), "/");
   }
   assert.equal(returnPath("/thé?from=//a%20b"), "/th%C3%A9?from=//a%20b");
-});
-
-test("nodes before 0.6.0 serve logins and logouts, but not data", async (t) => {
-  cluster.reset();
-  const request = sessions.client.request.bind(sessions.client);
-  const reject = (): Promise<never> =>
-    Promise.reject(new CurfewError("unknown", { code: "unknown_field", status: 400 }));
-  const [start, revoke] = [sessions.client.start.bind(sessions.client), sessions.client.revoke.bind(sessions.client)];
-  t.mock.method(sessions.client, "start", (body: Parameters<typeof start>[0]) =>
-    "browser_id" in body ? reject() : start(body),
-  );
-  t.mock.method(sessions.client, "revoke", (body: Parameters<typeof revoke>[0]) =>
-    "browser_id" in body ? reject() : revoke(body),
-  );
-  t.mock.method(sessions.client, "request", (call: Parameters<typeof request>[0]) =>
-    call.path === "/v1/sessions/data" ? reject() : request(call),
-  );
-  const session = await open({ origin: "https://shop.example", "sec-fetch-site": "same-origin" });
-  await session.login("ada");
-  await assert.rejects(session.data.set("cart", []), { code: "upgrade_required", status: 503 });
-  assert.equal(cluster.sessions("ada").length, 1);
-  await session.logout();
-  assert.equal(cluster.sessions("ada").length, 0);
 });

@@ -116,15 +116,6 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     assert.equal(proxy.authenticateCount() - before, 1);
   });
 
-  test("a login revokes the previous session if the node doesn't support replaces_token", async () => {
-    const browser = await login("eve");
-    const session_token = browser.cookies.get("session") ?? "";
-    proxy.rejectOnce("/v1/sessions");
-    assert.equal((await browser.post("/do")).status, 200);
-    await assert.rejects(cluster.client.authenticate({ session_token }), { code: "session_revoked" });
-    assert.equal((await browser.get("/account")).status, 200);
-  });
-
   test("a claim change applies immediately in the same process", async () => {
     const browser = await login("ada", { claims: { role: "buyer" } });
     assert.match((await browser.get("/account")).text, /"role":"buyer"/);

@@ -8,7 +8,6 @@ import { InFlightRequests } from "../../src/web/identity/in-flight.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
-import { startProxy } from "./support/proxy.js";
 import { listen, type TestServer } from "./support/server.js";
 
 describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
@@ -108,24 +107,6 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
         session.require({ maxAgeSeconds: 1 });
       },
       { code: "reauthentication_required" },
-    );
-  });
-
-  test("a stream is still checked if the node doesn't support the touch field", async (t) => {
-    const proxy = await startProxy(cluster.urls[0] ?? "");
-    t.after(proxy.close);
-    const { session_token } = await cluster.client.start({ user_id: "old" });
-    const feedless = new Sessions({ ...cluster.settings, nodes: proxy.url, feed: false });
-    const authenticate = t.mock.method(feedless.client, "authenticate");
-    const session = await feedless.open(
-      new Request("http://localhost/", { headers: { cookie: `session=${session_token}` } }),
-    );
-    proxy.rejectOnce("/v1/sessions/authenticate");
-    await cluster.revoke({ user_id: "old" });
-    await waitUntil("the stream ends", () => session.ended.aborted);
-    assert.deepEqual(
-      authenticate.mock.calls.map((call) => call.arguments[0].touch),
-      [undefined, false, undefined],
     );
   });
 

@@ -9,13 +9,43 @@ import { beforeEach, test } from "node:test";
 import fastify from "fastify";
 import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
-import { Client, Verifier } from "../../src/index.js";
+import { type ChangeRequest, Client, Verifier } from "../../src/index.js";
 import * as forNest from "../../src/nest.js";
 import { protect } from "../../src/next.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
 
 beforeEach(() => {
   cluster.reset();
+});
+
+test("changing or removing a claim invalidates earlier JWTs, unless the caller waits", async () => {
+  const [client, verifier] = [new Client(), new Verifier()];
+  const cases: [ChangeRequest, boolean][] = [
+    [{ claims: { role: "guest" } }, true],
+    [{ claims: { role: null } }, true],
+    [{ claims: { teams: { wiki: null } } }, true],
+    [{ claims: { role: "guest" }, apply: "next_jwt" }, false],
+    [{ claims: { plan: "pro", role: "admin", teams: { wiki: [1] }, absent: null } }, false],
+    [{ claims: { plan: "pro" }, apply: "now" }, true],
+    [{ attributes: { theme: null } }, false],
+  ];
+  for (const [change, isInvalidated] of cases) {
+    const ada = cluster.login("ada", { claims: { role: "admin", teams: { wiki: [1] } }, attributes: { theme: 1 } });
+    await client.change(ada.sessionId, change);
+    if (isInvalidated) assert.throws(() => verifier.verify(ada.jwt), { code: "session_changed" });
+    else assert.equal(verifier.verify(ada.jwt).claims.role, "admin");
+  }
+});
+
+test("a session continues after its handler removes a claim", async () => {
+  const [sessions, ada] = [new Sessions(), cluster.login("ada", { claims: { role: "admin" } })];
+  const open = (): Promise<RequestSession> => sessions.open(new Request("http://localhost/", { headers: ada.headers }));
+  const session = await open();
+  const previous = session.jwt ?? "";
+  await session.change({ claims: { role: null } });
+  assert.throws(() => sessions.verifier.verify(previous), { code: "session_changed" });
+  for (const { jwt } of [session, await open()])
+    assert.equal(sessions.verifier.verify(jwt ?? "").claims.role, undefined);
 });
 
 test("changes to the fake cluster take effect immediately", async () => {
@@ -132,7 +162,7 @@ test("invalid arguments throw without logging out the user", async () => {
   const ada = cluster.login("ada");
   const session = await new Sessions().open(new Request("http://localhost/", { headers: ada.headers }));
   const methods = session as unknown as Record<keyof RequestSession, (argument: unknown) => Promise<void>>;
-  for (const name of ["logout", "logoutEverywhere", "change", "devices", "endDevice"] as const) {
+  for (const name of ["logout", "logoutEverywhere", "change"] as const) {
     for (const argument of ["bob", 7, null, { userId: "bob" }, { session_id: ada.sessionId, userId: "bob" }]) {
       await assert.rejects(methods[name](argument), { name: "TypeError", message: new RegExp(`^${name} takes`) });
     }

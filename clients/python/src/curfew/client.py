@@ -98,8 +98,9 @@ class Client:
     def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
         """Changes ``attributes`` and ``claims``, or adds a factor.
 
-        With ``apply="now"``, verifiers reject JWTs issued before the change, with the code ``session_changed``. After
-        ``add_factor``, the response contains a new ``session_token``, which you must store in the cookie.
+        If you change or remove a claim, verifiers reject the session's earlier JWTs with the code ``session_changed``,
+        unless you pass ``apply="next_jwt"``. After ``add_factor``, the response contains a new ``session_token``, which
+        you must store in the cookie.
         """
         response: SessionAnswer = self._call(calls.change(session_id, changes))
         return response

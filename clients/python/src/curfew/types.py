@@ -340,7 +340,7 @@ class Session(TypedDict):
     """When the session was last used. Use is recorded at intervals, so this time can lag."""
     revoked: NotRequired[Revoked]
     """Included only if the session was revoked."""
-    rotation: NotRequired[bool]
+    rotation: bool
     """Whether the session uses refresh token rotation."""
     session_id: str
     started_at: str
@@ -420,7 +420,7 @@ class StoreReport(TypedDict):
     """The number of sessions whose TTL is shorter than the application requested."""
     databases: list[int]
     """The numbers of the Redis databases that the sessions were written to."""
-    has_visible_users: NotRequired[bool]
+    has_visible_users: bool
     """Whether a user has been identified recently, even if nobody is logged in now."""
     plain_values: int
     """The number of non-session keys that the application has."""

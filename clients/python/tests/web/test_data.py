@@ -8,16 +8,14 @@ from typing import TYPE_CHECKING
 import pytest
 from django.core.exceptions import SynchronousOnlyOperation
 
-from curfew import LoginRequired, RequestRefused, Unavailable
+from curfew import LoginRequired, RequestRefused
 from curfew.django import DjangoSession
-from curfew.testing.routes import Routes
 from curfew.web import LoginState, Web, WebRequest, return_path
 from curfew.web.nodes import run
 
 if TYPE_CHECKING:
     from cluster import Cluster
 
-    from curfew._calls import Call
     from curfew.testing import StandIn
 
 
@@ -102,24 +100,6 @@ def test_oversized_data_has_its_own_error_in_new_and_existing_sessions(cluster: 
         assert raised.value.code == "session_data_too_large"
         session.data.set("note", "x")
     web.nodes.close()
-
-
-def test_nodes_before_0_6_0_serve_logins_but_not_data(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    answer = Routes.answer
-
-    def answer_as_old_node(routes: Routes, call: Call, body: bytes | None, audience: str) -> object:
-        if "browser_id" in (call.body or {}):
-            raise RequestRefused("there is no field browser_id", code="unknown_field", status=400)
-        return answer(routes, call, body, audience)
-
-    monkeypatch.setattr(Routes, "answer", answer_as_old_node)
-    session = open_session(Web(), origin="https://shop.example")
-    session.login("ada")
-    with pytest.raises(Unavailable, match=r"requires version 0\.6\.0"):
-        session.data.set("cart", [])
-    assert len(curfew.sessions("ada")) == 1
-    session.logout()
-    assert not curfew.sessions("ada")
 
 
 def test_login_with_a_jwt_revokes_a_session_that_has_no_data(curfew: StandIn) -> None:

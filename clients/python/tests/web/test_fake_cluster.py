@@ -17,10 +17,9 @@ from litestar.testing import TestClient as LitestarClient
 from litestar.types import Scope
 from quart import Quart, request
 
-from curfew import ApiKeyRefused, AsyncClient, Client, Refused, RequestRefused, Unavailable, Verifier, asgi
+from curfew import ApiKeyRefused, AsyncClient, Client, Refused, Unavailable, Verifier, asgi
 from curfew.flask import Curfew, login_required
 from curfew.testing import StandIn
-from curfew.testing.routes import Routes
 from curfew.testing.store import LEVELS
 
 with warnings.catch_warnings():
@@ -174,19 +173,29 @@ def test_flask_caching_does_not_cache_personalized_pages(curfew: StandIn, page: 
     assert client.get(page).status_code == 401
 
 
-def test_login_replaces_a_session_at_older_nodes(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    client = flask.test_client()
-    start = Routes.start_session
-    previous = curfew.login("ada", client)
-
-    def start_at_older_node(routes: Routes, fields: dict[str, Any], audience: str | None) -> object:
-        if "replaces_token" in fields:
-            raise RequestRefused("there is no such member", code="unknown_field", status=400)
-        return start(routes, fields, audience)
-
-    monkeypatch.setattr(Routes, "start_session", start_at_older_node)
-    client.post("/login")
-    assert (previous.is_active, client.get("/").text) == (False, "bob buyer")
+@pytest.mark.parametrize(
+    ("change", "is_invalidated"),
+    [
+        ({"claims": {"role": "guest"}}, True),
+        ({"claims": {"role": None}}, True),
+        ({"claims": {"teams": {"wiki": None}}}, True),
+        ({"claims": {"role": "guest"}, "apply": "next_jwt"}, False),
+        ({"claims": {"plan": "pro", "role": "admin", "teams": {"wiki": [1]}, "absent": None}}, False),
+        ({"claims": {"plan": "pro"}, "apply": "now"}, True),
+        ({"attributes": {"theme": None}}, False),
+    ],
+)
+def test_altering_a_claim_invalidates_jwts(curfew: StandIn, change: dict[str, Any], *, is_invalidated: bool) -> None:
+    ada = curfew.login("ada", claims={"role": "admin", "teams": {"wiki": [1]}}, attributes={"theme": 1})
+    jwt, verifier = ada.jwt, Verifier()
+    verifier.ready()
+    Client().change(ada.session_id, **change)
+    if is_invalidated:
+        with pytest.raises(Refused) as rejection:
+            verifier.verify(jwt)
+        assert rejection.value.code == "session_changed"
+    else:
+        assert verifier.verify(jwt).claims["role"] == "admin"
 
 
 def test_clients_and_verifiers_use_the_fake_cluster() -> None:

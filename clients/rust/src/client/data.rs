@@ -1,7 +1,7 @@
 //! Reads and writes the data of a session.
 
 use super::transport::Access;
-use super::{AUTHENTICATE_PATH, Client, SessionInfo, new_request};
+use super::{AUTHENTICATE_PATH, Client, new_request};
 use crate::{Error, ErrorKind};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,10 +23,9 @@ pub(crate) struct KeyChanges {
     pub(crate) expect: Map<String, Value>,
 }
 
-/// A session and its data.
+/// A session's data.
 #[derive(Deserialize)]
 pub(crate) struct Snapshot {
-    session: SessionInfo,
     /// In Base64.
     data: Option<String>,
 }
@@ -42,11 +41,6 @@ impl Snapshot {
             .ok_or_else(Error::foreign_data)?;
         entries.retain(|key, _| !LEGACY_KEYS.contains(&key.as_str()));
         Ok(entries)
-    }
-
-    pub(crate) fn is_anonymous_in(&self, audience: Option<&str>) -> bool {
-        let has_audience = |name| self.session.audience.iter().any(|own| own == name);
-        self.session.user_id.is_none() && audience.is_none_or(has_audience)
     }
 }
 

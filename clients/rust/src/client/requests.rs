@@ -113,10 +113,19 @@ impl Change {
         self
     }
 
-    /// Makes verifiers reject the JWTs with the old claims. Otherwise, other processes may use
-    /// those JWTs until they expire.
+    /// Makes verifiers reject the session's earlier JWTs, even if the change only adds claims. This
+    /// is the default for a change that replaces or removes a claim.
     pub fn apply_now(mut self) -> Self {
         self.0.fields["apply"] = "now".into();
+        self
+    }
+
+    /// Lets verifiers accept the JWTs with the old claims until they expire. A
+    /// [`factor`](Self::factor) and [`apply_now`](Self::apply_now) take precedence.
+    pub fn apply_next_jwt(mut self) -> Self {
+        if self.0.fields["apply"].is_null() {
+            self.0.fields["apply"] = "next_jwt".into();
+        }
         self
     }
 }

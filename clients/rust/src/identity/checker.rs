@@ -12,7 +12,6 @@ use curfew_verifier::jwt::{Claims, last_change_index};
 use curfew_verifier::memory::{Change, Revocation, Scope};
 use curfew_verifier::{Refused, SessionId, StaleMode, Verified, Verifier};
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Once, Weak};
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -26,8 +25,6 @@ const ENDED_TTL_MS: u64 = 60_000;
 const REJECTION_TTL_MS: u64 = 1_000;
 const STREAM_CHECKS_MAX: usize = 32;
 const JWT_LIFETIME_MAX_MS: u64 = 3_600_000;
-/// How long to omit `touch` after a node has rejected it.
-const TOUCH_UNSUPPORTED_MS: u64 = 60_000;
 
 /// `None` means that the credential is anonymous or belongs to another application.
 pub(crate) type CheckResult = Result<Option<Arc<Jwt>>, Error>;
@@ -40,7 +37,6 @@ pub(crate) struct Checker {
     pub(super) bearer_activity: BearerActivity,
     pub(super) in_flight: Mutex<InFlight>,
     /// On the boot clock.
-    omit_touch_until_ms: AtomicU64,
     caches: Mutex<Caches>,
     mismatch_warning: Once,
 }
@@ -67,7 +63,6 @@ impl Checker {
             caches,
             bearer_activity: BearerActivity::new(),
             in_flight: Mutex::default(),
-            omit_touch_until_ms: AtomicU64::new(0),
             stream_checks: Semaphore::new(STREAM_CHECKS_MAX),
             mismatch_warning: Once::new(),
         }
@@ -378,21 +373,8 @@ impl Checker {
         mut body: Value,
         trigger: Trigger,
     ) -> Result<SessionResponse, Error> {
-        if trigger == Trigger::Handler {
+        if trigger != Trigger::Request {
             body["touch"] = false.into();
-        } else if trigger == Trigger::Stream
-            && self.boot_ms() >= self.omit_touch_until_ms.load(Ordering::Relaxed)
-        {
-            let mut body = body.clone();
-            body["touch"] = false.into();
-            match self.client.check(body).await {
-                // Nodes before 0.5.0 count every check as activity.
-                Err(error) if error.code() == "unknown_field" => {
-                    let until_ms = self.boot_ms() + TOUCH_UNSUPPORTED_MS;
-                    self.omit_touch_until_ms.store(until_ms, Ordering::Relaxed);
-                }
-                result => return result,
-            }
         }
         self.client.check(body).await
     }

@@ -283,9 +283,11 @@ impl Cluster {
                 check_field(name, &fields[name])?;
             }
         }
+        let mut claims = record.fields["claims"].as_object().into_iter().flatten();
+        let alters_claim = claims.any(|(name, value)| fields["claims"].get(name) != Some(value));
         record.fields = fields;
         record.version += 1;
-        if body["apply"] == "now" {
+        if body["apply"] == "now" || (body["apply"].is_null() && alters_claim) {
             record.last_change += 1;
             let change = Change {
                 session_id: record.id,

@@ -25,7 +25,6 @@ impl Context {
         }
         let new = lock(&self.state).browser.as_ref().map(|new| new.id.clone());
         new.or_else(|| Some(self.cookies.find_browser(&self.request)?.1.to_owned()))
-            .or_else(|| self.legacy_browser_id())
     }
 
     /// Whether logins and logouts set the cookie. Other clients often expect only the session cookie.
@@ -41,9 +40,8 @@ impl Context {
 
     /// Sets the cookie if the browser lacks it. Returns the ID, unless the request may not use one.
     pub(super) fn ensure_browser_id(&self) -> Option<String> {
-        let is_set = lock(&self.state).browser.is_some();
-        if !is_set && self.cookies.find_browser(&self.request).is_none() {
-            self.set_browser_id(self.browser_id().unwrap_or_else(nonce), true);
+        if self.browser_id().is_none() {
+            self.set_browser_id(nonce(), true);
         }
         self.browser_id()
     }

@@ -276,7 +276,7 @@ impl CookiePolicy {
         is_cross_site && !is_link && !trusted.iter().any(is_source)
     }
 
-    pub(super) fn is_own_name(&self, request: &Request, name: &str) -> bool {
+    fn is_own_name(&self, request: &Request, name: &str) -> bool {
         name == self.name(false)
             || (name == self.name(true)
                 && self.settings.secure.is_none()
@@ -299,13 +299,7 @@ impl CookiePolicy {
         }
     }
 
-    pub(super) fn format(
-        &self,
-        request: &Request,
-        name: &str,
-        value: &str,
-        max_age: Option<i64>,
-    ) -> String {
+    fn format(&self, request: &Request, name: &str, value: &str, max_age: Option<i64>) -> String {
         let attributes = self.attributes(request, name, self.settings.same_site_strict);
         self.format_with(request, name, value, max_age, attributes)
     }

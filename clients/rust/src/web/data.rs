@@ -130,7 +130,6 @@ impl SessionData<'_> {
         {
             context.check(bearer).await?;
         }
-        Box::pin(context.migrate_legacy_cookies(user.is_some())).await?;
         if user.is_none() && context.browser_id().is_some() {
             lock(&context.state).has_anonymous_data = true;
         }

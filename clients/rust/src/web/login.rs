@@ -7,7 +7,7 @@ use crate::client::{BROWSER_COOKIE, Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
 use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
 use curfew_verifier::{SessionId, nonce};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -67,7 +67,12 @@ impl Session {
             .then(|| context.ensure_browser_id())
             .flatten();
         let is_persistent = login.0["attributes"][BROWSER_COOKIE.0] != BROWSER_COOKIE.1;
-        let response = context.start(login, browser_id.as_deref()).await?;
+        if let Some(id) = &browser_id {
+            login.0["browser_id"] = json!(id);
+        } else if replaced.is_some() {
+            login.0["inherit_data"] = true.into();
+        }
+        let response = context.checker.client.start(login).await?;
         *data = DataState::superseded();
         if let Some(old) = replaced
             && let Some(id) = old.session_id
@@ -80,11 +85,8 @@ impl Session {
             }
         }
         context.revoke(&previous, NEW_LOGIN_REASON, None).await?;
-        if let Some(id) = browser_id {
-            context.clear_legacy_cookies();
-            if !is_persistent {
-                context.set_browser_id(id, false);
-            }
+        if let Some(id) = browser_id.filter(|_| !is_persistent) {
+            context.set_browser_id(id, false);
         }
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.set_user(token, &response, true)?;
@@ -96,7 +98,7 @@ impl Session {
     /// if nobody is logged in.
     ///
     /// It fails with [`ErrorKind::LoginRequired`] if the request has only unknown session tokens,
-    /// because nodes before 0.4.0 forget a token that [`add_factor`](Self::add_factor) replaced.
+    /// because nodes keep only the last few tokens that [`add_factor`](Self::add_factor) replaced.
     pub async fn logout(&self) -> Result<(), Error> {
         let presented = self.presented_at_logout().await?;
         let revoked = self.0.revoke_at_logout(&presented).await?;
@@ -240,15 +242,8 @@ impl Context {
         Login(body): &mut Login,
         current: Option<User>,
     ) -> Result<(), Error> {
-        let Some(user) = current else {
-            if let Some(token) = self.legacy_anonymous_token()
-                && self.may_use_browser_id()
-            {
-                body["visitor_token"] = token.into();
-            }
-            return Ok(());
-        };
-        if body["replaces_token"].is_null()
+        if let Some(user) = current
+            && body["replaces_token"].is_null()
             && body["user_id"] == user.id()
             && user.actor().is_none()
         {
@@ -265,32 +260,8 @@ impl Context {
         Ok(())
     }
 
-    /// Nodes from earlier releases reject `browser_id` or `inherit_data`.
-    async fn start(
-        &self,
-        login: Login,
-        browser_id: Option<&str>,
-    ) -> Result<SessionResponse, Error> {
-        let inherits = login.0["replaces_token"].is_string();
-        let attempts = [
-            browser_id.map(|id| ("browser_id", Value::from(id))),
-            inherits.then_some(("inherit_data", Value::from(true))),
-        ];
-        for (name, value) in attempts.into_iter().flatten() {
-            let mut attempt = login.clone();
-            attempt.0[name] = value;
-            match self.checker.client.start(attempt).await {
-                Err(error) if error.code() == "unknown_field" => {}
-                Err(error) if error.code() == "invalid_field" && name == "inherit_data" => {}
-                result => return result,
-            }
-        }
-        self.checker.client.start(login).await
-    }
-
     fn has_token_cookie(&self) -> bool {
         !self.cookies.find_revocable(&self.request).is_empty()
-            || self.legacy_anonymous_token().is_some()
     }
 
     fn is_cross_site_logout(&self) -> bool {
@@ -308,12 +279,7 @@ impl Context {
         let browser_id = self.browser_id().or_else(|| has_token.then(nonce));
         let browser_id = browser_id.filter(|_| is_for_browser);
         let revoked = self.revoke(presented, "logout", browser_id).await?;
-        if let Some(token) = self.legacy_anonymous_token() {
-            let revoke = Revoke::token(token).reason("logout");
-            self.checker.client.revoke(revoke).await?;
-        }
         if is_for_browser && self.expects_browser_id() {
-            self.clear_legacy_cookies();
             self.set_browser_id(nonce(), true);
         }
         *data = DataState::superseded();
@@ -366,14 +332,9 @@ impl Context {
         if let Some(id) = browser_id {
             let first = presented.first().map(Presented::selection);
             let revoke = first.unwrap_or_else(|| Revoke::new(json!({})));
-            match client.revoke(revoke.and_browser(&id).reason(reason)).await {
-                // Nodes before 0.6.0 don't know browser IDs.
-                Err(error) if error.code() == "unknown_field" => {}
-                result => {
-                    revoked += result?.revoked;
-                    remaining = presented.get(1..).unwrap_or_default();
-                }
-            }
+            let revoke = revoke.and_browser(&id).reason(reason);
+            revoked += client.revoke(revoke).await?.revoked;
+            remaining = presented.get(1..).unwrap_or_default();
         }
         for old in remaining {
             revoked += client.revoke(old.selection().reason(reason)).await?.revoked;

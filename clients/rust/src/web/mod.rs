@@ -5,7 +5,6 @@ mod browser;
 pub(crate) mod cookie;
 pub(crate) mod data;
 mod devices;
-mod legacy_cookies;
 mod login;
 pub(crate) mod proxies;
 pub(crate) mod redirect;

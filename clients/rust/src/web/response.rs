@@ -56,8 +56,7 @@ impl Session {
             .flatten();
         headers.add("vary", "Cookie, Authorization".into());
         let is_personal = user.is_some() || state.has_anonymous_data;
-        let mut cookies = state.legacy_deletions.clone().unwrap_or_default();
-        cookies.extend(state.browser.as_ref().map(|new| new.cookie.clone()));
+        let mut cookies = Vec::from_iter(state.browser.as_ref().map(|new| new.cookie.clone()));
         // Some gateways keep only the last `Set-Cookie` header.
         cookies.extend(state.set_cookie.take().or(deletion));
         if !cookies.is_empty() {

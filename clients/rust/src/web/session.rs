@@ -94,8 +94,6 @@ pub(super) struct State {
     pub(super) has_responded: bool,
     pub(super) has_anonymous_data: bool,
     pub(super) browser: Option<NewBrowserId>,
-    /// Once the cookies of version 0.5.0 are obsolete, the `Set-Cookie` values that delete them.
-    pub(super) legacy_deletions: Option<Vec<String>>,
     is_long_lived: bool,
 }
 
@@ -297,10 +295,6 @@ impl Context {
         let mut rejection = None;
         for (_, token) in self.cookies.find(&self.request) {
             match self.check(token).await {
-                Ok(Some(jwt)) if self.late_session_id() == Some(jwt.claims.session_id) => {
-                    rejection =
-                        Some(Box::pin(self.reject_late_login(jwt.claims.session_id)).await?);
-                }
                 Ok(Some(jwt)) => return Ok(self.new_user(token, jwt, true)),
                 Ok(None) => {}
                 Err(error) if error.requires_login() => rejection = Some(error),

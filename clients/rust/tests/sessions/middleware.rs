@@ -191,6 +191,33 @@ async fn verifier_reports_each_way_that_a_jwt_becomes_invalid() {
     }
 }
 
+#[tokio::test]
+async fn altering_a_claim_invalidates_jwts_unless_the_caller_waits() {
+    let curfew = Fake::new().curfew();
+    let claim = |name, value: Value| Change::new().claim(name, value);
+    let cases = [
+        (claim("role", json!("guest")), true),
+        (claim("role", Value::Null), true),
+        (claim("role", json!("guest")).apply_next_jwt(), false),
+        (claim("role", json!("admin")).claim("plan", "pro"), false),
+        (claim("plan", json!("pro")).apply_now(), true),
+        (Change::new().factor("otp").apply_next_jwt(), true),
+    ];
+    for (index, (change, is_invalidated)) in cases.into_iter().enumerate() {
+        let login = Login::new("ada").claim("role", "admin");
+        let started = curfew.client().start(login).await.unwrap();
+        let id = started.session.session_id;
+        curfew.client().change(id, change).await.unwrap();
+        let jwt = started.session_jwt.unwrap();
+        let rejection = curfew.verifier().verify(jwt.expose()).err();
+        assert_eq!(
+            rejection.as_ref().map(|rejection| rejection.code()),
+            is_invalidated.then_some("session_changed"),
+            "case {index}"
+        );
+    }
+}
+
 #[actix_web::test]
 async fn replaced_cookie_cannot_write_while_it_is_cached() {
     for path in [

@@ -2,7 +2,6 @@ import { randomBytes } from "../../builtins.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import type { Cookie } from "./cookies.js";
-import type { LegacyCookies } from "./legacy-cookies.js";
 import type { SessionCookie } from "./session-cookie.js";
 
 const MAX_AGE_SECONDS = 365 * 86_400;
@@ -16,22 +15,15 @@ export class BrowserCookie {
   readonly #send: (cookie: Cookie) => void;
   readonly #name: string | undefined;
   #id: string | undefined;
-  #isInCookie: boolean;
 
-  constructor(
-    { browserCookie, crossSite }: Services,
-    request: WebRequest,
-    legacy: LegacyCookies,
-    send: (cookie: Cookie) => void,
-  ) {
+  constructor({ browserCookie, crossSite }: Services, request: WebRequest, send: (cookie: Cookie) => void) {
     this.isUsable = crossSite.mayActForBrowser(request);
     this.#cookie = browserCookie;
     this.#request = request;
     this.#send = send;
     const [found] = browserCookie.find(request);
     this.#name = found?.name;
-    this.#isInCookie = found !== undefined;
-    if (this.isUsable) this.#id = found?.token ?? legacy.browserId;
+    if (this.isUsable) this.#id = found?.token;
   }
 
   /** Whether the request has the cookie, even if it may not use it. */
@@ -45,7 +37,7 @@ export class BrowserCookie {
 
   /** Sets the cookie if the browser lacks it. Returns the ID, unless the request may not use one. */
   ensure(): string | undefined {
-    if (!this.#isInCookie) this.#set(this.#id ?? newBrowserId());
+    if (this.#id === undefined) this.#set(newBrowserId());
     return this.#id;
   }
 
@@ -71,7 +63,6 @@ export class BrowserCookie {
     const name = this.#name ?? this.#cookie.nameFor(this.#request);
     this.#send({ ...this.#cookie.withMaxAge(this.#request, { name, token }, MAX_AGE_SECONDS), endsWithBrowser });
     this.#id = token;
-    this.#isInCookie = true;
   }
 }
 

@@ -4,11 +4,10 @@ import { BrowserCookie } from "./browser-cookie.js";
 import type { Cookie } from "./cookies.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
-import { LegacyCookies } from "./legacy-cookies.js";
 import { RefreshTokens } from "./refresh-tokens.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
 
-/** @hidden Internal. A framework-independent view of a response. */
+/** A framework-independent view of a response. */
 export interface WebResponse {
   /** Whether the headers have been sent, after which no cookie can be set. */
   readonly hasBegun: () => boolean;
@@ -16,8 +15,6 @@ export interface WebResponse {
   readonly setCookie?: (cookie: Cookie) => void;
   /** Whether `setCookie` may throw, as it does while Next.js renders a page. */
   readonly mayBeReadOnly?: boolean;
-  /** @deprecated This is no longer called. */
-  readonly hasAddedCookie?: (cookie: FoundCookie) => boolean;
 }
 
 /** A response that exceeds either limit must not delete the cookie, because the browser may have logged in again. */
@@ -33,11 +30,9 @@ export class CookieState {
   /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
-  readonly legacy: LegacyCookies;
   readonly #services: Services;
   #browser: BrowserCookie | null = null;
-  /** Changes to the browser ID and to the cookies of version 0.5.0, by name. */
-  readonly #otherChanges = new Map<string, Cookie>();
+  #browserChange: Cookie | null = null;
   #pendingCookie: Cookie | null = null;
   #hasBegun = false;
   readonly #openedMs = performance.now();
@@ -48,7 +43,6 @@ export class CookieState {
   constructor(services: Services, request: WebRequest, response: WebResponse) {
     const { cookie, refreshCookie } = services;
     this.#services = services;
-    this.legacy = new LegacyCookies(services, request, this.#changeOther);
     this.refresh = new RefreshTokens(refreshCookie, request, response);
     this.#cookie = cookie;
     this.#request = request;
@@ -67,12 +61,15 @@ export class CookieState {
 
   /** Parsed on first use, because most requests don't need it. */
   get browser(): BrowserCookie {
-    return (this.#browser ??= new BrowserCookie(this.#services, this.#request, this.legacy, this.#changeOther));
+    return (this.#browser ??= new BrowserCookie(this.#services, this.#request, (cookie) => {
+      this.#response.setCookie?.(cookie);
+      this.#browserChange = cookie;
+    }));
   }
 
   /** The cookies that the response sets before the session cookie. */
   get otherChanges(): Cookie[] {
-    return [...this.#otherChanges.values(), ...this.refresh.changes.values()];
+    return [this.#browserChange, ...this.refresh.changes.values()].filter((cookie) => cookie !== null);
   }
 
   /** Next.js can't set cookies while it renders a page. */
@@ -143,11 +140,6 @@ export class CookieState {
       ? this.#cookie.remove(this.#request, found.name)
       : null;
   }
-
-  readonly #changeOther = (cookie: Cookie): void => {
-    this.#response.setCookie?.(cookie);
-    this.#otherChanges.set(cookie.name, cookie);
-  };
 
   #change(cookie: Cookie): void {
     this.#pendingCookie = cookie;

@@ -1,4 +1,4 @@
-/** @hidden Internal. A cookie to set, always with `HttpOnly` and `Path=/`. */
+/** A cookie to set, always with `HttpOnly` and `Path=/`. */
 export interface Cookie {
   readonly name: string;
   /** An empty value with a `maxAgeSeconds` of 0 deletes the cookie. */

@@ -76,13 +76,8 @@ export class SessionCookie {
 
   /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
-    return findByNames(this.namesIn(request), request, this.#isToken);
-  }
-
-  /** Returns the names under which this request may carry the cookie. */
-  namesIn(request: WebRequest): string[] {
     const plain = this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [];
-    return [...new Set([this.name, this.#partitioned(this.name), ...plain])];
+    return findByNames([...new Set([this.name, this.#partitioned(this.name), ...plain])], request, this.#isToken);
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */

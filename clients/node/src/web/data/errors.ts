@@ -14,7 +14,7 @@ export function conflictError(): Unavailable {
 /** Converts a node's error to the one that a data method throws. */
 export function throwDataError(error: unknown): never {
   if (!(error instanceof CurfewError)) throw error;
-  const { code, message, status } = error;
+  const { code, message } = error;
   if ([...OVERTAKEN_CODES, "session_revoked", "session_expired", "session_not_found"].includes(code)) {
     const isReplaced = error.isReplaced === true || OVERTAKEN_CODES.includes(code);
     throw new LoginRequired("The data was not saved, because the session has ended or was replaced. Try again.", {
@@ -27,13 +27,6 @@ export function throwDataError(error: unknown): never {
     throw new CurfewError("the session's data is too large; store less, or raise session_data_max_bytes", {
       code: "session_data_too_large",
       status: 500,
-      cause: error,
-    });
-  }
-  if (code === "unknown_field" || status === 404 || status === 405) {
-    throw new Unavailable("session data requires version 0.6.0 on every node; upgrade the cluster first", {
-      code: "upgrade_required",
-      status: 503,
       cause: error,
     });
   }

@@ -4,7 +4,6 @@ import { CurfewError, hasCode, LoginRequired } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import type { Credential } from "../identity/checker.js";
-import { ignoreMissingScope } from "../revocation.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { conflictError, throwDataError } from "./errors.js";
@@ -81,10 +80,7 @@ export class DataStore {
   /** Runs a request's calls in order. Each keeps the login that it started with. */
   #enqueue<Result>(action: (login: Credential | null) => Promise<Result>): Promise<Result> {
     const login = this.#currentLogin();
-    const result = this.#queue.then(async () => {
-      if (this.#cookies.legacy.isPresent) await this.#migrate(login);
-      return action(login);
-    });
+    const result = this.#queue.then(() => action(login));
     this.#queue = result.catch(() => undefined);
     return result;
   }
@@ -109,7 +105,7 @@ export class DataStore {
   }
 
   /** Returns `null` if there is no active session. */
-  async #fetch(request: AuthenticateRequest, isLogin = false): Promise<SessionAnswer | null> {
+  async #fetch(request: AuthenticateRequest, isLogin: boolean): Promise<SessionAnswer | null> {
     const { checker, client } = this.#services;
     try {
       return await checker.breaker.run((options) => client.authenticate({ ...request, with_data: true }, options));
@@ -155,31 +151,6 @@ export class DataStore {
       );
     }
     browser.ensure();
-  }
-
-  /** Moves the data of an anonymous session from version 0.5.0 to the browser, and deletes that version's cookies. */
-  async #migrate(login: Credential | null): Promise<void> {
-    const { browser, legacy, isWritable } = this.#cookies;
-    const session_token = legacy.anonymousToken;
-    if (!browser.isUsable) return;
-    const stored = login === null && session_token !== undefined ? await this.#fetch({ session_token }) : null;
-    const audience = this.#services.loginDefaults.audience?.[0] ?? "curfew";
-    if (stored?.session.user_id === null && stored.session.audience.includes(audience)) {
-      const entries = decodeEntries(stored.data);
-      // If any key exists, an overlapping request has already moved the data.
-      await this.#save(null, entries, {
-        expect: Object.fromEntries([...entries.keys()].map((key) => [key, null])),
-      }).catch((error: unknown) => {
-        if (!hasCode(error, "version_mismatch")) throw error;
-      });
-      await this.#services.client
-        .revoke({ session_id: stored.session.session_id, reason: "moved to a browser ID" })
-        .catch(ignoreMissingScope);
-    }
-    // A late login may be in a refresh cookie, which has not been checked yet.
-    if (!isWritable || legacy.lateSessionId !== undefined) return;
-    if (session_token !== undefined) browser.ensure();
-    legacy.clear();
   }
 }
 

@@ -24,9 +24,6 @@ import {
 /** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
 const CHECK_TIMEOUT_MS = 3000;
 
-/** How long to omit `touch` after a node has rejected it. */
-const TOUCH_UNSUPPORTED_MS = 60_000;
-
 /** A node's message suggests that the session is gone, but it stays active after a step-up. */
 const UNKNOWN_TOKEN_MESSAGE = "the session token is unknown or was replaced; log in again";
 
@@ -77,7 +74,6 @@ export class SessionChecker {
   readonly #awaitsBackgroundCalls = isServerless();
   readonly #inFlight = new InFlightRequests((login) => this.#renewIfDue(login));
   #canReportJwts = true;
-  #omitTouchUntilMs = 0;
 
   constructor(
     client: Client,
@@ -377,19 +373,14 @@ export class SessionChecker {
   }
 
   async #authenticate(request: AuthenticateRequest, trigger: Trigger): Promise<AuthenticatedSession> {
-    const send = (body: AuthenticateRequest): Promise<AuthenticatedSession> =>
-      this.breaker.run((options) => this.#client.authenticate(body, options));
-    const skipsTouch = trigger === "passive" && performance.now() >= this.#omitTouchUntilMs;
-    const response = await send(skipsTouch || trigger === "handler" ? { ...request, touch: false } : request).catch(
-      (error: unknown) => {
+    const body = trigger === "request" ? request : { ...request, touch: false };
+    const response = await this.breaker
+      .run((options) => this.#client.authenticate(body, options))
+      .catch((error: unknown) => {
         if (error instanceof LoginRequired && error.code === "session_not_found" && request.session_token != null)
           error.message = UNKNOWN_TOKEN_MESSAGE;
-        // Nodes before 0.5.0 count every check as activity.
-        if (!(skipsTouch && error instanceof CurfewError && error.code === "unknown_field")) throw error;
-        this.#omitTouchUntilMs = performance.now() + TOUCH_UNSUPPORTED_MS;
-        return send(request);
-      },
-    );
+        throw error;
+      });
     if (request.session_token != null) {
       const key = cacheKey(request.session_token);
       this.cookieExpiries.observe(key, response.session);

@@ -3,7 +3,6 @@ import { LoginRequired, type Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { Credential, Login, SessionChecker, Trigger } from "./checker.js";
 import type { CookieState } from "../cookies/cookie-state.js";
-import type { LegacyCookies } from "../cookies/legacy-cookies.js";
 import { peekClaims } from "./jwt.js";
 import { explainNewerLogin } from "./replaced-cookie.js";
 import type { WebRequest } from "../request.js";
@@ -43,10 +42,10 @@ export async function identify(services: Services, request: WebRequest, cookies:
   const { checker, crossSite } = services;
   const isForged = crossSite.isForged(request);
   const trigger = services.isPassive(request.path) ? "passive" : "request";
-  const cookieCheck = checkCookies(checker, cookies, trigger);
-  // That check may revoke a session from which a gateway derived the bearer credential.
-  if (cookies.found.length > 0 && cookies.legacy.isPresent) await cookieCheck;
-  const [bearer, cookie] = await Promise.all([check(checker, bearerCredential(request), trigger), cookieCheck]);
+  const [cookie, bearer] = await Promise.all([
+    checkCookies(checker, cookies, trigger),
+    check(checker, bearerCredential(request), trigger, false),
+  ]);
   const presented = [...cookie.presented, ...bearer.presented];
   if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login))
     return { ...bearer, presented };
@@ -60,11 +59,7 @@ export async function identify(services: Services, request: WebRequest, cookies:
 }
 
 /** The first cookie with an active session wins. */
-async function checkCookies(
-  checker: SessionChecker,
-  { found, legacy }: CookieState,
-  trigger: Trigger,
-): Promise<CheckResult> {
+async function checkCookies(checker: SessionChecker, { found }: CookieState, trigger: Trigger): Promise<CheckResult> {
   const presented: PresentedCredential[] = [];
   let last = ANONYMOUS;
   for (const { token } of found) {
@@ -74,26 +69,23 @@ async function checkCookies(
         presented.push({ credential, isCookie: true, state: "unknown", sessionId: null });
       continue;
     }
-    const checked = await check(checker, credential, trigger, legacy);
+    const checked = await check(checker, credential, trigger, true);
     presented.push(...checked.presented);
     if (checked !== ANONYMOUS) last = checked;
   }
   return { ...last, presented };
 }
 
-/** Pass `legacy` only if the credential is a cookie. */
 async function check(
   checker: SessionChecker,
   credential: Credential | null,
   trigger: Trigger,
-  legacy?: LegacyCookies,
+  isCookie: boolean,
 ): Promise<CheckResult> {
   if (credential === null) return ANONYMOUS;
-  const isCookie = legacy !== undefined;
   try {
     const session = await checker.check(credential, trigger);
     if (session === null) return ANONYMOUS;
-    if (legacy?.isPresent === true) await legacy.rejectLateLogin(credential.value, session.sessionId);
     return {
       login: { credential, session },
       rejection: null,

@@ -222,6 +222,7 @@ class Routes:
         record = self._find_updatable_session(request.name)
         session = record.session
         rotated = {}
+        previous_claims = session["claims"]
         for name in ("claims", "attributes"):
             session[name] = _merge_patch(session[name], fields.get(name, {}))
         session["version"] += 1
@@ -229,7 +230,8 @@ class Routes:
             session["factors"].append(_factor(fields["add_factor"]))
             record.replace_token()
             rotated = record.token_field()
-        if fields.get("apply") == "now":
+        alters_claim = not previous_claims.items() <= session["claims"].items()
+        if fields.get("apply", "now" if alters_claim else "next_jwt") == "now":
             self.store.publish("change", record)
             record.change = self.store.index
         return {"session": record.shown(), **rotated}

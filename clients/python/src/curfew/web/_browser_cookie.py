@@ -7,8 +7,6 @@ import functools
 import secrets
 from typing import TYPE_CHECKING
 
-from ._legacy_cookies import LegacyCookies
-
 if TYPE_CHECKING:
     from collections.abc import Collection
 
@@ -39,7 +37,6 @@ class BrowserCookie:
         self._login_url = login_url
         self._sent_id: str | None = None
         self._header: str | None = None
-        self.legacy = LegacyCookies(cookie, request)
 
     @functools.cached_property
     def found(self) -> dict[str, str]:
@@ -56,7 +53,7 @@ class BrowserCookie:
 
     @property
     def id(self) -> str | None:
-        return (self._sent_id or next(iter(self.found), self.legacy.browser_id)) if self.is_usable else None
+        return (self._sent_id or next(iter(self.found), None)) if self.is_usable else None
 
     @property
     def is_expected(self) -> bool:
@@ -67,8 +64,8 @@ class BrowserCookie:
 
     def ensure(self) -> str | None:
         """Sets the cookie if the browser lacks it. Returns the ID, unless the request may not use one."""
-        if self._sent_id is None and not self.found:
-            self.set(self.id or new_browser_id())
+        if self.id is None:
+            self.set(new_browser_id())
         return self.id
 
     def set(self, browser_id: str, max_age_seconds: int | None = MAX_AGE_SECONDS) -> None:
@@ -81,4 +78,4 @@ class BrowserCookie:
         """Returns the ``Set-Cookie`` values for a response that has this ``Location``."""
         if location and self._login_url and location.partition("?")[0] == self._login_url.partition("?")[0]:
             self.ensure()
-        return [*self.legacy.deletions, *([self._header] if self._header else [])]
+        return [self._header] if self._header else []

@@ -230,12 +230,10 @@ class Web(WebSettings):
         return state
 
     async def _authenticate_cookie(self, identifier: Identifier, state: LoginState, nodes: Nodes) -> None:
-        legacy = self.browser_of(state).legacy
         all_ended = bool(state.tokens)
         for token, name in state.tokens.items():
             try:
                 identity = await identifier.by_token(nodes, token, touch=not self.is_passive(state.request))
-                await legacy.reject_late_login(token, identity, identifier, nodes)
             except TokenRefused as rejection:
                 state.refused = rejection
                 all_ended = all_ended and rejection.is_over
@@ -276,8 +274,7 @@ class Web(WebSettings):
             state.bearer = bearer if is_outdated else None
             state.rejected_bearer = bearer
         else:
-            late_session_id = self.browser_of(state).legacy.late_session_id if state.tokens else None
-            if identity.session.session_id in (cookie_session_id, late_session_id):
+            if identity.session.session_id == cookie_session_id:
                 return
             state.refused = None
             state.bearer = bearer

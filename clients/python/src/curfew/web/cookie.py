@@ -83,9 +83,9 @@ class SessionCookie:
 
     def found(self, request: WebRequest) -> dict[str, str]:
         """Maps each of the request's tokens to its cookie name."""
-        return self._read_tokens(self.accepted_names(request), request)
+        return self._read_tokens(self._accepted_names(request), request)
 
-    def accepted_names(self, request: WebRequest) -> list[str]:
+    def _accepted_names(self, request: WebRequest) -> list[str]:
         """The names that the cookie can have in this request."""
         names = [STAND_IN_COOKIE] if _process.fake_cluster and not self.is_browser else []
         names.append(self.name(request))

@@ -37,8 +37,6 @@ REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""
 ISSUER_SECONDS = 300.0
 """How long to cache the issuer from a node while the verifier has none."""
-TOUCH_UNSUPPORTED_SECONDS = 60.0
-"""How long to omit ``touch`` after a node has rejected it."""
 _log = logging.getLogger("curfew")
 
 
@@ -85,25 +83,13 @@ class Identifier:
         self._handler_schedule = Schedule()
         self._background = BackgroundCalls(background_nodes)
         self._can_report_jwts = True
-        self._omit_touch_until = -math.inf
 
     async def _ask(self, nodes: Nodes, call: Callable[..., Awaitable[T]], *arguments: str, **fields: object) -> T:
         async with self.breaker.guard(nodes.sleep):
             return await call(*arguments, **fields)
 
-    async def _authenticate(
-        self, nodes: Nodes, *, touch: bool, allows_old_nodes: bool = True, **fields: str
-    ) -> SessionAnswer:
-        if not allows_old_nodes:
-            return await self._ask(nodes, nodes.client.authenticate, touch=touch, **fields)
-        if not touch and time.monotonic() >= self._omit_touch_until:
-            try:
-                return await self._ask(nodes, nodes.client.authenticate, touch=False, **fields)
-            except CurfewError as error:
-                if error.code != "unknown_field":  # Nodes before 0.5.0 count every check as activity.
-                    raise
-            self._omit_touch_until = time.monotonic() + TOUCH_UNSUPPORTED_SECONDS
-        return await self._ask(nodes, nodes.client.authenticate, **fields)
+    async def _authenticate(self, nodes: Nodes, *, touch: bool, **fields: str) -> SessionAnswer:
+        return await self._ask(nodes, nodes.client.authenticate, **fields, **({} if touch else {"touch": False}))
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
         """Whether a JWT claims to be from this cluster and for this service. Others are left to the application."""
@@ -213,7 +199,7 @@ class Identifier:
 
     async def _renew_for_handler(self, token: str, cached: Held | None, nodes: Nodes) -> None:
         try:
-            await self._renew(nodes, token, cached, is_revoked=False, touch=False, allows_old_nodes=False)
+            await self._renew(nodes, token, cached, is_revoked=False, touch=False)
         except CurfewError as error:
             _log.debug("cannot renew a JWT: %s", error)
             if not isinstance(error, Unavailable):
@@ -302,18 +288,9 @@ class Identifier:
             return Identity(session, cached.jwt, token)
 
     async def _renew(
-        self,
-        nodes: Nodes,
-        token: str,
-        previous: Held | None,
-        *,
-        is_revoked: bool,
-        touch: bool,
-        allows_old_nodes: bool = True,
+        self, nodes: Nodes, token: str, previous: Held | None, *, is_revoked: bool, touch: bool
     ) -> Identity:
-        authenticate = functools.partial(
-            self._authenticate, nodes, touch=touch, allows_old_nodes=allows_old_nodes, session_token=token
-        )
+        authenticate = functools.partial(self._authenticate, nodes, touch=touch, session_token=token)
         try:
             response = await authenticate()
             identity = self._accept(response, token)

@@ -111,12 +111,10 @@ class AsyncSession(Visitor):
         previous_token = None if "actor" in fields else self._previous_token()
         browser = self.web.browser_of(self.state)
         replaced_id = None
-        if fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
-            if self.user_id == user_id and self.actor is None and previous_token is None:
-                replaced_id = self.session_id  # A node can't replace a session by its JWT.
-                fields |= await self.data_store.copy_for_login()
-            elif self.user_id is None and browser.is_usable and browser.legacy.anonymous_token:
-                fields["visitor_token"] = browser.legacy.anonymous_token
+        has_only_jwt = self.user_id == user_id and self.actor is None and previous_token is None
+        if has_only_jwt and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
+            replaced_id = self.session_id  # A node can't replace a session by its JWT.
+            fields |= await self.data_store.copy_for_login()
         # A partitioned refresh cookie applies to one site, but the browser ID applies to all of them.
         mode = options.get("rotation")
         has_browser = mode is None or (mode == "cookie" and not self.state.request.is_third_party_script)
@@ -134,10 +132,8 @@ class AsyncSession(Visitor):
         # These sessions would otherwise become usable again if `domain` were changed back.
         while self.state.retired_tokens:
             await self._nodes.client.revoke(session_token=self.state.retired_tokens.pop(), reason=REPLACED)
-        if browser_id is not None:
-            browser.legacy.clear()
-            if options.get("remember") is False:
-                browser.set(browser_id, None)
+        if browser_id is not None and options.get("remember") is False:
+            browser.set(browser_id, None)
         if "refresh_token" in response:
             if self.state.tokens:
                 self.web.delete_cookie(self.state)
@@ -168,29 +164,19 @@ class AsyncSession(Visitor):
         self, user_id: str, fields: Any, previous_token: str | None, browser_id: str | None
     ) -> SessionAnswer:
         """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
-        client = self._nodes.client
-        replacing = {**fields, "replaces_token": previous_token} if previous_token else fields
-        attempts = [{**replacing, "browser_id": browser_id}] if browser_id else []
         if previous_token is not None:
-            attempts.append(replacing if "data" in fields else {**replacing, "inherit_data": True})
-        for attempt in attempts:
-            try:
-                return await client.start(user_id, **attempt)
-            except RequestRefused as error:
-                # Nodes from earlier releases reject these fields. The last call reports a wrong audience.
-                is_known = error.code == "unknown_field" or str(error).startswith("audience: ")
-                if error.status != 400 or ("browser_id" in attempt and not is_known):
-                    raise
+            fields["replaces_token"] = previous_token
+        if browser_id is not None:
+            fields["browser_id"] = browser_id
+        elif previous_token is not None and "data" not in fields:
+            fields["inherit_data"] = True
         try:
-            response = await client.start(user_id, **fields)
+            return await self._nodes.client.start(user_id, **fields)
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"
                 raise wrong_setting(f"{problem}; set CURFEW_AUDIENCE to {match[1]}") from None
             raise
-        if previous_token is not None:
-            await client.revoke(session_token=previous_token, reason=REPLACED)
-        return response
 
     @Noted
     async def refresh(self, token: str | None = None) -> None:
@@ -211,11 +197,9 @@ class AsyncSession(Visitor):
     async def _refresh_from_cookie(self) -> Identity:
         """Never deletes a rejected cookie, because the browser may have received a newer one in the meantime."""
         rejection = LoginRequired("the request has no refresh token; log in first", code="token_missing", status=401)
-        legacy = self.web.browser_of(self.state).legacy
         for token, name in self._refresh_tokens.found.items():
             try:
                 identity, response = await self.web.identifier.refresh(self._nodes, token)
-                await legacy.reject_late_login(token, identity, self.web.identifier, self._nodes)
             except LoginRequired as error:
                 rejection = error
                 continue
@@ -247,7 +231,7 @@ class AsyncSession(Visitor):
         state.require_checked_credentials()
         identity = state.read()
         refresh_cookies = self._refresh_tokens.revocable
-        cookies = [*state.tokens, *state.retired_tokens, *refresh_cookies, browser.legacy.anonymous_token]
+        cookies = [*state.tokens, *state.retired_tokens, *refresh_cookies]
         bearers = [refresh_token, state.bearer, state.rejected_bearer]
         is_cross_site = self.web.is_forged(state.request, is_login=False) or not browser.is_usable
         # A client that sends only a bearer credential orders its logins itself.
@@ -278,18 +262,12 @@ class AsyncSession(Visitor):
         self._refresh_tokens.clear(kept)
         self.forget()
         if is_for_browser and browser.is_expected:
-            browser.legacy.clear()
             browser.set(new_browser_id())
 
     async def _revoke(self, selections: list[Any], browser_id: str | None) -> None:
         if browser_id is not None:
-            first: Any = selections[0] if selections else {}
-            try:
-                await self._nodes.client.revoke(**first, browser_id=browser_id, reason="logout")
-                selections = selections[1:]
-            except RequestRefused as error:
-                if error.code != "unknown_field":  # Nodes before 0.6.0 don't know browser IDs.
-                    raise
+            first, *selections = selections or [{}]
+            await self._nodes.client.revoke(**first, browser_id=browser_id, reason="logout")
         for selection in selections:
             await self._nodes.client.revoke(**selection, reason="logout")
 
@@ -367,7 +345,7 @@ class AsyncSession(Visitor):
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Merges changes into ``claims`` or ``attributes``. To remove a key at any depth, set it to ``None``.
 
-        ``apply="now"`` invalidates earlier JWTs immediately.
+        Changing or removing a claim invalidates the session's earlier JWTs, unless you pass ``apply="next_jwt"``.
         """
         identity = self.state.logged_in()
         if changes.get("add_factor"):

@@ -30,9 +30,6 @@ def report_data_errors() -> Iterator[None]:
             message = "the session's data is too large; store less, or raise session_data_max_bytes"
             logging.getLogger("curfew").error(message)
             raise RequestRefused(message, code="session_data_too_large", status=500) from error
-        if error.code == "unknown_field" or error.status in (404, 405):
-            message = "session data requires version 0.6.0 on every node; upgrade the cluster first"
-            raise Unavailable(message, code="upgrade_required", status=503) from error
         if error.code == "conflict":
             raise invalid_data_error() from error
         raise

@@ -86,8 +86,6 @@ class DataStore:
                 raise conflict_error()
             await self._nodes.sleep(BACKOFF_MIN_SECONDS)
         try:
-            if self._browser.legacy.names and self._browser.is_usable:
-                await self._migrate(identity)
             yield identity
         finally:
             state.was_read_for_user |= self._browser.id is not None
@@ -110,7 +108,7 @@ class DataStore:
         self.state.data_cache = (owner, entries)
         return entries
 
-    async def _fetch(self, fields: dict[str, Any], *, is_login: bool = False) -> SessionAnswer | None:
+    async def _fetch(self, fields: dict[str, Any], *, is_login: bool) -> SessionAnswer | None:
         """Returns ``None`` if there is no active session."""
         try:
             async with self._web.identifier.breaker.guard(self._nodes.sleep):
@@ -164,26 +162,6 @@ class DataStore:
         if self._browser.id is None and not self._can_set_cookies:
             raise RuntimeError("this response can no longer set a cookie; store session data earlier")
         self._browser.ensure()
-
-    async def _migrate(self, identity: Identity | None) -> None:
-        """Moves the data of an anonymous session from version 0.5.0 to the browser, and deletes its cookies."""
-        legacy = self._browser.legacy
-        token = legacy.anonymous_token
-        stored = await self._fetch({"session_token": token}) if token and identity is None else None
-        if stored and stored["session"]["user_id"] is None and self._web.audience in stored["session"]["audience"]:
-            entries = decode_entries(stored)
-            # If any key exists, an overlapping request has already moved the data.
-            await self._save(None, entries, dict.fromkeys(entries))
-            try:
-                await self._nodes.client.revoke(session_token=token, reason="moved to a browser ID")
-            except CurfewError as error:
-                if error.code != "insufficient_scope":
-                    raise
-        # A late login may be in a refresh cookie, which has not been checked yet.
-        if self._can_set_cookies and legacy.late_session_id is None:
-            if token is not None:
-                self._browser.ensure()
-            legacy.clear()
 
 
 def _credential(identity: Identity | None) -> dict[str, Any]:
