@@ -41,9 +41,9 @@ def test_first_start_upgrade_and_killed_leader() -> None:
     with client.under_load():
         shutil.copytree(REPOSITORY / "configs/container", PROJECT, dirs_exist_ok=True)
         shell("docker tag localhost/curfew:current localhost/curfew")
-        # The earlier nodes don't know owners, so this fails. It must not replace them.
+        # Applying the declaration must not replace the earlier nodes.
         before = shell("docker ps --quiet")
-        compose("! docker compose run --rm apply apply /declaration.toml --admin-url http://node-1:7401")
+        compose("docker compose run --rm apply apply /declaration.toml --admin-url http://node-1:7401")
         assert shell("docker ps --quiet") == before
 
         follow_manual("Upgrade with Compose")

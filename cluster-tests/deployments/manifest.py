@@ -62,9 +62,6 @@ def generate() -> str:
     root_key = {"secretKeyRef": {"name": "curfew-cluster", "key": "root.key", "optional": True}}
     variables = [variable for variable in container["env"] if variable["name"] not in omitted]
     shared = [variable for variable in variables if "value" in variable and "$(" not in variable["value"]]
-    # A pod that restarts during an upgrade reads the new ConfigMap, and version 0.4 would reject these settings.
-    recent = {"CURFEW__CLUSTER__JOIN", "CURFEW__CLUSTER__VOTERS_FILE"}
-    shared = [variable for variable in shared if variable["name"] not in recent]
     container["env"] = [variable for variable in variables if variable not in shared]
     container["env"] += [
         {"name": "CURFEW_CONFIG", "value": "/etc/curfew/curfew.toml"},
@@ -89,7 +86,7 @@ def to_toml(variables: list[Document]) -> str:
         value = variable["value"]
         if value.startswith("[{"):
             value = re.sub(r" ?\{", "\n    {", value).removesuffix("]") + ",\n]"
-        elif not re.fullmatch(r"\d+|true|false", value):
+        elif not re.fullmatch(r"\d+|true|false|\[.*\]", value):
             value = json.dumps(value)
         sections[section] = sections.get(section, f"[{section}]\n") + f"{key} = {value}\n"
     return "\n".join(sections.values())

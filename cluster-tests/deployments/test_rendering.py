@@ -1,6 +1,5 @@
 """Checks the chart's values and the generated manifest."""
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ from commands import run
 from manifest import MANIFEST, generate
 
 DECLARED: Document = {"declaration": {"applications": {"shop": {}}}, "tls": {"existingSecret": "certificate"}}
-EARLIER_IMAGE: Document = {"image": {"repository": "curfew", "tag": "0.4.0"}}
 
 
 def test_manifest_matches_chart() -> None:
@@ -87,18 +85,6 @@ def test_applies_pull_secrets_node_port_and_common_labels() -> None:
         assert spec[immutable] == default[immutable]
 
 
-def test_reused_values_of_earlier_release_render_the_same_resources(tmp_path: Path) -> None:
-    shutil.copytree(CHART, tmp_path, dirs_exist_ok=True)
-    values = yaml.safe_load((CHART / "values.yaml").read_text())
-    for name in ("service", "serviceAccount", "securityContext", "podSecurityContext", "podLabels", "extraEnv"):
-        del values[name]
-    del values["imagePullSecrets"], values["commonLabels"]
-    del values["recovery"]
-    del values["declaration"], values["apply"], values["ipv6"], values["initialReplicas"], values["tls"]["ca"]
-    (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
-    assert render({}, chart=tmp_path) == render({})
-
-
 def test_scaling_and_declarations_leave_pods_and_volumes_unchanged() -> None:
     changed = render(DECLARED | {"replicas": 5, "initialReplicas": 3})
     original = render({"tls": DECLARED["tls"]})
@@ -112,19 +98,9 @@ def test_job_name_changes_only_with_values() -> None:
     assert first == same != changed
 
 
-@pytest.mark.parametrize(("tag", "has_owner"), [("", True), ("0.5.0", False)])
-def test_declaration_names_an_owner_if_the_image_supports_it(tag: str, has_owner: bool) -> None:
-    resources = render(DECLARED | {"image": {"repository": "curfew", "tag": tag}})
-    (declaration,) = (item for item in resources if item["metadata"]["name"] == "curfew-declaration")
-    assert ('owner = "helm"' in declaration["data"]["declaration.toml"]) == has_owner
-
-
-def test_pinned_earlier_image_gets_only_settings_that_it_supports() -> None:
-    spec = find(render(EARLIER_IMAGE | {"replicas": 5}), "StatefulSet")["spec"]
-    variables = {item["name"]: item.get("value") for item in spec["template"]["spec"]["containers"][0]["env"]}
-    assert "id = 5" in variables["CURFEW__CLUSTER__PEERS"]
-    assert not {"CURFEW__CLUSTER__JOIN", "CURFEW__CLUSTER__VOTERS_FILE"} & variables.keys()
-    assert spec["volumeClaimTemplates"][0]["metadata"]["annotations"] == {"curfew/replicas": "5"}
+def test_declaration_names_an_owner() -> None:
+    (declaration,) = (item for item in render(DECLARED) if item["metadata"]["name"] == "curfew-declaration")
+    assert 'owner = "helm"' in declaration["data"]["declaration.toml"]
 
 
 def render_resources(resources: Document | None) -> Document:
@@ -147,12 +123,6 @@ def test_keeps_default_requests_within_limits(limit: str | int) -> None:
     assert render_resources({"limits": limits}) == {"requests": {"cpu": "100m", "memory": "1Gi"}, "limits": limits}
 
 
-@pytest.mark.parametrize(("limit", "expected"), [("512Mi", "256Mi"), ("200M", "200M")])
-def test_reused_request_of_earlier_release_fits_limit(limit: str, expected: str) -> None:
-    resources = render_resources({"requests": {"memory": "256Mi"}, "limits": {"memory": limit}})
-    assert resources["requests"]["memory"] == expected
-
-
 def test_null_removes_default_requests() -> None:
     assert render_resources(None) == {}
     assert render_resources({"requests": None, "limits": {"memory": "512Mi"}}) == {"limits": {"memory": "512Mi"}}
@@ -167,8 +137,8 @@ def test_null_removes_default_requests() -> None:
         ({"extraEnv": [{"name": "CURFEW__NODE__DATA_DIR", "value": "/tmp"}]}, "is already set"),
         ({"resources": {"requests": {"memory": "2Gi"}, "limits": {"memory": "2G"}}}, "lower the request"),
         ({"replicas": 1, "initialReplicas": 3}, "would lose the quorum"),
-        (EARLIER_IMAGE | {"replicas": 5, "initialReplicas": 3}, "upgrade image.tag"),
-        (EARLIER_IMAGE | DECLARED, "upgrade image.tag"),
+        ({"podSecurityContext": None}, "podSecurityContext is missing"),
+        ({"securityContext": None}, "securityContext is missing"),
         ({"recovery": {"id": "today"}}, "cannot find the volumes"),
         (DECLARED | {"tls": {}}, "cannot generate a certificate"),
         (DECLARED | {"settings": {"policy": {"sessions_max": 9}}}, "move it to declaration.policy"),

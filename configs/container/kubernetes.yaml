@@ -44,12 +44,14 @@ data:
 
     [cluster]
     issuer = "https://curfew.default.svc"
+    join = ["curfew-nodes.default.svc:7402"]
     peers = [
         { id = 1, peer = "curfew-1.curfew-nodes.default.svc:7402", api = "curfew-1.curfew-nodes.default.svc:7400" },
         { id = 2, peer = "curfew-2.curfew-nodes.default.svc:7402", api = "curfew-2.curfew-nodes.default.svc:7400" },
         { id = 3, peer = "curfew-3.curfew-nodes.default.svc:7402", api = "curfew-3.curfew-nodes.default.svc:7400" },
     ]
     secret_file = "/run/secrets/cluster/cluster.secret"
+    voters_file = "/run/curfew/voters"
 
     [node]
     shutdown_delay_seconds = 10
@@ -195,10 +197,6 @@ spec:
               fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
         - name: CURFEW__API__ADVERTISE
           value: $(POD).curfew-nodes.default.svc:7400
-        - name: CURFEW__CLUSTER__JOIN
-          value: '["curfew-nodes.default.svc:7402"]'
-        - name: CURFEW__CLUSTER__VOTERS_FILE
-          value: /run/curfew/voters
         - name: CURFEW__NODE__ID
           value: $(POD_INDEX)
         - name: CURFEW__PEER__ADVERTISE

@@ -10,19 +10,7 @@
 {{- toJson $numbers -}}
 {{- end -}}
 
-{{/* Non-empty if the values pin an image whose nodes can't join by themselves, and which has no `curfew apply`. */}}
-{{- define "curfew.isEarlierImage" -}}
-{{ regexFind `^v?0\.[0-4]\b` (.Values.image.tag | default "") }}
-{{- end -}}
-
-{{- define "curfew.checkImage" -}}
-{{- $isScaled := ne (include "curfew.initialReplicas" . | int) (int .Values.replicas) -}}
-{{- if and (include "curfew.isEarlierImage" .) (or $isScaled (include "curfew.declaration" .)) -}}
-  {{- fail "scaling and declarations require Curfew 0.5 or later: upgrade image.tag first" -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Released charts record this number in the volume claim template, which Kubernetes doesn't allow to change. */}}
+{{/* The volume claim template records this number, and Kubernetes doesn't allow that template to change. */}}
 {{- define "curfew.initialReplicas" -}}
 {{- $replicas := .Values.initialReplicas | default .Values.replicas -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "curfew.name" .) -}}

@@ -18,11 +18,7 @@
 {{- /* After the last line is removed, the Job must still run, to return the fields to their defaults. */ -}}
 {{- $wasDeclared := lookup "v1" "ConfigMap" .Release.Namespace (print (include "curfew.name" .) "-declaration") -}}
 {{- if or $declaration $wasDeclared -}}
-  {{- if regexMatch `^v?0\.5\b` (.Values.image.tag | default "") -}}
-    {{- omit $declaration "owner" | toJson -}}
-  {{- else -}}
-    {{- merge $declaration (dict "owner" "helm") | toJson -}}
-  {{- end -}}
+  {{- merge $declaration (dict "owner" "helm") | toJson -}}
 {{- end -}}
 {{- end -}}
 

@@ -15,7 +15,7 @@
 {{- end -}}
 
 {{- define "curfew.port" -}}
-{{ (.Values.service).port | default 443 }}
+{{ .Values.service.port }}
 {{- end -}}
 
 {{- define "curfew.url" -}}

@@ -5,15 +5,7 @@ automountServiceAccountToken: false
 serviceAccountName: {{ quote . }}
 {{- end }}
 enableServiceLinks: false
-{{- /* `helm upgrade --reuse-values` from 0.3.0 ignores values.yaml, so both security contexts need a fallback. */}}
-securityContext: {{ with .Values.podSecurityContext }}{{ toJson . }}{{ else }}
-  runAsNonRoot: true
-  runAsUser: 1000
-  runAsGroup: 1000
-  fsGroup: 1000
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
-{{- end }}
+securityContext: {{ .Values.podSecurityContext | required "podSecurityContext is missing: don't set it to null, and use --reset-then-reuse-values instead of --reuse-values" | toJson }}
 {{- with concat (.Values.image.pullSecrets | default list) (.Values.imagePullSecrets | default list) }}
 imagePullSecrets:
   {{- range . }}
@@ -33,11 +25,7 @@ image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVers
 {{- with .Values.image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
-securityContext: {{ with .Values.securityContext }}{{ toJson . }}{{ else }}
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
-{{- end }}
+securityContext: {{ .Values.securityContext | required "securityContext is missing: don't set it to null" | toJson }}
 {{- end -}}
 
 {{/* A node's pod. It is the same for every cluster of three or more nodes, so scaling restarts nothing. */}}

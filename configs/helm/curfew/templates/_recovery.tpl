@@ -11,9 +11,6 @@
 {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") -}}
   {{- fail "without a connection to Kubernetes, as in `helm template` and Argo CD, the chart cannot find the volumes to recover: see docs/run/containers.md" -}}
 {{- end -}}
-{{- if regexMatch `^v?0\.[0-5]\b` (.Values.image.tag | default "") -}}
-  {{- fail "recovery requires Curfew 0.6 or later: upgrade image.tag too" -}}
-{{- end -}}
 {{- $isRunning := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 {{- range (lookup "v1" "Pod" .Release.Namespace "").items -}}
   {{- $isRunning = or $isRunning (regexMatch (printf "^%s-[0-9]+$" $name) .metadata.name) -}}

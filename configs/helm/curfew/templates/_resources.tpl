@@ -15,17 +15,17 @@ Converts a Kubernetes quantity, such as 512Mi, 0.5G, or 5e8, to a number.
 
 {{/*
 The container's resources, as JSON. Kubernetes rejects a request above its limit, so a default request is lowered to the
-limit. The defaults include the 256Mi that `helm upgrade --reuse-values` carries over from 0.3.0.
+limit.
 */}}
 {{- define "curfew.resources" -}}
 {{- $resources := .Values.resources | default dict | deepCopy -}}
 {{- $requests := $resources.requests | default dict -}}
 {{- $limits := $resources.limits | default dict -}}
-{{- range $name, $defaults := dict "cpu" (list "100m") "memory" (list "1Gi" "256Mi") -}}
+{{- range $name, $default := dict "cpu" "100m" "memory" "1Gi" -}}
 {{- $request := include "curfew.quantity" (get $requests $name) -}}
 {{- $limit := include "curfew.quantity" (get $limits $name) -}}
 {{- if and $request $limit (gt (float64 $request) (float64 $limit)) -}}
-{{- if not (has (get $requests $name) $defaults) -}}
+{{- if ne (get $requests $name | toString) $default -}}
 {{- fail (printf "resources.requests.%s exceeds resources.limits.%s: lower the request or raise the limit" $name $name) -}}
 {{- end -}}
 {{- $_ := set $requests $name (get $limits $name) -}}

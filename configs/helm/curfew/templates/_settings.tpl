@@ -7,9 +7,7 @@ The settings that the chart manages, as YAML. Kubernetes replaces $(POD) and $(P
 {{- $peers := list -}}
 {{- $any := ternary "0.0.0.0" "[::]" (not .Values.ipv6) -}}
 {{- /* The first three pods form the cluster, and the others join it. */ -}}
-{{- $canJoin := not (include "curfew.isEarlierImage" .) -}}
-{{- $founders := ternary (min 3 .Values.replicas) .Values.replicas $canJoin -}}
-{{- range $id := untilStep 1 (int (add1 $founders)) 1 -}}
+{{- range $id := untilStep 1 (int (add1 (min 3 .Values.replicas))) 1 -}}
 {{- $host := printf "%s-%d.%s" $name $id $domain -}}
 {{- $peers = append $peers (printf `{ id = %d, peer = "%s:7402", api = "%s:7400" }` $id $host $host) -}}
 {{- end -}}
@@ -18,7 +16,7 @@ node.data_dir: /data/curfew-data
 {{- /* A stopping pod continues to serve requests until all clients have learned that it is not ready. */}}
 node.shutdown_delay_seconds: 10
 cluster.peers: {{ printf "[%s]" (join ", " $peers) | quote }}
-{{- if and $canJoin (gt (int .Values.replicas) 1) }}
+{{- if gt (int .Values.replicas) 1 }}
 cluster.join: [{{ print $domain ":7402" | quote }}]
 cluster.voters_file: /run/curfew/voters
 {{- end }}

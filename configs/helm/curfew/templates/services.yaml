@@ -4,12 +4,12 @@ kind: Service
 metadata:
   name: {{ include "curfew.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "curfew.addLabels" (list (include "curfew.chartLabels" .) .Values.commonLabels (.Values.service).labels) | nindent 4 }}
-  {{- with (.Values.service).annotations }}
+  labels: {{- include "curfew.addLabels" (list (include "curfew.chartLabels" .) .Values.commonLabels .Values.service.labels) | nindent 4 }}
+  {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ (.Values.service).type | default "ClusterIP" }}
+  type: {{ .Values.service.type }}
   {{- if .Values.ipv6 }}
   ipFamilyPolicy: PreferDualStack
   {{- end }}
@@ -18,7 +18,7 @@ spec:
     - name: api
       port: {{ include "curfew.port" . }}
       targetPort: api
-      {{- with (.Values.service).nodePort }}
+      {{- with .Values.service.nodePort }}
       {{- if not (has $.Values.service.type (list "NodePort" "LoadBalancer")) }}
         {{- fail "service.nodePort requires service.type to be NodePort or LoadBalancer" }}
       {{- end }}

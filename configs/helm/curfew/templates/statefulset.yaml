@@ -1,4 +1,3 @@
-{{- include "curfew.checkImage" . -}}
 {{- include "curfew.checkReplicas" . -}}
 {{- include "curfew.checkName" . -}}
 apiVersion: apps/v1
