@@ -13,7 +13,6 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 HOME = ROOT / "README.md"
 INDEX = ROOT / "docs/README.md"
-MOVED_HEADING = "# This page has moved\n"
 LINK = re.compile(r"\]\(([^):#\s]+)(#[^)]*)?\)")
 CODE = re.compile(r"```.*?```|`[^`\n]*`", re.DOTALL)
 
@@ -31,8 +30,6 @@ no-section-label = true
 fold.enable = true
 print.enable = false
 playground.runnable = false
-
-[output.html.redirect]
 """
 
 
@@ -73,16 +70,6 @@ def summary(pages: set[Path]) -> Iterator[str]:
         yield f"  - [{title[1] if title else page.name}]({page.relative_to(ROOT)})"
 
 
-def redirects() -> Iterator[str]:
-    """Converts the placeholders for moved pages to redirects."""
-    for page in sorted(INDEX.parent.glob("*.md")):
-        if not read(page).startswith(MOVED_HEADING):
-            continue
-        anchors = ["", *(f"#{name}" for name in re.findall(r'<a id="(.*)">', read(page)))]
-        for anchor, (path, fragment) in zip(anchors, LINK.findall(read(page)), strict=True):
-            yield f'"/docs/{page.stem}.html{anchor}" = "{path.removesuffix(".md")}.html{fragment}"'
-
-
 def main(project: Path) -> None:
     files = linked_files()
     for file in files:
@@ -93,7 +80,7 @@ def main(project: Path) -> None:
         shutil.copyfile(file, copy)
     pages = {file for file in files if file.suffix == ".md"}
     (project / "src/SUMMARY.md").write_text("\n".join(summary(pages)), encoding="utf-8")
-    (project / "book.toml").write_text(CONFIG + "\n".join(redirects()), encoding="utf-8")
+    (project / "book.toml").write_text(CONFIG, encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 use test_support::repository::{files, pages, root};
 
 const IMAGE_MAX_BYTES: u64 = 200 * 1024;
-/// Starts a placeholder that exists only because an earlier release links to it.
-const MOVED_HEADING: &str = "# This page has moved\n";
 
 /// Returns the path and contents of every text file in the repository.
 fn text_files() -> impl Iterator<Item = (String, String)> {
@@ -98,25 +96,9 @@ fn docs_referenced_in_code_exist() {
 }
 
 #[test]
-fn links_in_earlier_releases_still_resolve() {
-    let broken: Vec<_> = include_str!("released-links.txt")
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter(|link| {
-            let (page, anchor) = resolve_link("README.md", link);
-            !target_exists(&page, anchor)
-        })
-        .collect();
-    assert!(
-        broken.is_empty(),
-        "keep each page, and put an `<a id>` line above each renamed heading: {broken:#?}"
-    );
-}
-
-#[test]
 fn index_links_to_every_page() {
     let index = std::fs::read_to_string(root().join("docs/README.md")).expect("the index");
-    for (file, _) in text_files().filter(|(_, text)| !text.starts_with(MOVED_HEADING)) {
+    for file in files() {
         let page = file
             .strip_prefix("docs/")
             .filter(|page| page.ends_with(".md"));

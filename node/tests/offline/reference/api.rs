@@ -17,18 +17,6 @@ const COMMON_HEADERS: [&str; 4] = [
     "X-Request-Id",
 ];
 
-/// Published links point to these operations in `keys.md`, so that page keeps their anchors.
-const KEYS_PAGE_PREFIXES: [&str; 8] = [
-    "actors",
-    "api-keys",
-    "applications",
-    "audit",
-    "backup",
-    "ca",
-    "secrets",
-    "sessions/import",
-];
-
 pub(super) fn pages(document: &Value) -> BTreeMap<String, String> {
     let schemas = Schemas(&document["components"]["schemas"]);
     let mut pages = BTreeMap::new();
@@ -53,10 +41,6 @@ pub(super) fn pages(document: &Value) -> BTreeMap<String, String> {
             let link = format!("[{name}]({file}#{})", heading_anchor(&name));
             rows.push([text(&operation["summary"]).to_owned(), link]);
         }
-        if file == "keys.md" {
-            list_related_operations(&mut page, document);
-            index.markdown(r#"<a id="keys"></a>"#);
-        }
         index.heading(2, title);
         index.table(["Operation", "Route"], rows);
         pages.insert(format!("api/{file}"), page.finish());
@@ -71,24 +55,6 @@ fn file_name(tag: &str) -> String {
         "Signing keys" => "keys.md".to_owned(),
         _ => format!("{}.md", heading_anchor(tag)),
     }
-}
-
-fn list_related_operations(page: &mut Page, document: &Value) {
-    let is_related = |name: &str| {
-        KEYS_PAGE_PREFIXES
-            .iter()
-            .any(|prefix| name.contains(&format!(" /admin/v1/{prefix}")))
-    };
-    let rows = operations(document)
-        .filter(|(name, _)| is_related(name))
-        .map(|(name, operation)| {
-            let anchor = heading_anchor(&name);
-            let file = file_name(text(&operation["tags"][0]));
-            let title = text(&operation["summary"]);
-            format!(r#"- <a id="{anchor}"></a>[{title}]({file}#{anchor})"#)
-        });
-    page.heading(2, "Related operations");
-    page.markdown(&rows.collect::<Vec<_>>().join("\n"));
 }
 
 /// Returns the operations in the order of the route table, which puts the common ones first.
