@@ -95,6 +95,14 @@ def request_under_way_keeps_the_newer_cookie(shop: Shop) -> None:
     assert shop.ask("GET /hello", {**newer, **PAGE}).expect(200).session_cookie is None
 
 
+@row("sessions")
+def damaged_cookie_does_not_block_a_login(shop: Shop) -> None:
+    """The token has the right length and characters, but isn't canonical Base64."""
+    damaged = {"cookie": f"__Host-session=cft_{'B' * 43}"}
+    for headers in (damaged, {**damaged, **PAGE}):
+        shop.me(shop.login(headers))
+
+
 @row("sessions", "network", alone=True)
 def login_in_another_process_keeps_its_cookie(shop: Shop) -> None:
     earlier = shop.start()

@@ -55,7 +55,7 @@ def test_session_in_previous_cookie_name_is_revoked(
 ) -> None:
     post = start_shop(domain)
     old = cluster.start_session("ada")
-    cookie = f"{old_name}={old['session_token']}; {old_name}=cft_{'x' * 43}"
+    cookie = f"{old_name}={old['session_token']}; {old_name}=cft_{'A' * 43}"
 
     def status() -> Any:
         return cluster.call("GET", f"/v1/sessions/{old['session']['session_id']}")["session"]["status"]

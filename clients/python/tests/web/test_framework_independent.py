@@ -14,7 +14,7 @@ from curfew.web.devices_page import page
 from curfew.web.memory import REFUSAL_SECONDS, JwtMemory, Refusal
 from curfew.web.state import LoginState
 
-TOKEN = "cft_" + "a" * 43
+TOKEN = "cft_" + "A" * 43
 
 
 def request(method: str = "GET", scheme: str = "https", host: str = "shop.example", **headers: str) -> WebRequest:

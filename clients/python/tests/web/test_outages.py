@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 UNUSED_NODE: Any = {"nodes": "http://127.0.0.1:0", "api_key": "cfk_1"}
 
 
-async def open_session(web: Web, credential: str = "cft_" + "a" * 43, site: str = "same-origin") -> AsyncSession:
+async def open_session(web: Web, credential: str = "cft_" + "A" * 43, site: str = "same-origin") -> AsyncSession:
     headers = {"authorization": f"Bearer {credential}", "sec-fetch-site": site}
     request = WebRequest("POST", "https", "shop.example", "/", None, headers.get)
     return AsyncSession(web, await web.enter(request, web.async_nodes), web.async_nodes)

@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")
-_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{43}")
+_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{42}[AEIMQUYcgkosw048]")
+"""Nodes reject a login that replaces a token which is not canonical Base64."""
 _BROWSER_ID = re.compile(r"[0-9A-Za-z_-]{20,256}")
 _REFRESH_TOKEN = re.compile(r"cft_[0-9A-Za-z_-]{96}")
 _PREFIXES = ("__Host-", "__Secure-")
