@@ -252,7 +252,8 @@ export class Store {
       record.token = newToken();
       record.rotation &&= new Rotation(session.started_at);
     }
-    if ((request.apply ?? (altersClaim ? "now" : "next_jwt")) !== "now") return;
+    const defaultApply = altersClaim || request.confirm === "everywhere" ? "now" : "next_jwt";
+    if ((request.apply ?? defaultApply) !== "now") return;
     record.changeIndex = ++this.index;
     this.#feed.publish({
       scope: "change",

@@ -64,7 +64,7 @@ export interface SessionChanges {
   attributes?: Record<string, unknown> | undefined;
   /**
    * When verifiers stop accepting the session's earlier JWTs: `now`, or with `next_jwt` only once they expire. The
-   * default is `now` if you change or remove an existing claim, and otherwise `next_jwt`.
+   * default is `now` if you change or remove an existing claim.
    */
   apply?: ChangeRequest["apply"] | undefined;
 }

@@ -27,6 +27,7 @@ test("changing or removing a claim invalidates earlier JWTs, unless the caller w
     [{ claims: { role: "guest" }, apply: "next_jwt" }, false],
     [{ claims: { plan: "pro", role: "admin", teams: { wiki: [1] }, absent: null } }, false],
     [{ claims: { plan: "pro" }, apply: "now" }, true],
+    [{ claims: { plan: "pro" }, confirm: "everywhere" }, true],
     [{ attributes: { theme: null } }, false],
   ];
   for (const [change, isInvalidated] of cases) {

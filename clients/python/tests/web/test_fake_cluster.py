@@ -182,6 +182,7 @@ def test_flask_caching_does_not_cache_personalized_pages(curfew: StandIn, page: 
         ({"claims": {"role": "guest"}, "apply": "next_jwt"}, False),
         ({"claims": {"plan": "pro", "role": "admin", "teams": {"wiki": [1]}, "absent": None}}, False),
         ({"claims": {"plan": "pro"}, "apply": "now"}, True),
+        ({"claims": {"plan": "pro"}, "confirm": "everywhere"}, True),
         ({"attributes": {"theme": None}}, False),
     ],
 )

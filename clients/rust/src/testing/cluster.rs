@@ -287,7 +287,8 @@ impl Cluster {
         let alters_claim = claims.any(|(name, value)| fields["claims"].get(name) != Some(value));
         record.fields = fields;
         record.version += 1;
-        if body["apply"] == "now" || (body["apply"].is_null() && alters_claim) {
+        let is_now_by_default = alters_claim || body["confirm"] == "everywhere";
+        if body["apply"] == "now" || (body["apply"].is_null() && is_now_by_default) {
             record.last_change += 1;
             let change = Change {
                 session_id: record.id,

@@ -231,7 +231,8 @@ class Routes:
             record.replace_token()
             rotated = record.token_field()
         alters_claim = not previous_claims.items() <= session["claims"].items()
-        if fields.get("apply", "now" if alters_claim else "next_jwt") == "now":
+        default_apply = "now" if alters_claim or fields.get("confirm") == "everywhere" else "next_jwt"
+        if fields.get("apply", default_apply) == "now":
             self.store.publish("change", record)
             record.change = self.store.index
         return {"session": record.shown(), **rotated}
