@@ -5,8 +5,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use test_support::redis::RedisClient;
@@ -281,23 +280,43 @@ fn imports_from_cluster_with_mutual_tls() {
 }
 
 #[test]
-fn import_omits_new_fields_for_older_release() {
-    let Some(mut fixture) = Fixture::start() else {
+fn oversized_values_are_skipped_and_binary_values_are_kept() {
+    let Some(fixture) = Fixture::start() else {
         return;
     };
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    fixture.node.admin = listener.local_addr().expect("local address");
-    std::thread::spawn(move || {
-        listener
-            .incoming()
-            .flatten()
-            .for_each(respond_as_older_release)
-    });
     let redis = fixture.start_redis("", &[]);
     redis.add_sessions(1);
-    let (succeeded, counts, stderr) = fixture.run(&redis.url(), &["--anew"]);
-    assert!(succeeded && stderr.contains("earlier release"), "{stderr}");
-    assert_eq!(counts["stored"], 1);
+    redis.call("SETRANGE sess:long 2000000 x");
+    redis.call("EVAL for\tn=1,10000\tdo\tredis.call('HSET','sess:wide',n,n)\tend 0");
+    redis.call(
+        "EVAL redis.call('SET','sess:0123456789-0123456789-\\255','\\255\\r\\n\\0','EX',3600) 0",
+    );
+    assert_eq!(redis.call("DBSIZE"), "4");
+    let (_, counts, stderr) = fixture.run(&redis.url(), &[]);
+    assert_eq!(
+        [&counts["stored"], &counts["too_long"]],
+        [2, 2],
+        "{counts} {stderr}"
+    );
+}
+
+#[test]
+fn password_never_appears_in_errors() {
+    let Some(fixture) = Fixture::start() else {
+        return;
+    };
+    for (settings, expected) in [
+        ("requirepass other", "rejected AUTH: WRONGPASS"),
+        // Redis echoes the arguments of an unknown command.
+        ("rename-command AUTH \"\"", "unknown command 'AUTH'"),
+    ] {
+        let redis = fixture.start_redis(settings, &[]);
+        let (succeeded, _, stderr) = fixture.run(&format!("redis://:hush@{}", redis.address), &[]);
+        assert!(
+            !succeeded && stderr.contains(expected) && !stderr.contains("hush"),
+            "{stderr}"
+        );
+    }
 }
 
 /// A node with the application `shop`, and a working directory for all processes.
@@ -529,31 +548,4 @@ fn write_certificates(dir: &Path) {
     ] {
         fs::write(dir.join(name), pem).expect("write file");
     }
-}
-
-/// Mimics an older release, which has only the import route and rejects newer fields.
-fn respond_as_older_release(mut stream: TcpStream) {
-    let mut reader = BufReader::new(&stream);
-    let lines = reader.by_ref().lines().map_while(Result::ok);
-    let head = lines.take_while(|line| !line.is_empty());
-    let length = head.filter_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-    let mut body = vec![0; length.last().unwrap_or(0)];
-    reader.read_exact(&mut body).expect("the whole body");
-    let request: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let is_supported = ["source", "database", "anew"]
-        .iter()
-        .all(|field| request.get(field).is_none());
-    let (status, response) = match request["sessions"].as_array() {
-        Some(sessions) if is_supported => (
-            200,
-            json!({"sessions": vec!["stored"; sessions.len()], "removed": 0, "position": "7f3ac210.1"}),
-        ),
-        Some(_) => (400, json!({"status": 400, "detail": "unknown field"})),
-        None => (404, json!({"status": 404, "detail": "no such route"})),
-    };
-    write!(
-        stream,
-        "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{response}"
-    )
-    .expect("sent");
 }

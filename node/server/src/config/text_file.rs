@@ -3,72 +3,35 @@
 //!
 //! This module does no I/O. Text that needs no cleanup is returned unchanged.
 
+use encoding_rs::UTF_8;
+
 /// A decoding error. It gives a line number but never quotes the file, which may contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// UTF-32, which is not supported.
-    #[error("is saved as UTF-32: save it as UTF-8")]
-    Utf32,
     /// The file starts as UTF-16, but is not valid UTF-16.
     #[error("is saved as UTF-16, and line {0} is damaged: save it as UTF-8")]
     InvalidUtf16(usize),
     /// A legacy encoding, or not a text file.
     #[error("is not UTF-8 from line {0} on, perhaps Windows-1252 or Latin-1: save it as UTF-8")]
     InvalidUtf8(usize),
-    /// NUL bytes, which a crash or a full disk can leave behind.
-    #[error("has NUL bytes in line {0}: it is damaged or not a text file")]
+    /// NUL bytes, which a crash or a full disk can also leave behind.
+    #[error(
+        "has NUL bytes in line {0}: it is damaged, or it is UTF-32 or UTF-16 without a byte-order mark: save it as UTF-8"
+    )]
     Nul(usize),
 }
 
-/// Decodes UTF-8 or UTF-16, removing any byte-order mark.
+/// Decodes UTF-8, or UTF-16 that starts with a byte-order mark, and removes the mark.
 pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
-    let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(DecodeError::Utf32),
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest)?,
-        _ if is_ascii_as_utf16(bytes, 1) => decode_utf16(bytes, u16::from_le_bytes)?,
-        _ if is_ascii_as_utf16(bytes, 0) => decode_utf16(bytes, u16::from_be_bytes)?,
-        _ => decode_utf8(bytes)?,
-    };
-    match text.find('\0') {
-        Some(offset) => Err(DecodeError::Nul(line_number(&text, offset))),
-        None => Ok(text),
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    let line_of = |c: char| text.find(c).map(|offset| line_number(&text, offset));
+    let malformed_line = line_of(char::REPLACEMENT_CHARACTER).filter(|_| is_malformed);
+    match (line_of('\0'), malformed_line) {
+        (Some(line), _) => Err(DecodeError::Nul(line)),
+        (None, Some(line)) if encoding == UTF_8 => Err(DecodeError::InvalidUtf8(line)),
+        (None, Some(line)) => Err(DecodeError::InvalidUtf16(line)),
+        (None, None) => Ok(text.into_owned()),
     }
-}
-
-fn decode_utf8(bytes: &[u8]) -> Result<String, DecodeError> {
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let valid_prefix = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        DecodeError::InvalidUtf8(1 + valid_prefix.iter().filter(|byte| **byte == b'\n').count())
-    })?;
-    Ok(text.to_owned())
-}
-
-fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(pairs.len());
-    for decoded in char::decode_utf16(pairs.iter().copied().map(to_code_unit)) {
-        let Ok(character) = decoded else {
-            return Err(DecodeError::InvalidUtf16(line_number(&text, text.len())));
-        };
-        text.push(character);
-    }
-    if rest.is_empty() {
-        Ok(text)
-    } else {
-        Err(DecodeError::InvalidUtf16(line_number(&text, text.len())))
-    }
-}
-
-/// Detects UTF-16 without a byte-order mark, where each byte pair is an ASCII character plus a NUL
-/// at `nul_offset`.
-fn is_ascii_as_utf16(bytes: &[u8], nul_offset: usize) -> bool {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let is_ascii = |pair: &[u8; 2]| {
-        pair[nul_offset] == 0 && pair[1 - nul_offset] != 0 && pair[1 - nul_offset].is_ascii()
-    };
-    !pairs.is_empty() && rest.is_empty() && pairs.iter().all(is_ascii)
 }
 
 /// Returns the 1-based line number of a byte offset.
@@ -172,16 +135,6 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
-        assert_eq!(
-            decode(&utf16_bytes("id = 2\n", u16::to_le_bytes)).as_deref(),
-            Ok("id = 2\n"),
-            "without a BOM"
-        );
-        assert_eq!(
-            decode(&utf16_bytes("id = 2\n", u16::to_be_bytes)).as_deref(),
-            Ok("id = 2\n"),
-            "without a BOM"
-        );
         assert_eq!(decode(b"").as_deref(), Ok(""));
     }
 
@@ -192,7 +145,9 @@ mod tests {
             (b"a\nb\0\0\0", DecodeError::Nul(2)),
             (b"\xff\xfea\0\n\0b", DecodeError::InvalidUtf16(2)),
             (b"\xff\xfea\0\x00\xd8a\0", DecodeError::InvalidUtf16(1)),
-            (b"\xff\xfe\0\0a\0\0\0", DecodeError::Utf32),
+            (b"\xff\xfe\0\0a\0\0\0", DecodeError::Nul(1)),
+            (b"i\0d\0", DecodeError::Nul(1)),
+            (b"\0i\0d", DecodeError::Nul(1)),
         ] {
             assert_eq!(decode(bytes), Err(expected), "{bytes:?}");
         }

@@ -82,7 +82,7 @@ pub fn variable_warnings(environment: impl Iterator<Item = (OsString, OsString)>
                 .map(|(section, name)| match guess == squash(name) {
                     true => (0, section, name),
                     false => (
-                        edit_distance(&guess, &squash(&format!("{section}{name}"))),
+                        strsim::levenshtein(&guess, &squash(&format!("{section}{name}"))),
                         section,
                         name,
                     ),
@@ -146,28 +146,13 @@ fn closest_match<'a>(name: &str, allowed: &[&'a str]) -> Option<&'a str> {
     let name = normalize(name);
     let best = allowed
         .iter()
-        .map(|candidate| (edit_distance(&name, candidate), *candidate))
+        .map(|candidate| (strsim::levenshtein(&name, candidate), *candidate))
         .min()?;
     (best.0 <= 1 + name.len() / 5).then_some(best.1)
 }
 
 fn normalize(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace('-', "_")
-}
-
-/// Returns the Levenshtein distance between two strings.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, b) in to.iter().enumerate() {
-            let substitution_cost = diagonal + usize::from(a != *b);
-            diagonal = row[j + 1];
-            row[j + 1] = substitution_cost.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[to.len()]
 }
 
 #[cfg(test)]
@@ -192,19 +177,6 @@ mod tests {
         let valid = "_NODE__DATA_DIR URL ADMIN_URL REDIS_URL API_KEY ROOT_KEY CLUSTER_SECRET CONFIG INVITATION ISSUER CA_FILE PORT SERVICE_HOST";
         for name in valid.split(' ') {
             assert_eq!(warnings(&format!("CURFEW_{name}")), [""; 0]);
-        }
-    }
-
-    #[test]
-    fn computes_edit_distance() {
-        for (from, to, expected) in [
-            ("", "abc", 3),
-            ("listen", "listen", 0),
-            ("listn", "listen", 1),
-            ("kitten", "sitting", 3),
-            ("abc", "", 3),
-        ] {
-            assert_eq!(edit_distance(from, to), expected, "{from} {to}");
         }
     }
 

@@ -1,18 +1,16 @@
 //! A latency histogram that computes percentiles in bounded memory.
 
 use serde::Serialize;
-use std::collections::BTreeMap;
 
-/// With this precision, percentiles are overestimated by at most 1/64.
-const SIGNIFICANT_BITS: u32 = 7;
+/// With this precision, percentiles are overestimated by less than 1%.
+const SIGNIFICANT_DIGITS: u8 = 2;
 /// Larger samples are clamped to this value (about 71 minutes).
 const SAMPLE_MAX_US: u64 = (1 << 32) - 1;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct Histogram {
-    /// Sample counts, keyed by each bucket's lower bound.
-    counts: BTreeMap<u64, u64>,
-    count: u64,
+    samples: hdrhistogram::Histogram<u64>,
+    /// The exact maximum, which `samples` would round up.
     max_us: u64,
 }
 
@@ -31,30 +29,30 @@ pub(super) struct Bucket {
     pub(super) count: u64,
 }
 
+impl Default for Histogram {
+    fn default() -> Self {
+        let samples = hdrhistogram::Histogram::new_with_max(SAMPLE_MAX_US, SIGNIFICANT_DIGITS);
+        Self {
+            samples: samples.expect("the bounds are valid"),
+            max_us: 0,
+        }
+    }
+}
+
 impl Histogram {
     pub(super) fn record(&mut self, us: u64) {
-        *self
-            .counts
-            .entry(bucket_bounds(us.min(SAMPLE_MAX_US)).0)
-            .or_default() += 1;
-        self.count += 1;
+        self.samples.saturating_record(us);
         self.max_us = self.max_us.max(us);
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.count
+        self.samples.len()
     }
 
-    /// Returns the nearest-rank percentile, rounded up to the end of its bucket, or 0 if there are
-    /// no samples.
-    pub(super) fn percentile_us(&self, percent: u64) -> u64 {
-        let rank = (self.count * percent).div_ceil(100).max(1);
-        let mut cumulative_count = 0;
-        let bucket = self.counts.iter().find(|(_, count)| {
-            cumulative_count += *count;
-            cumulative_count >= rank
-        });
-        bucket.map_or(0, |(from, _)| (bucket_bounds(*from).1 - 1).min(self.max_us))
+    /// Returns the percentile, rounded up to the end of its bucket, or 0 if there are no samples.
+    pub(super) fn percentile_us(&self, percent: u8) -> u64 {
+        let us = self.samples.value_at_percentile(f64::from(percent));
+        us.min(self.max_us)
     }
 
     pub(super) fn summary(&self) -> Summary {
@@ -67,10 +65,10 @@ impl Histogram {
 
     /// Returns the non-empty buckets in ascending order.
     pub(super) fn buckets(&self) -> impl Iterator<Item = Bucket> + '_ {
-        self.counts.iter().map(|(from, count)| Bucket {
-            from_us: *from,
-            to_us: bucket_bounds(*from).1,
-            count: *count,
+        self.samples.iter_recorded().map(|bucket| Bucket {
+            from_us: self.samples.lowest_equivalent(bucket.value_iterated_to()),
+            to_us: self.samples.next_non_equivalent(bucket.value_iterated_to()),
+            count: bucket.count_at_value(),
         })
     }
 }
@@ -91,17 +89,9 @@ pub(super) fn us_to_ms(us: u64) -> f64 {
     us as f64 / 1_000.0
 }
 
-/// Returns the half-open range of the bucket that contains `us`.
-fn bucket_bounds(us: u64) -> (u64, u64) {
-    let dropped_bits = (us.checked_ilog2().unwrap_or(0) + 1).saturating_sub(SIGNIFICANT_BITS);
-    let start = us >> dropped_bits << dropped_bits;
-    (start, start + (1 << dropped_bits))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn computes_percentiles_of_known_samples() {
@@ -124,37 +114,18 @@ mod tests {
             max_ms,
         } = histogram.summary();
         assert!(
-            (50.0..50.8).contains(&p50_ms) && (99.0..100.0).contains(&p99_ms),
+            (50.0..50.8).contains(&p50_ms) && (99.0..99.9).contains(&p99_ms),
             "{p50_ms} {p99_ms}"
         );
         assert_eq!(max_ms, 100.0);
     }
 
     #[test]
-    fn bucket_count_is_bounded_for_large_values() {
-        let histogram: Histogram = [1, u64::MAX].into_iter().collect();
-        assert_eq!((histogram.count(), histogram.buckets().count()), (2, 2));
-        assert!(histogram.percentile_us(99) >= SAMPLE_MAX_US - SAMPLE_MAX_US / 64);
-        let histogram: Histogram = (0..=SAMPLE_MAX_US).step_by(1 << 12).collect();
-        assert!(histogram.counts.len() < 2_000, "{}", histogram.counts.len());
-    }
-
-    proptest! {
-        #[test]
-        fn percentile_error_is_bounded(mut samples in prop::collection::vec(0..=SAMPLE_MAX_US, 1..200), percent in 1_u64..=100) {
-            let histogram: Histogram = samples.iter().copied().collect();
-            samples.sort_unstable();
-            let rank = (samples.len() as u64 * percent).div_ceil(100).max(1);
-            let exact = samples[usize::try_from(rank).unwrap() - 1];
-            let reported = histogram.percentile_us(percent);
-            prop_assert!(reported >= exact && reported <= exact + exact / 64, "{reported} for {exact}");
-        }
-
-        #[test]
-        fn buckets_are_contiguous_and_contain_their_samples(us in 0..=SAMPLE_MAX_US) {
-            let (from, to) = bucket_bounds(us);
-            prop_assert!(from <= us && us < to);
-            prop_assert_eq!(bucket_bounds(to).0, to);
-        }
+    fn buckets_contain_their_samples() {
+        let histogram: Histogram = [0, 1_000, 1_001, u64::MAX].into_iter().collect();
+        let buckets = histogram.buckets();
+        let buckets: Vec<_> = buckets.map(|b| (b.from_us, b.to_us, b.count)).collect();
+        assert_eq!(buckets[..2], [(0, 1, 1), (1_000, 1_004, 2)]);
+        assert!((buckets[2].0..buckets[2].1).contains(&SAMPLE_MAX_US));
     }
 }

@@ -1,8 +1,7 @@
 //! Tests addresses the way a client would, using only read requests.
 
 use super::super::import::address::{Endpoint, RedisCredentials};
-use super::super::import::connection::{RedisConnection, info_field, strip_arguments};
-use super::super::import::reply::Reply;
+use super::super::import::connection::{RedisConnection, error_reason};
 use super::super::import::tls::TlsConnector;
 use crate::cli::client::http::{NodeClient, TransportError};
 use crate::cli::client::target::ListenerUrl;
@@ -13,6 +12,8 @@ use curfew_platform::clock::Clock;
 use curfew_service::rejections::DOCTOR_CLIENT_NAME;
 use curfew_service::scope::ApiScope;
 use curfew_verifier::{TlsFault, tls_fault};
+use redis::{FromRedisValue, InfoDict, Value};
+use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::Duration;
@@ -256,17 +257,17 @@ fn probe_redis(target: &RedisTarget, login: Option<&RedisCredentials>) -> Result
     };
     if let Some(password) = password {
         let args = ["AUTH"].into_iter().chain(user.as_deref());
-        send_command(
+        send_command::<()>(
             &mut redis,
             &args.chain([password.as_str()]).collect::<Vec<_>>(),
         )?;
     }
-    send_command(&mut redis, &["PING"])?;
-    info_field(&send_command(&mut redis, &["INFO"])?, "curfew_version")
-        .ok_or(ProbeError::NotCurfew)?;
-    send_command(&mut redis, &["CLIENT", "SETNAME", DOCTOR_CLIENT_NAME])?;
+    send_command::<()>(&mut redis, &["PING"])?;
+    let info: InfoDict = send_command(&mut redis, &["INFO"])?;
+    info.find(&"curfew_version").ok_or(ProbeError::NotCurfew)?;
+    send_command::<()>(&mut redis, &["CLIENT", "SETNAME", DOCTOR_CLIENT_NAME])?;
     // Unlike the commands above, this one needs a scope and a leader.
-    send_command(&mut redis, &["DBSIZE"]).map(drop)
+    send_command(&mut redis, &["DBSIZE"])
 }
 
 fn probe_sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, ProbeError> {
@@ -276,31 +277,26 @@ fn probe_sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, 
         name.unwrap_or(DEFAULT_MASTER_NAME),
     ];
     let mut redis = connect(target)?;
-    let address = match send_command(&mut redis, &command) {
+    let address: Option<(String, u16)> = match send_command(&mut redis, &command) {
         // Curfew's Sentinel never requires a password.
         Err(ProbeError::KeyRejected(_)) => return Err(ProbeError::NotCurfew),
         other => other?,
     };
     // redis-py looks for its configured master name in this list.
     if let Some(name) = name {
-        let masters = send_command(&mut redis, &["SENTINEL", "MASTERS"])?;
-        let names = masters
-            .items()
-            .iter()
-            .filter_map(|master| master.field("name"));
-        let names: Vec<String> = names.map(str::to_owned).collect();
+        let masters: Vec<HashMap<String, String>> =
+            send_command(&mut redis, &["SENTINEL", "MASTERS"])?;
+        let names = masters.iter().filter_map(|master| master.get("name"));
+        let names: Vec<String> = names.cloned().collect();
         if !names.iter().any(|listed_name| listed_name.as_str() == name) {
             return Err(ProbeError::MasterNameMismatch(names));
         }
     }
-    let master = || match address.items() {
-        [host, port] => Some(Endpoint {
-            host: host.text()?.to_ascii_lowercase(),
-            port: port.text()?.parse().ok()?,
-        }),
-        _ => None,
-    };
-    master().ok_or(ProbeError::NotCurfew)
+    let (host, port) = address.ok_or(ProbeError::NotCurfew)?;
+    Ok(Endpoint {
+        host: host.to_ascii_lowercase(),
+        port,
+    })
 }
 
 fn connect(target: &RedisTarget) -> Result<RedisConnection, ProbeError> {
@@ -313,22 +309,27 @@ fn connect(target: &RedisTarget) -> Result<RedisConnection, ProbeError> {
     )?)
 }
 
-fn send_command(redis: &mut RedisConnection, args: &[&str]) -> Result<Reply, ProbeError> {
-    let command = args.iter().map(|arg| arg.as_bytes()).collect();
-    let message = match redis.exchange(&[command])?.pop() {
-        Some(Reply::Error(message)) => strip_arguments(&message),
-        reply => return reply.ok_or(ProbeError::NotCurfew),
+fn send_command<T: FromRedisValue>(
+    redis: &mut RedisConnection,
+    args: &[&str],
+) -> Result<T, ProbeError> {
+    let error = match redis
+        .exchange(redis::pipe().cmd(args[0]).arg(&args[1..]))?
+        .remove(0)
+    {
+        Value::ServerError(error) => error,
+        reply => return T::from_redis_value(reply).map_err(|_| ProbeError::NotCurfew),
     };
-    let (code, reason) = message.split_once(' ').unwrap_or((&message, ""));
-    Err(match code {
-        "WRONGPASS" | "NOAUTH" => ProbeError::KeyRejected(reason.to_owned()),
-        "NOPERM" => ProbeError::MissingScope(reason.to_owned()),
+    let reason = error_reason(&error);
+    Err(match error.code() {
+        "WRONGPASS" | "NOAUTH" => ProbeError::KeyRejected(reason),
+        "NOPERM" => ProbeError::MissingScope(reason),
         "ERR" if reason.starts_with(TLS_REQUIRED_PREFIX) => ProbeError::NeedsTls,
         // A real Redis server that has no password or doesn't support the command.
         "ERR" if reason.starts_with("AUTH ") || reason.starts_with("unknown ") => {
             ProbeError::NotCurfew
         }
-        _ => ProbeError::NotReady(reason.to_owned()),
+        _ => ProbeError::NotReady(reason),
     })
 }
 

@@ -161,12 +161,11 @@ impl RedisNode {
 }
 
 fn fetch_nodes(pool: &mut ConnectionPool, endpoint: &Endpoint) -> Result<Vec<RedisNode>, CliError> {
-    let reply = pool.with_connection(endpoint, |redis| redis.query("CLUSTER NODES", &[]))?;
-    let nodes = reply.text().and_then(|text| {
-        text.lines()
-            .map(|line| RedisNode::parse(line, endpoint))
-            .collect()
-    });
+    let text: String = pool.with_connection(endpoint, |redis| redis.query("CLUSTER NODES", &[]))?;
+    let nodes: Option<_> = text
+        .lines()
+        .map(|line| RedisNode::parse(line, endpoint))
+        .collect();
     nodes.ok_or_else(|| unexpected_reply(endpoint, "CLUSTER NODES"))
 }
 

@@ -1,13 +1,18 @@
 //! A connection to a Redis server or Sentinel. The import sends only read-only commands.
 //!
+//! The `redis` crate encodes the commands and parses the replies. It is given a stream, because its
+//! own connections can't check a certificate against the host in the URL when a server announces an
+//! IP address.
+//!
 //! [`CliError::Rejected`] indicates an error that retrying can't fix.
 
 use super::super::error::CliError;
 use super::address::{Endpoint, RedisCredentials};
-use super::reply::Reply;
 use super::tls::TlsConnector;
 use crate::cli::terminal::render::escape_text;
-use std::io::{self, BufReader, Read, Write};
+use redis::{FromRedisValue, InfoDict, Parser, Pipeline, ServerError, Value};
+use std::collections::HashMap;
+use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
@@ -18,7 +23,8 @@ trait Transport: Read + Write {}
 impl<T: Read + Write> Transport for T {}
 
 pub(in crate::cli) struct RedisConnection {
-    stream: BufReader<Box<dyn Transport>>,
+    stream: Box<dyn Transport>,
+    parser: Parser,
     endpoint: Endpoint,
 }
 
@@ -66,7 +72,8 @@ impl RedisConnection {
 
     fn from_stream(stream: Box<dyn Transport>, endpoint: &Endpoint) -> Self {
         Self {
-            stream: BufReader::with_capacity(64 * 1024, stream),
+            stream,
+            parser: Parser::new(),
             endpoint: endpoint.clone(),
         }
     }
@@ -74,10 +81,8 @@ impl RedisConnection {
     pub(super) fn log_in(&mut self, login: &RedisCredentials) -> Result<(), CliError> {
         let password = login.password.as_deref();
         match (login.user.as_deref(), password) {
-            (Some(user), _) => self
-                .query("AUTH", &[user, password.unwrap_or_default()])
-                .map(drop),
-            (None, Some(password)) => self.query("AUTH", &[password]).map(drop),
+            (Some(user), _) => self.query("AUTH", &[user, password.unwrap_or_default()]),
+            (None, Some(password)) => self.query("AUTH", &[password]),
             (None, None) => Ok(()),
         }
     }
@@ -85,17 +90,20 @@ impl RedisConnection {
     /// Prefers `HELLO`, which needs no ACL permission. Falls back to `INFO` before Redis 6, which
     /// has neither `HELLO` nor ACLs.
     pub(super) fn role(&mut self) -> Result<RedisRole, CliError> {
-        match self.query("HELLO", &["2"]) {
-            Ok(hello) => Ok(RedisRole {
-                mode: hello.field("mode").unwrap_or_default().to_owned(),
-                is_master: hello.field("role") != Some("replica"),
-            }),
-            Err(CliError::Rejected(_)) => {
-                let info = self.query("INFO", &[])?;
-                let mode = info_field(&info, "redis_mode").or(info_field(&info, "server_mode"));
+        match self.query::<HashMap<String, Value>>("HELLO", &["2"]) {
+            Ok(hello) => {
+                let field = |name: &str| String::from_redis_value_ref(hello.get(name)?).ok();
                 Ok(RedisRole {
-                    mode: mode.unwrap_or_default().to_owned(),
-                    is_master: info_field(&info, "role") != Some("slave"),
+                    mode: field("mode").unwrap_or_default(),
+                    is_master: field("role").as_deref() != Some("replica"),
+                })
+            }
+            Err(CliError::Rejected(_)) => {
+                let info: InfoDict = self.query("INFO", &[])?;
+                let mode = info.get("redis_mode").or_else(|| info.get("server_mode"));
+                Ok(RedisRole {
+                    mode: mode.unwrap_or_default(),
+                    is_master: info.get::<String>("role").as_deref() != Some("slave"),
                 })
             }
             Err(error) => Err(error),
@@ -105,12 +113,21 @@ impl RedisConnection {
     /// Sends one command. Error messages never include the arguments.
     ///
     /// # Errors
-    /// If the connection fails or the reply is an error.
-    pub(super) fn query(&mut self, command: &str, arguments: &[&str]) -> Result<Reply, CliError> {
-        let parts = command.split(' ').chain(arguments.iter().copied());
-        match self.pipeline(&[parts.map(str::as_bytes).collect()])?.pop() {
-            Some(Reply::Error(message)) => Err(command_error(&self.endpoint, command, &message)),
-            reply => Ok(reply.unwrap_or(Reply::Nil)),
+    /// If the connection fails, or the reply is an error or not a `T`.
+    pub(super) fn query<T: FromRedisValue>(
+        &mut self,
+        command: &str,
+        arguments: &[&str],
+    ) -> Result<T, CliError> {
+        let words: Vec<_> = command.split(' ').collect();
+        match self
+            .pipeline(redis::pipe().cmd(words[0]).arg(&words[1..]).arg(arguments))?
+            .remove(0)
+        {
+            Value::ServerError(error) => Err(command_error(&self.endpoint, command, &error)),
+            reply => {
+                T::from_redis_value(reply).map_err(|_| unexpected_reply(&self.endpoint, command))
+            }
         }
     }
 
@@ -118,7 +135,7 @@ impl RedisConnection {
     ///
     /// # Errors
     /// If the connection fails.
-    pub(super) fn pipeline(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, CliError> {
+    pub(super) fn pipeline(&mut self, commands: &Pipeline) -> Result<Vec<Value>, CliError> {
         self.exchange(commands).map_err(|error| {
             CliError::Failed(format!(
                 "the connection to {} failed: {error}",
@@ -127,29 +144,36 @@ impl RedisConnection {
         })
     }
 
-    pub(in crate::cli) fn exchange(&mut self, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
-        let mut request = Vec::new();
-        for parts in commands {
-            write!(request, "*{}\r\n", parts.len())?;
-            for part in parts {
-                write!(request, "${}\r\n", part.len())?;
-                request.extend_from_slice(part);
-                request.extend_from_slice(b"\r\n");
-            }
-        }
-        let stream = self.stream.get_mut();
-        stream.write_all(&request)?;
-        stream.flush()?;
-        commands
-            .iter()
-            .map(|_| Reply::read(&mut self.stream))
+    /// Returns one reply for each command.
+    pub(in crate::cli) fn exchange(&mut self, commands: &Pipeline) -> io::Result<Vec<Value>> {
+        self.stream.write_all(&commands.get_packed_pipeline())?;
+        self.stream.flush()?;
+        (0..commands.len())
+            .map(|_| {
+                self.parser
+                    .parse_value(&mut self.stream)
+                    .map_err(to_io_error)
+            })
             .collect()
     }
 }
 
-pub(super) fn command_error(endpoint: &Endpoint, command: &str, message: &str) -> CliError {
-    let message = strip_arguments(message);
-    let code = message.split(' ').next().unwrap_or_default();
+/// Drops the text of a parse error, because it quotes the reply, which may contain a session.
+fn to_io_error(error: redis::RedisError) -> io::Error {
+    if error.is_timeout() {
+        io::ErrorKind::TimedOut.into()
+    } else if error.is_io_error() {
+        io::Error::other(error)
+    } else {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it does not respond like a Redis server",
+        )
+    }
+}
+
+pub(super) fn command_error(endpoint: &Endpoint, command: &str, error: &ServerError) -> CliError {
+    let code = error.code();
     let advice = match code {
         "NOAUTH" | "WRONGPASS" => {
             "; check the username, and provide the password with --password-file, or with \
@@ -160,7 +184,11 @@ pub(super) fn command_error(endpoint: &Endpoint, command: &str, message: &str) -
         }
         _ => "",
     };
-    let text = format!("{endpoint} rejected {command}: {message}{advice}");
+    let text = format!(
+        "{endpoint} rejected {command}: {} {}{advice}",
+        escape_text(code),
+        error_reason(error)
+    );
     if TRANSIENT_ERRORS.contains(&code) {
         CliError::Failed(text)
     } else {
@@ -168,21 +196,17 @@ pub(super) fn command_error(endpoint: &Endpoint, command: &str, message: &str) -
     }
 }
 
-/// Redis echoes the arguments of an unknown command, which may include a password or session key.
-pub(in crate::cli) fn strip_arguments(error: &str) -> String {
-    escape_text(error.split(", with args").next().unwrap_or_default())
+/// Returns the text after an error's code. It omits the arguments that Redis echoes for an unknown
+/// command, which may include a password or session key.
+pub(in crate::cli) fn error_reason(error: &ServerError) -> String {
+    let details = error.details().unwrap_or_default();
+    escape_text(details.split(", with args").next().unwrap_or_default())
 }
 
 pub(super) fn unexpected_reply(endpoint: &Endpoint, command: &str) -> CliError {
     CliError::Rejected(format!(
         "{endpoint} does not respond to {command} like a Redis server; check the address"
     ))
-}
-
-/// Extracts a field from an `INFO` reply.
-pub(in crate::cli) fn info_field<'a>(info: &'a Reply, name: &str) -> Option<&'a str> {
-    let mut lines = info.text()?.lines();
-    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
 fn connect_tcp(endpoint: &Endpoint, timeout: Duration) -> io::Result<TcpStream> {
@@ -205,16 +229,50 @@ fn connect_tcp(endpoint: &Endpoint, timeout: Duration) -> io::Result<TcpStream> 
 mod tests {
     use super::*;
 
+    /// Receives the canned replies and discards the requests.
+    struct CannedServer(&'static [u8]);
+
+    impl Read for CannedServer {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.read(buffer)
+        }
+    }
+
+    impl Write for CannedServer {
+        fn write(&mut self, request: &[u8]) -> io::Result<usize> {
+            Ok(request.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
     #[test]
-    fn command_error_omits_arguments() {
+    fn errors_quote_neither_arguments_nor_replies() {
         let endpoint = Endpoint {
             host: "old".to_owned(),
             port: 1,
         };
-        let message = "ERR unknown command 'AUTH', with args beginning with: 'hush'";
-        assert_eq!(
-            command_error(&endpoint, "AUTH", message).to_string(),
-            "old:1 rejected AUTH: ERR unknown command 'AUTH'"
-        );
+        for (reply, expected) in [
+            (
+                "-ERR unknown command 'AUTH', with args beginning with: 'hush'\r\n",
+                "old:1 rejected AUTH: ERR unknown command 'AUTH'",
+            ),
+            ("+hush\r\n", "old:1 does not respond to AUTH like a Redis"),
+            ("HTTP/1.1 400 hush\r\n", "it does not respond like a Redis"),
+            ("$9\r\nhush", "the connection to old:1 failed"),
+            ("*9223372036854775807\r\n", "the connection to old:1 failed"),
+            ("$9223372036854775807\r\n", "the connection to old:1 failed"),
+        ] {
+            let server = Box::new(CannedServer(reply.as_bytes()));
+            let result =
+                RedisConnection::from_stream(server, &endpoint).query::<u8>("AUTH", &["hush"]);
+            let message = result.unwrap_err().to_string();
+            assert!(
+                message.contains(expected) && !message.contains("hush"),
+                "{message}"
+            );
+        }
     }
 }

@@ -9,7 +9,6 @@ pub(super) mod connection;
 mod counts;
 mod pass;
 mod pool;
-pub(super) mod reply;
 mod scanner;
 mod sender;
 mod sentinel;
@@ -42,11 +41,10 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
         server: args.target.admin()?,
         api_key: args.target.api_key()?,
         application: args.application.clone(),
-        origin: Some(store.origin()),
+        origin: store.origin(),
     };
     // Fail on an invalid application or API key before reading anything.
     let mut position = node.open(args.anew)?;
-    warn_if_node_outdated(console, &node);
     let mut import = Importer::new(store, node.clone(), args.vanished);
     let clock = Clock::system();
     let meter = ProgressMeter::counter("importing sessions");
@@ -128,15 +126,4 @@ fn read_password(
     };
     let password = password.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
     Ok(password.filter(|password| !password.is_empty()))
-}
-
-fn warn_if_node_outdated(console: &mut Console<'_>, node: &ImportTarget) {
-    if node.origin.is_none() {
-        console.eprint(
-            "warning: a node runs an earlier release. The import does not detect logouts and \
-             revocations between two runs, may miss the revocation of a user who has no session in \
-             Curfew yet, and ignores --anew and the database number; upgrade all nodes first to \
-             remove these limitations",
-        );
-    }
 }

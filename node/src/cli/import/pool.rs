@@ -82,7 +82,7 @@ impl ConnectionPool {
             .and(role)
             .map_err(|error| self.with_tls_advice(error))?;
         if self.database > 0 {
-            redis.query("SELECT", &[&self.database.to_string()])?;
+            redis.query::<()>("SELECT", &[&self.database.to_string()])?;
         }
         Ok(redis)
     }

@@ -8,9 +8,8 @@ use super::super::Console;
 use super::super::error::CliError;
 use super::address::{Endpoint, RedisAddress, RedisCredentials};
 use super::cluster::{RedisCluster, SlotAssignment};
-use super::connection::{RedisConnection, unexpected_reply};
+use super::connection::RedisConnection;
 use super::pool::ConnectionPool;
-use super::reply::Reply;
 use super::sender::ImportSource;
 use super::sentinel::Sentinels;
 use super::tls::TlsConnector;
@@ -228,16 +227,10 @@ impl ServerScan {
                 return Ok(None);
             };
             let arguments = [&cursor, "MATCH", pattern, "COUNT", SCAN_COUNT];
-            let reply =
+            let (next, keys): (String, _) =
                 pool.with_connection(&self.endpoint, |redis| redis.query("SCAN", &arguments))?;
-            let [Reply::Bytes(next), Reply::Array(keys)] = reply.items() else {
-                return Err(unexpected_reply(&self.endpoint, "SCAN"));
-            };
-            self.cursor = (next != b"0").then(|| String::from_utf8_lossy(next).into_owned());
-            self.keys.extend(keys.iter().filter_map(|key| match key {
-                Reply::Bytes(key) => Some(key.clone()),
-                _ => None,
-            }));
+            self.cursor = (next != "0").then_some(next);
+            self.keys = keys;
         }
         let keys = self.keys.drain(..self.keys.len().min(READ_BATCH_MAX));
         values::read(pool, &self.endpoint, keys.collect()).map(Some)

@@ -25,8 +25,7 @@ pub(super) struct ImportTarget {
     pub(super) server: ListenerUrl,
     pub(super) api_key: String,
     pub(super) application: Option<String>,
-    /// `None` if a node runs an earlier release, which rejects the origin fields.
-    pub(super) origin: Option<ImportSource>,
+    pub(super) origin: ImportSource,
 }
 
 #[derive(Clone)]
@@ -82,37 +81,24 @@ impl ImportTarget {
         }
     }
 
-    /// Opens the import and detects whether the node supports origins. Returns the current
-    /// position.
+    /// Opens the import and learns its application. Returns the current position.
     pub(super) fn open(&mut self, start_over: bool) -> Result<String, CliError> {
         let request = ImportRequest {
             anew: start_over.then_some(true),
             ..self.request()
         };
-        match self.sender().send(&request) {
-            // Retry without the origin. If that wasn't the problem, the retry fails too.
-            Err(error) if error.problem().is_some_and(|problem| problem.status == 400) => {
-                self.origin = None;
-                self.position()
-            }
-            response => {
-                let response = response?;
-                match response.remembered_for {
-                    Some(application) => self.application = Some(application),
-                    None => self.origin = None,
-                }
-                Ok(response.position)
-            }
-        }
+        let response = self.sender().send(&request)?;
+        self.application = response.remembered_for;
+        Ok(response.position)
     }
 
     pub(super) fn list_imported(&self) -> Result<PreviousImports, CliError> {
         let mut merged = PreviousImports::default();
-        let (Some(application), Some(origin)) = (&self.application, &self.origin) else {
-            return Ok(merged);
-        };
+        let application = self.application.as_ref().ok_or_else(|| {
+            CliError::InvalidResponse("the node did not report the application".to_owned())
+        })?;
         let sender = self.sender();
-        for (index, source) in origin.sources.iter().enumerate() {
+        for (index, source) in self.origin.sources.iter().enumerate() {
             let imports = sender.list_imported(application, source)?;
             merged.other_source_count = match index {
                 0 => imports.other_source_count,
@@ -129,11 +115,10 @@ impl ImportTarget {
     }
 
     fn request(&self) -> ImportRequest {
-        let origin = self.origin.as_ref();
         ImportRequest {
             application: self.application.clone(),
-            source: origin.and_then(|origin| origin.sources.first().cloned()),
-            database: origin.map(|origin| origin.database),
+            source: self.origin.sources.first().cloned(),
+            database: Some(self.origin.database),
             ..ImportRequest::default()
         }
     }

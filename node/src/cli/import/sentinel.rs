@@ -4,6 +4,7 @@ use super::super::error::CliError;
 use super::address::{Endpoint, RedisCredentials};
 use super::connection::{RedisConnection, unexpected_reply};
 use super::tls::TlsConnector;
+use std::collections::HashMap;
 use std::time::Duration;
 
 /// A dead Sentinel delays each pass by twice this timeout.
@@ -45,18 +46,14 @@ impl Sentinels {
         let mut sentinel = RedisConnection::connect(endpoint, None, self.tls.as_ref(), TIMEOUT)?;
         sentinel.log_in(&self.login)?;
         // During a failover, `MASTER` shows the new epoch with the old address.
-        let state = sentinel.query("SENTINEL MASTER", &[&self.master_name])?;
-        let address = sentinel.query("SENTINEL GET-MASTER-ADDR-BY-NAME", &[&self.master_name])?;
-        let master = || {
-            let [host, port] = address.items() else {
-                return None;
-            };
-            let master = Endpoint {
-                host: host.text()?.to_owned(),
-                port: port.text()?.parse().ok()?,
-            };
-            Some((state.field("config-epoch")?.parse().ok()?, master))
-        };
-        master().ok_or_else(|| unexpected_reply(endpoint, "SENTINEL"))
+        let state: HashMap<String, String> =
+            sentinel.query("SENTINEL MASTER", &[&self.master_name])?;
+        let (host, port) =
+            sentinel.query("SENTINEL GET-MASTER-ADDR-BY-NAME", &[&self.master_name])?;
+        let epoch = state
+            .get("config-epoch")
+            .and_then(|epoch| epoch.parse().ok());
+        let epoch = epoch.ok_or_else(|| unexpected_reply(endpoint, "SENTINEL MASTER"))?;
+        Ok((epoch, Endpoint { host, port }))
     }
 }

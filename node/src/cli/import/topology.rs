@@ -3,7 +3,7 @@
 use super::super::error::CliError;
 use super::address::Endpoint;
 use super::cluster::{RedisCluster, SlotAssignment};
-use super::connection::{RedisConnection, info_field};
+use super::connection::RedisConnection;
 use super::pool::ConnectionPool;
 use super::sentinel::Sentinels;
 use crate::cli::terminal::render::escape_text;
@@ -86,8 +86,8 @@ fn replica_warning(
     if redis.role()?.is_master {
         return Ok(None);
     }
-    let info = redis.query("INFO", &["replication"])?;
-    let field = |name| escape_text(info_field(&info, name).unwrap_or("unknown"));
+    let info: redis::InfoDict = redis.query("INFO", &["replication"])?;
+    let field = |name| escape_text(info.get::<String>(name).as_deref().unwrap_or("unknown"));
     let master = format!("{} port {}", field("master_host"), field("master_port"));
     if field("master_link_status") != "up" {
         return Err(CliError::Failed(format!(

@@ -4,13 +4,14 @@ use super::super::error::CliError;
 use super::address::Endpoint;
 use super::connection::{command_error, unexpected_reply};
 use super::pool::ConnectionPool;
-use super::reply::{Reply, VALUE_MAX_BYTES};
 use curfew_platform::clock::{BootTime, Clock};
 use curfew_values::StoredHash;
+use redis::{FromRedisValue as _, Value};
 use std::collections::BTreeMap;
-use std::slice;
 
 const REDIRECTS_MAX: usize = 16;
+/// Larger values are skipped, because they cannot be sessions.
+const VALUE_MAX_BYTES: usize = 1 << 20;
 /// A hash with this many fields can't be a session, so it isn't read.
 const HASH_FIELDS_MAX: i64 = 10_000;
 
@@ -51,13 +52,11 @@ pub(super) fn read(
         for (route, keys) in std::mem::take(&mut pending) {
             let read_at = Clock::system().boot();
             let values = route.query_each(pool, "GET", &keys)?;
-            let values = route.resolve_hashes(pool, &keys, values)?;
             let lifetimes = route.query_each(pool, "PTTL", &keys)?;
             for (key, (value, ttl)) in keys.into_iter().zip(values.into_iter().zip(lifetimes)) {
-                if let Some(next) = route
-                    .parse_redirect(&value)
-                    .or_else(|| route.parse_redirect(&ttl))
-                {
+                let value = route.resolve_hash(pool, &key, value)?;
+                let redirect = value.as_ref().and_then(|value| route.parse_redirect(value));
+                if let Some(next) = redirect.or_else(|| route.parse_redirect(&ttl)) {
                     pending.entry(next).or_default().push(key);
                 } else if let Some(value) = route.parse_value(pool, &key, (value, ttl), read_at)? {
                     page.push((key, value));
@@ -81,53 +80,52 @@ impl ValueRoute {
         pool: &mut ConnectionPool,
         command: &str,
         keys: &[Vec<u8>],
-    ) -> Result<Vec<Reply>, CliError> {
-        let mut commands = Vec::new();
+    ) -> Result<Vec<Value>, CliError> {
+        let mut commands = redis::pipe();
         for key in keys {
-            commands.extend(self.needs_asking.then(|| vec![&b"ASKING"[..]]));
-            commands.push(vec![command.as_bytes(), key]);
+            if self.needs_asking {
+                commands.cmd("ASKING");
+            }
+            commands.cmd(command).arg(key);
         }
         let replies = pool.with_connection(&self.endpoint, |redis| redis.pipeline(&commands))?;
         match replies.first() {
             _ if !self.needs_asking => Ok(replies),
-            Some(Reply::Error(message)) => Err(command_error(&self.endpoint, "ASKING", message)),
+            Some(Value::ServerError(error)) => Err(command_error(&self.endpoint, "ASKING", error)),
             _ => Ok(replies.into_iter().skip(1).step_by(2).collect()),
         }
     }
 
-    /// Replaces each `WRONGTYPE` reply for a hash with the encoded hash.
-    fn resolve_hashes(
+    /// Replaces the `WRONGTYPE` reply for a hash with the encoded hash. Returns `None` if the hash
+    /// has too many fields.
+    fn resolve_hash(
         &self,
         pool: &mut ConnectionPool,
-        keys: &[Vec<u8>],
-        mut values: Vec<Reply>,
-    ) -> Result<Vec<Reply>, CliError> {
-        let is_wrong_type = |reply: &Reply| matches!(reply, Reply::Error(message) if message.starts_with("WRONGTYPE"));
-        for (key, value) in keys
-            .iter()
-            .zip(&mut values)
-            .filter(|(_, reply)| is_wrong_type(reply))
-        {
-            let key = slice::from_ref(key);
-            match self.query_each(pool, "HLEN", key)?.remove(0) {
-                Reply::Integer(HASH_FIELDS_MAX..) => *value = Reply::Oversized(usize::MAX),
-                Reply::Integer(_) => {
-                    *value = encode_hash(self.query_each(pool, "HGETALL", key)?.remove(0))
-                }
-                redirect if self.parse_redirect(&redirect).is_some() => *value = redirect,
-                _ => {}
-            }
+        key: &[u8],
+        reply: Value,
+    ) -> Result<Option<Value>, CliError> {
+        if !is_wrong_type(&reply) {
+            return Ok(Some(reply));
         }
-        Ok(values)
+        let key = [key.to_vec()];
+        Ok(match self.query_each(pool, "HLEN", &key)?.remove(0) {
+            Value::Int(HASH_FIELDS_MAX..) => None,
+            Value::Int(_) => Some(encode_hash(
+                self.query_each(pool, "HGETALL", &key)?.remove(0),
+            )),
+            redirect if self.parse_redirect(&redirect).is_some() => Some(redirect),
+            _ => Some(reply),
+        })
     }
 
-    fn parse_redirect(&self, reply: &Reply) -> Option<Self> {
-        let Reply::Error(message) = reply else {
+    fn parse_redirect(&self, reply: &Value) -> Option<Self> {
+        let Value::ServerError(error) = reply else {
             return None;
         };
-        let [kind @ ("MOVED" | "ASK"), _, to] = message.split(' ').collect::<Vec<_>>()[..] else {
+        let kind @ ("MOVED" | "ASK") = error.code() else {
             return None;
         };
+        let (_slot, to) = error.details()?.split_once(' ')?;
         Some(Self {
             endpoint: Endpoint::parse_announced(to, &self.endpoint)?,
             needs_asking: kind == "ASK",
@@ -139,22 +137,27 @@ impl ValueRoute {
         &self,
         pool: &mut ConnectionPool,
         key: &[u8],
-        replies: (Reply, Reply),
+        replies: (Option<Value>, Value),
         read_at: BootTime,
     ) -> Result<Option<SourceValue>, CliError> {
         match replies {
-            (Reply::Error(message), _) if message.starts_with("WRONGTYPE") => {
-                self.fetch_type(pool, key)
+            (Some(reply), _) if is_wrong_type(&reply) => self.fetch_type(pool, key),
+            (Some(Value::ServerError(error)), _) => {
+                Err(command_error(&self.endpoint, "GET", &error))
             }
-            (Reply::Error(message), _) => Err(command_error(&self.endpoint, "GET", &message)),
-            (_, Reply::Error(message)) => Err(command_error(&self.endpoint, "PTTL", &message)),
-            (Reply::Nil, _) | (_, Reply::Integer(-2)) => Ok(None),
-            (Reply::Oversized(_), _) => Ok(Some(SourceValue::TooLong)),
-            (Reply::Bytes(value), Reply::Integer(ms @ -1..)) => Ok(Some(SourceValue::Importable {
-                value,
-                ttl_ms: u64::try_from(ms).ok(),
-                read_at,
-            })),
+            (_, Value::ServerError(error)) => Err(command_error(&self.endpoint, "PTTL", &error)),
+            (Some(Value::Nil), _) | (_, Value::Int(-2)) => Ok(None),
+            (None, _) => Ok(Some(SourceValue::TooLong)),
+            (Some(Value::BulkString(value)), _) if value.len() > VALUE_MAX_BYTES => {
+                Ok(Some(SourceValue::TooLong))
+            }
+            (Some(Value::BulkString(value)), Value::Int(ms @ -1..)) => {
+                Ok(Some(SourceValue::Importable {
+                    value,
+                    ttl_ms: u64::try_from(ms).ok(),
+                    read_at,
+                }))
+            }
             _ => Err(unexpected_reply(&self.endpoint, "GET and PTTL")),
         }
     }
@@ -166,31 +169,31 @@ impl ValueRoute {
     ) -> Result<Option<SourceValue>, CliError> {
         let reply = self.query_each(pool, "TYPE", &[key.to_vec()])?.remove(0);
         match &reply {
-            Reply::Error(message) if self.parse_redirect(&reply).is_none() => {
-                Err(command_error(&self.endpoint, "TYPE", message))
+            Value::ServerError(error) if self.parse_redirect(&reply).is_none() => {
+                Err(command_error(&self.endpoint, "TYPE", error))
             }
             _ => Ok(Some(SourceValue::UnsupportedType(
-                reply.text().unwrap_or("unknown").to_owned(),
+                String::from_redis_value(reply).unwrap_or_else(|_| "unknown".to_owned()),
             ))),
         }
     }
 }
 
-/// Encodes an `HGETALL` reply in Curfew's hash format.
-fn encode_hash(reply: Reply) -> Reply {
-    let Reply::Array(parts) = reply else {
+fn is_wrong_type(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(error) if error.code() == "WRONGTYPE")
+}
+
+/// Encodes an `HGETALL` reply in Curfew's hash format. Any other reply is returned unchanged.
+fn encode_hash(reply: Value) -> Value {
+    let Ok(fields) = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value_ref(&reply) else {
         return reply;
     };
+    if fields.is_empty() {
+        return Value::Nil;
+    }
     let mut hash = StoredHash::default();
-    for pair in parts.chunks(2) {
-        let [Reply::Bytes(name), Reply::Bytes(content)] = pair else {
-            return Reply::Oversized(usize::MAX);
-        };
+    for (name, content) in &fields {
         hash.0.insert(name, content);
     }
-    match hash.encode() {
-        _ if hash.0.is_empty() => Reply::Nil,
-        value if value.len() > VALUE_MAX_BYTES => Reply::Oversized(value.len()),
-        value => Reply::Bytes(value),
-    }
+    Value::BulkString(hash.encode())
 }

@@ -3,7 +3,6 @@
 pub(crate) mod blob;
 pub(crate) mod ids;
 pub(crate) mod pattern;
-mod rfc3339;
 mod tagged_enum;
 pub(crate) mod timestamp;
 pub(crate) mod validation;

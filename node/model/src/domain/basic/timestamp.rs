@@ -1,7 +1,7 @@
 //! Timestamps in cluster time, and the stamp that a leader writes into a log entry.
 
-use super::rfc3339;
 use crate::domain::InvalidId;
+use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -37,9 +37,25 @@ impl Timestamp {
     /// Out-of-range times are clamped, which is safe because nothing in the state predates 1970.
     #[must_use]
     pub fn from_rfc3339(text: &str) -> Option<Self> {
-        let ms = rfc3339::parse_unix_ms(text.as_bytes())?;
-        Some(Self(u64::try_from(ms).unwrap_or(0)).plus_ms(0))
+        // `jiff::Timestamp` would reject the last hours of 9999, which callers use for "never".
+        let text = truncate_to_milliseconds(text);
+        let pieces = Pieces::parse(&text).ok()?;
+        let local = pieces.date().to_datetime(pieces.time()?);
+        let offset = pieces.to_numeric_offset()?;
+        let epoch = offset.to_datetime(jiff::Timestamp::UNIX_EPOCH);
+        let ms = local.duration_since(epoch).as_millis();
+        Some(Self(0).plus_ms(u64::try_from(ms).unwrap_or(0)))
     }
+}
+
+/// RFC 3339 allows any number of fractional digits, but `jiff` accepts at most nine.
+fn truncate_to_milliseconds(text: &str) -> String {
+    let Some((seconds, rest)) = text.split_once('.') else {
+        return text.to_owned();
+    };
+    let offset = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+    let fraction = &rest[..rest.len() - offset.len()];
+    format!("{seconds}.{fraction:.3}{offset}")
 }
 
 impl fmt::Display for Timestamp {
@@ -126,7 +142,42 @@ mod tests {
             Timestamp::from_rfc3339("9999-12-31T23:59:59Z"),
             Some(Timestamp(TIMESTAMP_MAX_MS))
         );
-        assert_eq!(Timestamp::from_rfc3339("yesterday"), None);
+    }
+
+    #[test]
+    fn parses_every_form_of_rfc3339() {
+        const BASE_MS: u64 = 1_767_261_600_000;
+        for (text, expected) in [
+            ("2026-01-01t10:00:00z", BASE_MS),
+            ("2026-01-01 10:00:00Z", BASE_MS),
+            ("2026-01-01T10:00:00-00:00", BASE_MS),
+            ("2026-01-02T09:59:00+23:59", BASE_MS),
+            ("2025-12-31T22:00:00.5-12:00", BASE_MS + 500),
+            ("2026-01-01T10:00:00.0789999999999999999999Z", BASE_MS + 78),
+            ("2016-12-31T23:59:60Z", 1_483_228_799_000),
+            ("0000-02-29T00:00:00Z", 0),
+        ] {
+            assert_eq!(text.parse().ok(), Some(Timestamp(expected)), "{text}");
+        }
+    }
+
+    #[test]
+    fn rejects_ambiguous_and_impossible_times() {
+        for invalid in [
+            "",
+            "yesterday",
+            "2026-01-01",
+            "2026-01-01T10:00:00",
+            "2026-01-01T10:00:00[Europe/Berlin]",
+            "2026-01-01T10:00:00.Z",
+            "2026-01-01T10:00:00.\u{ff12}Z",
+            "2026-01-01T10:00:00Z ",
+            "2026-01-01T24:00:00Z",
+            "2026-01-01T10:00:61Z",
+            "2026-02-29T10:00:00Z",
+        ] {
+            assert_eq!(Timestamp::from_rfc3339(invalid), None, "{invalid:?}");
+        }
     }
 
     #[test]
