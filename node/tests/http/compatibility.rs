@@ -7,8 +7,6 @@
 
 use crate::node::{HttpNode, StopHandle, fresh_dir, run};
 use crate::redis::with_redis;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use curfew_consensus::raft::recover;
 use curfew_crypto::tokens::hash_presented_token;
 use curfew_model::domain::{EndCause, StoreUuid};
@@ -26,6 +24,7 @@ use test_support::wait_until;
 const ANNA_TOKEN: &str = "cft_V8DHICoe403Ike_j6TX4vpWS7SsD3m-AW7v4umFAVck";
 const BEN_TOKEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
 const CARLA_TOKEN: &str = "cft_GOTvV2n37WIsFU5vs6TBNxMktLPuy_-unwUe6F_lfgg";
+const LEVEL_13_TOKEN: &str = "cft_z7zJS2JVcxIvi8EuOOGCpzrtIUu2NgQ0h7M66FdadGc";
 const SHOP_KEY: &str = "cfk_ruEnppRzvvTr3KypmoRmp3W0OUYiQWkyEpkCGShDH_Y";
 
 /// Copies a data directory and restores its permissions, which Git doesn't preserve.
@@ -105,110 +104,42 @@ fn assert_revoked(name: &str, token: &str, response: &HttpResponse) {
 }
 
 #[test]
-fn earlier_format_levels_open_without_data_loss() {
-    for (name, cluster, anna, ben, data_max_bytes) in [
-        (
-            "level-13",
-            "603ef936",
-            "cft_z7zJS2JVcxIvi8EuOOGCpzrtIUu2NgQ0h7M66FdadGc",
-            "cft_hJC1NwOinBMeu_27NyaidGn5UyYwzwNHQcWWVILW7dg",
-            65_536,
-        ),
-        (
-            "level-14",
-            "e1561b0d",
-            "cft_sihKuKyje-xHr75Qmm7KiLRZSBHOXn5cXS1uWtDAVfc",
-            "cft_0Cjk4Rg1qHQGyo5VTonRk5DexC3oqwHtyoLM2HU4GXQ",
-            65_536,
-        ),
-        (
-            "level-15",
-            "3f5ed1c5",
-            "cft_80YsIdY8bO6nxyWGyJsIBvjLHCvJWWyiIUe_CaDqM8U",
-            "cft_JNjUC2ASlcxSm76GTmTYKaRdXQrSxp0cGewLELlQ93g",
-            32_768,
-        ),
-        (
-            "level-16",
-            "1f983bdf",
-            "cft_1EC0QyO68hHyUd8t6Dr9XmEeM2XGmaNKu1TdgcHeby8",
-            "cft_-asumVrwhtMKnu2rR48aO0ZEJ9lBYuPv_Lx9D25lzMw",
-            32_768,
-        ),
-        (
-            "level-18",
-            "662ff926",
-            "cft_8EdjAiRUKm25sZHzrwHnxAKI8vpWghKZ72JI5gUDEj0",
-            "cft_tFzRVAzRHSzb0MJ6d624GQwRjVwrBi9GDNraoxdx_BQ",
-            32_768,
-        ),
-        (
-            "format-4",
-            "679f9ba3",
-            "cft_2wlrufMgXL0b3dEg8jYyPDxgMoSnrL-LYXX1-V14us8",
-            "cft_vnOw_eQTJldtsGA40EcuYVtLfC_ZIjcx2-8c8C06guM",
-            32_768,
-        ),
-    ] {
-        let (node, root_key, stopper) = open_fixture(name);
-        let authenticate = |token: &str| {
-            let body = json!({"session_token": token, "consistency": "strict"});
-            node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body))
-        };
-        let session = authenticate(anna).expect(200, "").body["session"].clone();
-        assert_eq!(
-            (&session["user_id"], &session["attributes"]["device"]),
-            (&json!("anna"), &json!("phone")),
-            "{name}"
-        );
-        assert_revoked(name, ben, &authenticate(ben));
-        let get = |target: &str| {
-            node.request_as(&root_key, "GET", target, None)
-                .expect(200, "")
-                .body
-        };
-        let policy = get("/admin/v1/policy");
-        assert_eq!(
-            (
-                &policy["policy"]["issuer"],
-                &policy["policy"]["jwt_typ"],
-                &policy["policy"]["sessions_per_user_max"],
-                &policy["policy"]["session_data_max_bytes"]
-            ),
-            (
-                &json!("https://id.example.org"),
-                &json!("JWT"),
-                &json!(7),
-                &json!(data_max_bytes)
-            ),
-            "{name}"
-        );
-        let audit_count = get("/admin/v1/audit")["entries"].as_array().map(Vec::len);
-        assert!(audit_count >= Some(7), "{name}: {audit_count:?}");
-        assert_eq!(get("/admin/v1/cluster")["cluster_id"], cluster);
-        stopper.stop().expect("a clean stop");
-    }
-}
-
-#[test]
-fn session_data_survives_upgrade() {
-    let (node, root_key, stopper) = start_from_dir(copy_fixture("level-16", "session-data"));
-    let read_data = |token: &str| {
-        let body = json!({"session_token": token, "with_data": true});
-        let response = node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body));
-        let body = response.expect(200, "").body;
-        let data = STANDARD.decode(body["data"].as_str().expect("data"));
-        (
-            body["session"]["user_id"].clone(),
-            String::from_utf8(data.expect("Base64")).expect("UTF-8"),
-        )
+fn level_13_directory_opens_without_data_loss() {
+    const BEN: &str = "cft_hJC1NwOinBMeu_27NyaidGn5UyYwzwNHQcWWVILW7dg";
+    let (node, root_key, stopper) = open_fixture("level-13");
+    let authenticate = |token: &str| {
+        let body = json!({"session_token": token, "consistency": "strict"});
+        node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body))
     };
-    let anna = read_data("cft_1EC0QyO68hHyUd8t6Dr9XmEeM2XGmaNKu1TdgcHeby8");
-    assert_eq!(anna, (json!("anna"), "a basket".to_owned()));
-    // This session was stored through the Redis protocol.
-    let (dora, stored) = read_data("sess:GzQoI0jwT5yQ2bLkXv7nPd0000000016");
-    assert_eq!(dora, "dora");
-    assert!(stored.contains(r#""basket":[1,2]"#), "{stored}");
+    let session = authenticate(LEVEL_13_TOKEN).expect(200, "").body["session"].clone();
+    assert_eq!(
+        (&session["user_id"], &session["attributes"]["device"]),
+        (&json!("anna"), &json!("phone"))
+    );
+    assert_revoked("level-13", BEN, &authenticate(BEN));
+    let get = |target: &str| {
+        node.request_as(&root_key, "GET", target, None)
+            .expect(200, "")
+            .body
+    };
+    let policy = get("/admin/v1/policy");
+    assert_eq!(
+        (
+            &policy["policy"]["issuer"],
+            &policy["policy"]["jwt_typ"],
+            &policy["policy"]["sessions_per_user_max"],
+            &policy["policy"]["session_data_max_bytes"]
+        ),
+        (
+            &json!("https://id.example.org"),
+            &json!("JWT"),
+            &json!(7),
+            &json!(65_536)
+        )
+    );
+    let audit_count = get("/admin/v1/audit")["entries"].as_array().map(Vec::len);
+    assert!(audit_count >= Some(7), "{audit_count:?}");
+    assert_eq!(get("/admin/v1/cluster")["cluster_id"], "603ef936");
     stopper.stop().expect("a clean stop");
 }
 
@@ -320,7 +251,7 @@ fn level_20_stored_keys_survive_a_rewrap() {
 
 #[test]
 fn format_3_upgrades_to_format_4_without_data_loss() {
-    let data_dir = copy_fixture("level-18", "upgraded");
+    let data_dir = copy_fixture("level-13", "upgraded");
     let (node, root_key, stopper) = start_from_dir(data_dir.clone());
     let header = || fs::read_to_string(data_dir.join("FORMAT")).expect("the header");
     wait_until("the directory has format 4", || {
@@ -337,10 +268,7 @@ fn format_3_upgrades_to_format_4_without_data_loss() {
     let restart_dir = data_dir.with_file_name("again");
     copy_data_dir(&data_dir, &restart_dir);
     let (node, root_key, stopper) = start_from_dir(restart_dir);
-    for token in [
-        new_token,
-        json!("cft_8EdjAiRUKm25sZHzrwHnxAKI8vpWghKZ72JI5gUDEj0"),
-    ] {
+    for token in [new_token, json!(LEVEL_13_TOKEN)] {
         let body = json!({"session_token": token, "consistency": "strict"});
         let response = node.request_as(&root_key, "POST", "/v1/sessions/authenticate", Some(&body));
         response.expect(200, "");

@@ -16,6 +16,7 @@ mod identifiers;
 mod import;
 mod json_logs;
 mod node;
+mod released_clusters;
 mod restore_with_revocations;
 mod user_detection;
 
