@@ -141,7 +141,7 @@ def record_reads(recorder: Recorder) -> None:
         recorder.record(f"GET /.well-known/{name}")
     for name in ["activity", "actors", "audit", "cluster", "keys", "policy", "policy/settings", "sessions"]:
         recorder.record(f"GET /admin/v1/{name}")
-    recorder.record("POST /admin/v1/search", "PATCH /admin/v1/policy", "POST /admin/v1/apply", "PUT /admin/v1/policy")
+    recorder.record("POST /admin/v1/search", "PATCH /admin/v1/policy", "POST /admin/v1/apply")
 
 
 def record_applications(recorder: Recorder) -> None:
@@ -149,7 +149,8 @@ def record_applications(recorder: Recorder) -> None:
     recorder.record("POST /admin/v1/applications", "GET /admin/v1/applications", f"GET {application}")
     recorder.record(f"PUT {key}")
     recorder.values["KEY_ID"] = recorder.record("POST /admin/v1/api-keys")["api_key"]["id"]
-    recorder.record("GET /admin/v1/api-keys", f"GET {key}", f"POST {key}/rotate", "POST /admin/v1/sessions/import")
+    recorder.record("GET /admin/v1/api-keys", f"GET {key}", f"POST {key}/rotate", f"POST {key}/resume")
+    recorder.record("POST /admin/v1/sessions/import")
     recorder.record(f"PUT {application}", f"POST {application}/fields", f"GET {application}/fields")
     recorder.record(f"GET {application}/imported", "GET /admin/v1/apply", f"DELETE {key}")
 

@@ -79,7 +79,7 @@ fn change_policy(cluster: &TestCluster, node: u64, change: &Value) -> String {
     let client = cluster.client("policy");
     wait_until(
         &format!("the policy is changed by {change}"),
-        || match client.admin_write(node, "PUT", "/admin/v1/policy", Some(change)) {
+        || match client.admin_write(node, "PATCH", "/admin/v1/policy", Some(change)) {
             WriteOutcome::Applied(response) => response
                 .position
                 .ok_or_else(|| "a write without a position".to_owned()),

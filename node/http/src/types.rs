@@ -1,9 +1,9 @@
 //! The request and response bodies that the node and the CLI share. Each is defined next to its
 //! route, and its doc comments describe the fields in the OpenAPI document.
 //!
-//! The CLI also reads responses from earlier releases, so a new response field must be an `Option`
-//! or have `#[serde(default)]`, plus `#[schemars(!default)]` if the node always sends it. Earlier
-//! releases reject unknown request fields, so a new request field must be an `Option` too.
+//! During a rolling upgrade, the CLI also talks to nodes of the previous release. A new response
+//! field must therefore be an `Option` or have `#[serde(default)]`, plus `#[schemars(!default)]` if
+//! the node always sends it. A new request field must be omitted unless it is set.
 
 pub use crate::request::confirm::{
     ConfirmLevel, Confirmation, LeaseWaitView, UnboundedVerifiersView,

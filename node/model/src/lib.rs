@@ -11,4 +11,5 @@ pub mod digest;
 pub mod domain;
 pub mod hash;
 pub mod paging;
+pub mod scope;
 pub mod serde_string;

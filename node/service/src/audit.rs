@@ -6,7 +6,7 @@ use super::service::Service;
 use crate::actors::AuditKind;
 use crate::error::{Kind, Problem};
 use crate::json::contains_credential;
-use curfew_model::domain::{AUDIT_TEXT_MAX_BYTES, AuditRecord};
+use curfew_model::domain::{AUDIT_TEXT_MAX_BYTES, AuditRecord, Session};
 use std::cell::RefCell;
 use std::net::IpAddr;
 
@@ -86,10 +86,6 @@ impl AuditContext {
         }
     }
 
-    pub(crate) fn is_audited(&self) -> bool {
-        self.0.borrow().is_some()
-    }
-
     /// Excludes the call from the audit log.
     pub fn discard(&self) {
         self.0.take();
@@ -156,6 +152,18 @@ impl Service {
             record.target = Some(target.clone());
         }
         self.actors.audit(kind, record);
+    }
+}
+
+/// Describes a session as the target of a call, so that the log can be filtered by its user.
+pub(crate) fn describe_session(session: &Session) -> String {
+    match &session.user_id {
+        Some(user) => format!(
+            "session_id {} user_id {}",
+            session.id,
+            redact_credential(user)
+        ),
+        None => format!("session_id {}", session.id),
     }
 }
 

@@ -2,7 +2,9 @@
 
 use super::scope::{ApiScope, ApiScopes};
 use crate::error::Problem;
-use curfew_model::domain::{ApiKey, ROOT_KEY_NAME, SecretHash, Session, TokenHash};
+use curfew_model::domain::{
+    APPLICATION_SCOPED, ApiKey, OWN_AUDIENCES, ROOT_KEY_NAME, SecretHash, Session, TokenHash,
+};
 use curfew_state::State;
 use std::sync::Arc;
 
@@ -136,6 +138,13 @@ impl Caller {
             (_, Access::StoredKeys) => false,
             (_, Access::OAuth) => audience.iter().any(|name| name == self.application()),
         }
+    }
+
+    /// Returns whether the caller may create sessions with a registered application's audience.
+    pub fn can_use_audience_of(&self, application: &str) -> bool {
+        let limits = APPLICATION_SCOPED | OWN_AUDIENCES;
+        application == self.application()
+            || self.api_key().is_none_or(|key| key.scopes & limits == 0)
     }
 
     pub(crate) fn can_access_all_sessions(&self) -> bool {

@@ -14,10 +14,10 @@ use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
-    Acr, EndCause, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionEnd, SessionId,
+    Acr, EndCause, EndReason, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionEnd, SessionId,
     SessionStatus, Timestamp, TokenHash,
 };
-use curfew_state::{REASON_NEW_LOGIN, State};
+use curfew_state::State;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -214,7 +214,7 @@ fn validate_against_state(
 
 fn is_recently_replaced(status: &SessionStatus, now: Timestamp) -> bool {
     matches!(status, SessionStatus::Ended(SessionEnd { at, cause: EndCause::Revoked(details), .. })
-        if details.reason.as_deref() == Some(REASON_NEW_LOGIN) && now.ms_since(*at) <= REPLACED_WINDOW_MS)
+        if details.reason == Some(EndReason::NewLogin) && now.ms_since(*at) <= REPLACED_WINDOW_MS)
 }
 
 fn validate_against_session(

@@ -4,6 +4,7 @@
 //!
 //! The rules that apply to all entry points are implemented here once:
 //!
+//! - who may send a command: [`Command::rules`](curfew_model::command::Command::rules)
 //! - who may act on a session: [`caller`]
 //! - how up to date the state must be: [`consistency`]
 //! - how long a write may take, and whether it was applied: [`write`](mod@write)
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod actors;
+pub mod admin;
 pub mod arrival;
 pub mod audit;
 pub mod auth;
@@ -26,16 +28,15 @@ pub mod console;
 pub mod credential;
 pub mod custom_token;
 pub mod error;
-mod grant;
 pub mod json;
 pub mod jwt;
 pub mod lookup;
 pub mod outbound;
+mod permission;
 pub mod provider;
 pub mod provider_keys;
 pub mod rejections;
 pub mod rewrap;
-pub mod scope;
 pub mod service;
 pub mod sessions;
 pub mod stored;
@@ -43,3 +44,5 @@ pub mod stored;
 mod test_fixtures;
 pub mod webhooks;
 pub mod write;
+
+pub use curfew_model::scope;

@@ -2,7 +2,6 @@
 //! errors, so the operator needs to see them here.
 
 use curfew_consensus::raft::Cluster;
-use curfew_model::codec::STORE_EVIDENCE_LEVEL;
 use curfew_model::domain::{LogIndex, RejectedCommands, RejectionKind};
 use curfew_state::State;
 use curfew_telemetry::names;
@@ -61,12 +60,6 @@ impl RejectionCounts {
         kind: RejectionKind,
         error: &str,
     ) -> bool {
-        // Members that run an earlier release cannot decode these kinds.
-        if matches!(kind, RejectionKind::Password | RejectionKind::Lock)
-            && !cluster.view().read().has_level(STORE_EVIDENCE_LEVEL)
-        {
-            return false;
-        }
         let now = cluster.now();
         let settings = settings_version(&cluster.view().read(), application);
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);

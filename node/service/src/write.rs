@@ -4,16 +4,18 @@
 
 use super::call::ServiceCall;
 use super::lookup::SessionWithStatus;
+use crate::actors::PatchError;
 use crate::error::{Kind, Problem, problems};
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
-use curfew_model::codec::FAIR_CAPACITY_LEVEL;
-use curfew_model::command::{Command, Outcome, ReplayedWrite, Revoke, Selector};
-use curfew_model::domain::{CommandId, Idempotency, LogIndex, SessionStatus, Timestamp};
+use curfew_model::command::{
+    Command, Deadline, Outcome, ReplayedWrite, Revoke, SaveOutcome, Selector,
+};
+use curfew_model::domain::{CommandId, Idempotency, LogIndex, Session, SessionStatus, Timestamp};
 use curfew_platform::random;
 use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 /// Timeout for a write to a stored key. `apply` starts rejecting the write before this elapses, so
 /// a timed-out write cannot overwrite a later one.
@@ -26,7 +28,7 @@ static SESSIONS_STARTED: LazyLock<metrics::Counter> =
 ///
 /// # Errors
 /// Fails if the command was not applied or its outcome is unknown.
-pub async fn propose_as_node(
+pub(crate) async fn propose_as_node(
     cluster: &Cluster,
     command: Command,
 ) -> Result<CommittedWrite, ProposeError> {
@@ -34,18 +36,19 @@ pub async fn propose_as_node(
 }
 
 impl ServiceCall<'_> {
-    /// Proposes a command with the caller's idempotency key. If the response will contain a
+    /// Authorizes a command, and proposes it with the caller's idempotency key. If the response will contain a
     /// `secret`, it is stored encrypted so that a retry can return it again.
     ///
     /// # Errors
     /// Fails if the command was not applied or its outcome is unknown.
-    pub async fn propose(
+    pub(crate) async fn propose(
         self,
         command: Command,
         secret: Option<&[u8; 32]>,
     ) -> Result<CommittedWrite, Problem> {
-        self.caller
-            .authorize_side_effects(&command, || self.state())?;
+        let rules = command.rules();
+        self.authorize(rules.permission)?;
+        let deadline = self.deadline(rules.deadline);
         let id = match &command {
             Command::Start(start) => CommandId(start.session_id.0),
             Command::StoreSession(put) => CommandId(put.session_id.0),
@@ -56,7 +59,6 @@ impl ServiceCall<'_> {
             command,
             Command::Revoke(_) | Command::EndStoredSession(_) | Command::Refresh(_)
         );
-        let deadline = self.deadline(&command);
         let idempotency = self.idempotency_with_secret(secret);
         let applied = self
             .service
@@ -64,8 +66,10 @@ impl ServiceCall<'_> {
             .propose_with_deadline(deadline, id, command, idempotency)
             .await?;
         match applied.outcome {
-            // Version 1 of a stored value means that a new session started.
-            Outcome::Session(_) | Outcome::Count(1) if is_start => {
+            Outcome::Session(_) if is_start => SESSIONS_STARTED.increment(1),
+            Outcome::Count(number)
+                if is_start && SaveOutcome::decode(number) == SaveOutcome::Saved(1) =>
+            {
                 SESSIONS_STARTED.increment(1);
             }
             Outcome::Count(count) if is_revocation => {
@@ -77,13 +81,36 @@ impl ServiceCall<'_> {
     }
 
     /// Like [`Self::propose`], but also treats a rejection by `apply` as an error.
-    pub async fn write(
+    pub(crate) async fn write(
         self,
         command: Command,
         secret: Option<[u8; 32]>,
     ) -> Result<AppliedWrite, Problem> {
         let applied = self.propose(command, secret.as_ref()).await?;
         Ok(AppliedWrite::from_applied(applied)?.with_secret(secret))
+    }
+
+    /// Like [`Self::propose`], for a command that is built from a session's latest record. This
+    /// node's other updates to the session wait until it completes.
+    pub(crate) async fn propose_update(
+        self,
+        session: &Arc<Session>,
+        secret: Option<&[u8; 32]>,
+        build: impl Fn(&Session) -> Result<Command, Problem> + Send + 'static,
+    ) -> Result<CommittedWrite, Problem> {
+        let (caller, view) = (self.caller.clone(), self.service.cluster.view().clone());
+        let build_authorized = move |current: &Session| {
+            let command = build(current)?;
+            caller.authorize(command.rules().permission, || view.read())?;
+            Ok(command)
+        };
+        let idempotency = self.idempotency_with_secret(secret);
+        let actors = &self.service.actors;
+        let result = actors.update(session, idempotency, build_authorized).await;
+        result.map_err(|error| match error {
+            PatchError::Aborted(problem) => problem,
+            PatchError::Propose(error) => error.into(),
+        })
     }
 
     /// Proposes a revocation. The calling operation must have checked access to the sessions.
@@ -100,30 +127,20 @@ impl ServiceCall<'_> {
         self.write(Command::Revoke(revoke), None).await
     }
 
-    /// Returns the deadline for `command`, normally measured from the request's arrival. It is
-    /// measured from now for admin commands, which may follow slow work in the same call, and for
-    /// revocations of listed sessions, which are safe to reorder.
-    fn deadline(self, command: &Command) -> WriteDeadline {
+    fn deadline(self, rule: Deadline) -> WriteDeadline {
         let standard = WriteDeadline::starting_at(self.arrival.since());
-        match command {
-            Command::StoreSession(_)
-            | Command::EndStoredSession(_)
-            | Command::RenewStoredSession(_)
-            | Command::NoteSessionRead(_)
-            | Command::NoteApplicationRead(_)
-            | Command::WritePlain(_)
-            | Command::Transaction(_) => WriteDeadline {
+        match rule {
+            Deadline::FromArrival => standard,
+            Deadline::Data => WriteDeadline {
+                submit_timeout_ms: PUT_AGE_MAX_MS,
+                ..standard
+            },
+            Deadline::StoredKey => WriteDeadline {
                 submit_timeout_ms: PUT_AGE_MAX_MS,
                 total_timeout_ms: STORED_WRITE_TIMEOUT_MS,
                 ..standard
             },
-            Command::PutData(_) => WriteDeadline {
-                submit_timeout_ms: PUT_AGE_MAX_MS,
-                ..standard
-            },
-            Command::Revoke(revoke) if !matches!(revoke.selector, Selector::Listed(_)) => standard,
-            Command::Start(_) | Command::Extend(_) | Command::Refresh(_) => standard,
-            _ => WriteDeadline::starting_at(self.service.clock.boot()),
+            Deadline::FromProposal => WriteDeadline::starting_at(self.service.clock.boot()),
         }
     }
 
@@ -140,21 +157,6 @@ impl ServiceCall<'_> {
         Ok(())
     }
 
-    /// Rejects a request field that needs a newer format level than the cluster has.
-    ///
-    /// # Errors
-    /// Fails if a member still runs an earlier release or this node cannot catch up.
-    pub async fn require_format_level(self, level: u32, field: &str) -> Result<(), Problem> {
-        if !self.state().has_level(level) {
-            self.catch_up().await?;
-        }
-        self.state().has_level(level).then_some(()).ok_or_else(|| {
-            Problem::invalid_field(format!(
-                "{field}: a member runs an earlier release; finish the upgrade first"
-            ))
-        })
-    }
-
     #[must_use]
     pub fn without_idempotency(self) -> Self {
         Self {
@@ -164,21 +166,15 @@ impl ServiceCall<'_> {
     }
 
     /// Returns the caller's idempotency key with the encrypted `secret` attached.
-    pub(crate) fn idempotency_with_secret(self, secret: Option<&[u8; 32]>) -> Option<Idempotency> {
+    fn idempotency_with_secret(self, secret: Option<&[u8; 32]>) -> Option<Idempotency> {
         let Idempotency { scope, body, .. } = *self.idempotency?;
         let seal = |secret| {
             self.service
                 .secrets
                 .seal(&scope, &body, secret, random::bytes())
         };
-        let has_level = self.state().has_level(FAIR_CAPACITY_LEVEL);
-        let application = if has_level {
-            self.caller.application()
-        } else {
-            ""
-        };
         Some(Idempotency {
-            application: application.to_owned(),
+            application: self.caller.application().to_owned(),
             scope,
             body,
             sealed: secret.map(seal),
@@ -188,13 +184,20 @@ impl ServiceCall<'_> {
     /// Records `value` under the caller's idempotency key, for an operation that has no log entry
     /// of its own. Errors are only logged, because the operation has already succeeded and is safe
     /// to retry.
-    pub async fn record_idempotent_result(self, value: u64) {
+    pub(crate) async fn record_idempotent_result(self, value: u64) {
         if self.idempotency.is_some()
             && let Err(problem) = self.propose(Command::Note(value), None).await
         {
             let error = problem.detail();
             tracing::debug!(error, "a write with an Idempotency-Key was not recorded");
         }
+    }
+
+    /// Records a change outside the replicated state, so that a retry with the same
+    /// `Idempotency-Key` finds it.
+    pub async fn record_for_retries(self, index: LogIndex) -> AppliedWrite {
+        self.record_idempotent_result(index).await;
+        AppliedWrite::at_index(index)
     }
 
     /// Looks up an earlier write with the caller's idempotency key in the local state.
@@ -275,8 +278,7 @@ pub struct AppliedWrite {
     pub index: LogIndex,
     /// The index of the first log entry, if the write spans several.
     pub first_index: Option<LogIndex>,
-    /// The number of revoked sessions, or the value passed to
-    /// [`ServiceCall::record_idempotent_result`].
+    /// The number of revoked sessions, or the index passed to [`ServiceCall::record_for_retries`].
     pub count: Option<u64>,
     /// The start of the lifetime of any JWT in the response.
     pub now: Timestamp,
@@ -306,7 +308,7 @@ impl AppliedWrite {
     ///
     /// # Errors
     /// Fails if the command was rejected or had already been applied.
-    pub fn from_applied(applied: CommittedWrite) -> Result<Self, Problem> {
+    pub(crate) fn from_applied(applied: CommittedWrite) -> Result<Self, Problem> {
         let write = Self {
             confirmable: Some(ConfirmTarget::from_write(&applied)),
             ..Self::at_index(applied.index)
@@ -355,7 +357,7 @@ impl AppliedWrite {
         (self.confirm_permit.take(), self.confirmable.take())
     }
 
-    /// Returns the value passed to [`ServiceCall::record_idempotent_result`], falling back to the
+    /// Returns the index passed to [`ServiceCall::record_for_retries`], falling back to the
     /// log index.
     pub fn recorded_result(&self) -> LogIndex {
         self.count.unwrap_or(self.index)
@@ -376,7 +378,7 @@ impl AppliedWrite {
     /// Returns the secret that the write issued.
     ///
     /// # Errors
-    /// [`Kind::FirstResponseGone`] if the write was made by another release that did not store it.
+    /// [`Kind::FirstResponseGone`] if the secret was not stored.
     pub fn issued_secret(&self) -> Result<[u8; 32], Problem> {
         self.secret
             .ok_or_else(|| replay_unavailable_error("the secret in that response was not stored"))

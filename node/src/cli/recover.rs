@@ -6,8 +6,8 @@ use super::args::{RecoverArgs, RecoverClockArgs, RecoverCommand, RecoverQuorumAr
 use super::error::CliError;
 use super::interrupt::{self, HangupAction};
 use super::restore::{
-    report_non_session_values, report_paused_webhooks, root_key_hint, start_instructions,
-    warn_about_undecryptable_data,
+    report_non_session_values, report_paused_webhooks, report_suspended_keys, root_key_hint,
+    start_instructions, warn_about_undecryptable_data,
 };
 use super::terminal::{prompt, render};
 use curfew_model::command::PeriodicTask;
@@ -190,6 +190,7 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     } else if !args.accept_resurrection {
         console.eprint("every session has been revoked: all users must log in again");
     }
+    report_suspended_keys(console, &summary.suspended_keys);
     warn_about_undecryptable_data(console, &summary.encrypted, &summary.ca);
     report_paused_webhooks(console, &summary.webhooks);
     report_non_session_values(console, summary.non_session_values);

@@ -299,8 +299,7 @@ fn print_summary(
     };
     console.eprint(&match retained_state {
         RetainedState::Nothing => format!(
-            "all sessions were revoked ({sessions} were active{anonymous}), so users must log in again. API keys that \
-             were revoked after the backup are valid again: revoke them again"
+            "all sessions were revoked ({sessions} were active{anonymous}), so users must log in again"
         ),
         RetainedState::Sessions(until) => format!("repeat any revocations that you made after {until}"),
         RetainedState::Everything | RetainedState::Applied(_) => format!(
@@ -308,6 +307,7 @@ fn print_summary(
              after the backup are valid again: revoke them again"
         ),
     });
+    report_suspended_keys(console, &summary.suspended_keys);
     warn_about_undecryptable_data(console, &summary.encrypted, &summary.ca);
     report_paused_webhooks(console, &summary.webhooks);
     report_non_session_values(console, summary.non_session_values);
@@ -360,6 +360,16 @@ pub(super) fn warn_about_undecryptable_data(
         console.eprint(&format!(
             "warning: {description}. The sessions work, but commands that need these values fail, such as SCAN and KEYS: \
              add that secret behind the first one, start the node, and run `curfew secret rewrap`"
+        ));
+    }
+}
+
+pub(super) fn report_suspended_keys(console: &mut Console<'_>, names: &[String]) {
+    if !names.is_empty() {
+        console.eprint(&format!(
+            "these API keys are suspended, because they may have been revoked since: {}\n\
+             after the start, resume the ones that weren't with `curfew api-keys resume NAME...`",
+            escape_text(&names.join(", "))
         ));
     }
 }
@@ -445,7 +455,7 @@ fn confirm(
         console.eprint("warning: the destination has no archive of that cluster. If it is a copy, also copy its subdirectories");
         (
             RetainedState::Nothing,
-            "Every session will be revoked.".to_owned(),
+            "Every session will be revoked, and every API key will be suspended.".to_owned(),
         )
     };
     if !is_confirmed {

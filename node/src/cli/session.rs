@@ -5,7 +5,7 @@ use super::admin::application_fields::report_lines;
 use super::args::{
     CredentialArgs, ExplainArgs, ListArgs, RevokeArgs, SessionArgs, SessionCommand, StartArgs,
 };
-use super::client::http::{NodeClient, NodeResponse, encode_segment, is_dot_segment};
+use super::client::http::{NodeClient, NodeResponse, encode_segment};
 use super::client::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
 use super::error::CliError;
 use super::terminal::render::{self, format_value};
@@ -107,11 +107,8 @@ fn list_path(args: &ListArgs) -> String {
         .map(|cursor| format!("&cursor={}", encode_segment(cursor)))
         .unwrap_or_default();
     let query = format!("status={status}&limit={}{cursor}", args.limit);
-    match encode_segment(args.user_id()) {
-        // Older nodes lack this route, so use it only for IDs that can't be path segments.
-        dots if is_dot_segment(&dots) => format!("/v1/users/sessions?user_id={dots}&{query}"),
-        user => format!("/v1/users/{user}/sessions?{query}"),
-    }
+    let user = encode_segment(args.user_id());
+    format!("/v1/users/sessions?user_id={user}&{query}")
 }
 
 fn build_authenticate_request(
@@ -188,6 +185,7 @@ fn revoke(
         user_id: selector.user.clone(),
         except_session_id: args.except.clone(),
         application: selector.application.clone(),
+        all_applications: args.all_applications.then_some(true),
         issued_before: selector.issued_before.map(DateTime),
         reason: args.reason.clone(),
         confirm: args.confirm.confirm,
@@ -301,10 +299,6 @@ fn show_revoked(
     response: &RevokeResponse,
     args: &RevokeArgs,
 ) -> Result<(), CliError> {
-    if response.revoked == 0 && args.selector.application.is_some() && args.selector.user.is_none()
-    {
-        console.eprint("check the application name: `curfew api-keys list` shows the applications that have an API key");
-    }
     if let Some(user_id) = args
         .selector
         .user

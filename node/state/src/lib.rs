@@ -34,12 +34,12 @@ mod timeline;
 mod tests;
 
 pub use activity::{ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS, ActivityPoint, Logout, LogoutScope};
-pub use apply::sessions::session::REASON_NEW_LOGIN;
 pub use apply::{INDEX_GAP, IdempotencyMatch, NewCluster, SessionRestoreMode};
 pub use capacity::Resource;
 pub use capacity::memory::{SESSION_MIN_BYTES, required_node_memory, state_memory_max};
 pub use capacity::report::{CAPACITY_WARNING_PERCENT, Capacity, Consumer};
 pub use changes::{ChangeSet, ChangeTracker};
+pub use curfew_model::command::DiskUse;
 pub use index::session_totals::SessionTotals;
 pub use ledger::Row;
 pub use limits::{
@@ -62,7 +62,6 @@ pub use parallel::Join;
 pub use proposers::coalesce_proposer_rows;
 pub use providers::ProviderRecord;
 pub use queries::application_stores::StoredCounts;
-pub use queries::disk_use::DiskUse;
 pub use queries::encrypted_values::{EncryptedPage, EncryptedValue};
 pub use queries::search::{EncodedSession, SessionCounts};
 pub use rows::{

@@ -6,8 +6,8 @@ use super::rows::StateTables;
 use super::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    AttemptHistory, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLink, ProviderLogout,
-    RevocationDetails, Session, SessionStatus, StreamStatus, Subject, Timestamp,
+    AttemptHistory, EndReason, LogIndex, PROVIDER_LEEWAY_MS, Provider, ProviderLink,
+    ProviderLogout, RevocationDetails, Session, SessionStatus, StreamStatus, Subject, Timestamp,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,7 +113,7 @@ impl LogoutRecord {
     pub(crate) fn revocation_details(&self) -> RevocationDetails {
         RevocationDetails {
             by: self.by.clone(),
-            reason: Some(self.logout.reason.clone()),
+            reason: Some(EndReason::from_stored(self.logout.reason.clone())),
         }
     }
 

@@ -114,7 +114,7 @@ fn unknown_field_lists_the_alternatives() {
             "send force in the JSON body",
         ),
         (
-            "PUT",
+            "PATCH",
             "/admin/v1/policy",
             json!({"jwt_ttl": 60}),
             "jwt_ttl_seconds",

@@ -172,6 +172,39 @@ fn admin_call_revokes_only_with_the_revoke_scope() {
 }
 
 #[test]
+fn policy_ends_logins_only_with_the_revoke_scope() {
+    let (node, _stopper) = start_node("side-effects-limits");
+    let scopes = ["admin:read", "admin:write"];
+    let (_, admin) = create_key(node, &json!({"name": "admin", "scopes": scopes}));
+    let patch = |change: &Value| node.request_as(&admin, "PATCH", "/admin/v1/policy", Some(change));
+    for change in [
+        json!({"session_max_age_seconds": 60}),
+        json!({"preset": "aal3"}),
+        json!({"session_ttl_seconds": 3_600, "session_ttl_max_seconds": 3_600}),
+        json!({"idle_timeout_max_seconds": 3_600}),
+        json!({"sessions_per_user_max": 1}),
+    ] {
+        let declaration = json!({"policy": change});
+        let applied = node.request_as(&admin, "POST", "/admin/v1/apply", Some(&declaration));
+        for response in [patch(&change), applied] {
+            let response = response.expect(403, "insufficient_scope");
+            assert!(response.detail().contains("sessions:revoke"), "{change}");
+        }
+    }
+    let limit = json!({"session_max_age_seconds": 3_600});
+    node.request("PATCH", "/admin/v1/policy", Some(&limit))
+        .expect(200, "");
+    for change in [
+        json!({"session_max_age_seconds": 7_200}),
+        json!({"session_ttl_seconds": 600, "jwt_ttl_seconds": 60}),
+        json!({"sessions_per_user_max": 1, "sessions_per_user_mode": "refuse"}),
+    ] {
+        patch(&change).expect(200, "");
+    }
+    patch(&json!({"sessions_per_user_mode": "evict_oldest"})).expect(403, "insufficient_scope");
+}
+
+#[test]
 fn expiring_secret_obtains_nothing_that_outlasts_it() {
     let (node, _stopper) = start_node("side-effects-expiry");
     let (permanent, _) = create_key(node, &json!({"name": "permanent", "scopes": READ_WRITE}));
@@ -199,6 +232,7 @@ fn expiring_secret_obtains_nothing_that_outlasts_it() {
         ),
         ("POST", &rotate(&permanent), json!({})),
         ("POST", &rotate(&rotated), json!({})),
+        ("POST", &format!("api-keys/{permanent}/resume"), json!({})),
         ("POST", "applications", json!({"name": "new"})),
         ("PUT", "applications/new", json!({})),
         ("PUT", "api-keys/new", json!({"scopes": READ_WRITE})),

@@ -108,7 +108,7 @@ fn session_ends() -> Vec<SessionEnd> {
     let causes = [
         EndCause::Revoked(RevocationDetails {
             by: "root".to_owned(),
-            reason: Some("logout".to_owned()),
+            reason: Some(curfew_model::domain::EndReason::Logout),
         }),
         EndCause::Expired(ExpiryDetails { idle: true }),
         EndCause::Evicted(EvictionDetails {
@@ -763,7 +763,7 @@ fn level_20_matches_golden_bytes() {
         is_admin: true,
         details: RevocationDetails {
             by: "root".to_owned(),
-            reason: text("stolen"),
+            reason: Some("stolen".into()),
         },
         sessions: 4,
         scope: ReceiptScope::Session,
@@ -1685,13 +1685,43 @@ fn level_26_matches_golden_bytes() {
     assert_golden("level-26.txt", &lines);
 }
 
+#[test]
+fn level_27_matches_golden_bytes() {
+    let mut state = populated_state();
+    let key = CreateApiKey {
+        id: ApiKeyId([98; 12]),
+        name: "suspended".to_owned(),
+        application: "suspended".to_owned(),
+        scopes: 1,
+        hash: SecretHash([98; 32]),
+        expires_at: None,
+        created_by: "root".to_owned(),
+    };
+    let commands = vec![
+        Command::RaiseLevel(27),
+        Command::CreateApiKey(key.clone()),
+        Command::ResumeApiKey(key.id),
+        Command::Start(start(27, "ada")),
+        Command::Revoke(Revoke {
+            selector: Selector::SessionId(start(27, "ada").session_id),
+            reason: Some("logout".to_owned()),
+            revoked_by: "root".to_owned(),
+        }),
+    ];
+    let mut lines = apply_and_encode(&mut state, commands);
+    let mut suspended = key.into_api_key(27, Timestamp(1_767_261_600_000));
+    suspended.is_suspended = true;
+    lines.push(golden_line("suspended API key", &suspended));
+    assert_golden("level-27.txt", &lines);
+}
+
 /// Level 19 has no test here, because it changes only the directory layout, which
 /// `released/format-4` covers.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        26,
+        27,
         "a new level needs its own golden test"
     );
 }

@@ -298,6 +298,28 @@ fn crates_and_directories_stay_within_size_limits() {
     assert!(file_counts.is_empty(), "too many files: {file_counts:?}");
 }
 
+/// A caller's request reaches Raft only through the session service, which checks each command's
+/// permission.
+#[test]
+fn entry_points_handle_no_commands() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for file in ["http", "redis"]
+        .iter()
+        .flat_map(|krate| rust_files(&node.join(krate)))
+    {
+        let text = read_text(&file);
+        for usage in [
+            ".propose",
+            " Command::",
+            "(Command::",
+            " Outcome::",
+            "(Outcome::",
+        ] {
+            assert!(!text.contains(usage), "{file:?} contains {usage}");
+        }
+    }
+}
+
 fn read_text(file: impl AsRef<Path>) -> String {
     std::fs::read_to_string(file).expect("a source file can be read")
 }

@@ -143,7 +143,7 @@ fn check_concurrent_changes(client: &RecordingClient) {
                     };
                     let body = json!({ name: value });
                     wait_until(&format!("{name} is {value}"), || {
-                        match client.admin_request(node, "PUT", "/admin/v1/policy", Some(&body)) {
+                        match client.admin_request(node, "PATCH", "/admin/v1/policy", Some(&body)) {
                             Ok(response) if response.status == 200 => Ok(()),
                             other => Err(format!("{other:?}")),
                         }
@@ -172,7 +172,7 @@ fn check_concurrent_changes(client: &RecordingClient) {
     for (version, status) in [("\"10\"", 412), ("\"11\"", 200)] {
         let response = client.admin_request_with(
             2,
-            "PUT",
+            "PATCH",
             "/admin/v1/policy",
             Some(&json!({"leeway_seconds": 5})),
             &[("If-Match", version)],

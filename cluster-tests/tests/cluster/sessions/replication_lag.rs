@@ -52,7 +52,7 @@ impl LagScenario {
         let updated = expect_success(|| {
             self.client.admin_request(
                 self.leader,
-                "PUT",
+                "PATCH",
                 "/admin/v1/policy",
                 Some(&json!({ "preset": preset })),
             )

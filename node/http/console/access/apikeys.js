@@ -1,8 +1,8 @@
-// The API keys page, which lists each key with its purpose, and the dialogs that create, rotate, and revoke keys.
+// The API keys page, which lists each key with its purpose, and the dialogs that manage keys.
 
 import { href } from '../frame/address.js';
 import { change, get } from '../requests/api.js';
-import { APPLICATION_SCOPES } from './applications.js';
+import { APPLICATION_SCOPES, loadApplications } from './applications.js';
 import { can } from '../requests/caller.js';
 import { secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
@@ -28,8 +28,13 @@ const PURPOSES = [
   ['Verifier', 'A service that only verifies JWTs.', ['revocations:read']],
   [
     'Support',
-    'Finds users in this console, and revokes their sessions.',
+    'Finds the users of every application in this console, and revokes their sessions.',
     ['sessions:read', 'sessions:revoke', 'revocations:read', 'admin:read'],
+  ],
+  [
+    'Read-only support',
+    'Finds the users of every application in this console, and changes nothing.',
+    ['sessions:read', 'revocations:read', 'admin:read'],
   ],
   ['Monitoring', 'Reads metrics and the cluster status.', ['admin:read']],
   ['Operator', 'Has every permission.', Object.keys(SCOPES)],
@@ -67,6 +72,7 @@ function row(key) {
     id,
     [
       h('strong', { title: id }, named(name)),
+      key.suspended && [' ', badge('warn', 'Suspended')],
       h('small', {}, application !== name && ['for ', named(application), ', '], 'created by ', named(key.created_by)),
     ],
     [purposeOf(scopes)?.[0] ?? 'Other', h('small', {}, [...scopes, ...limits].filter(Boolean).join(', '))],
@@ -76,6 +82,7 @@ function row(key) {
       h(
         'div',
         { class: 'actions' },
+        key.suspended && button('Resume', 'resume-api-key', 'small'),
         button('Rotate', 'rotate-api-key', 'small'),
         button('Revoke', 'revoke-api-key', 'small danger'),
       ),
@@ -84,7 +91,8 @@ function row(key) {
 
 const shown = (key) => secret('This key is shown only once. Save it before you close this dialog.', key);
 
-export function newApiKey() {
+export async function newApiKey() {
+  const applications = await loadApplications();
   // An API key can grant only scopes that it has itself.
   const [scopes, purposes] = [
     Object.keys(SCOPES).filter((scope) => can(scope)),
@@ -92,10 +100,13 @@ export function newApiKey() {
   ];
   const choose =
     (of) =>
-    ({ target: { form } }) =>
+    ({ target: { form } }) => {
       scopes.forEach((scope) => {
         form[scope].checked = of.includes(scope);
       });
+      // A key with an admin scope can't belong to an application.
+      form.all_applications.checked = of.includes('admin:read') && of.includes('sessions:read');
+    };
   const chooseOwn = ({ target: { form } }) =>
     form.querySelectorAll('[name=purpose]').forEach((one) => {
       one.checked = false;
@@ -106,9 +117,15 @@ export function newApiKey() {
       field('Name', { name: 'name', required: true, maxlength: 64 }, 'Identifies this key in the audit log.'),
       field(
         'Application (optional)',
-        { name: 'application', maxlength: 64 },
-        'If you have added this application, the key can access only its sessions. Defaults to the key name.',
+        { name: 'application', maxlength: 64, list: 'applications' },
+        'The key can access only the sessions of this application.',
       ),
+      h(
+        'datalist',
+        { id: 'applications' },
+        applications.map(({ name }) => h('option', { value: name })),
+      ),
+      check('Allow access to the sessions of all applications', { name: 'all_applications' }),
       h(
         'fieldset',
         {},
@@ -137,6 +154,7 @@ export function newApiKey() {
       const { key } = await change('POST', PATH, {
         name: form.get('name').trim(),
         application: form.get('application').trim() || undefined,
+        all_applications: form.has('all_applications') || undefined,
         scopes: scopes.filter((scope) => form.has(scope)),
         own_sessions: form.has('own_sessions'),
         new_key_at_login: form.has('new_key_at_login'),
@@ -162,6 +180,16 @@ export const rotateApiKey = async ({ id }) => ({
   async act(form) {
     return shown((await change('POST', `${pathOf(id)}/rotate`, { overlap_seconds: form.get('minutes') * 60 })).key);
   },
+});
+
+export const resumeApiKey = async ({ id }) => ({
+  title: ['Resume ', await nameOf(id), '?'],
+  content:
+    'A restore suspended this key, and its secret in the backup will become valid again. ' +
+    "Resume it only if you didn't revoke or rotate it after the backup.",
+  button: 'Resume',
+  danger: true,
+  act: async () => void (await change('POST', `${pathOf(id)}/resume`, {})),
 });
 
 export const revokeApiKey = async ({ id }) => ({

@@ -17,12 +17,7 @@ const PAUSES = {
 
 const pathOf = (name) => `/admin/v1/webhooks/${encodeURIComponent(name)}`;
 
-/** Nodes that run an earlier release don't have these routes. */
-const loadList = (kind) =>
-  get(`/admin/v1/${kind}`).then(
-    (answer) => answer[kind],
-    (failure) => (failure.status === 404 ? [] : Promise.reject(failure)),
-  );
+const loadList = async (kind) => (await get(`/admin/v1/${kind}`))[kind];
 
 export const loadProvidersAndWebhooks = () => Promise.all(['providers', 'webhooks'].map(loadList));
 

@@ -1,6 +1,6 @@
 // The menu, views, and dialogs, each with the scopes that it requires. Every console session has `admin:read`.
 
-import { apiKeys, newApiKey, revokeApiKey, rotateApiKey } from '../access/apikeys.js';
+import { apiKeys, newApiKey, resumeApiKey, revokeApiKey, rotateApiKey } from '../access/apikeys.js';
 import { APPLICATION_SCOPES, addApplication, applications, removeApplication } from '../access/applications.js';
 import { audit } from '../cluster/audit.js';
 import { cluster } from '../cluster/cluster.js';
@@ -52,5 +52,6 @@ export const DIALOGS = {
   'resume-webhook': { dialog: resumeWebhook, scopes: ['admin:write'] },
   'new-api-key': { dialog: newApiKey, scopes: ['admin:write'] },
   'rotate-api-key': { dialog: rotateApiKey, scopes: ['admin:write'] },
+  'resume-api-key': { dialog: resumeApiKey, scopes: ['admin:write'] },
   'revoke-api-key': { dialog: revokeApiKey, scopes: ['admin:write'] },
 };

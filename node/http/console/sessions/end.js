@@ -7,25 +7,32 @@ import { showDevice } from './details.js';
 import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
 import { h } from '../parts/dom.js';
 import { ZONE, ago, exactly } from '../parts/format.js';
-import { field, named, sessionCount } from '../parts/parts.js';
+import { field, named, opens, sessionCount } from '../parts/parts.js';
 import { byApplication, receipt } from './receipt.js';
 import { renameDialog } from '../frame/router.js';
 import { storedSessions } from './stored.js';
 
 const PATH = '/v1/sessions/revoke';
 
-/** Revokes one `session`, the sessions of a `user` (optionally `except` one), or those created `before` a time. */
+/**
+ * Revokes one `session`, the sessions of a `user` (optionally `except` one), or those created `before` a time. A user ID
+ * is limited to one `application`, or means `all` of them.
+ */
 export async function end(parameters) {
-  const { session, user, except, before } = parameters;
+  const { session, user, except, before, application, all } = parameters;
   const selected = session
     ? { session_id: session }
-    : { user_id: user, except_session_id: except, issued_before: before };
+    : { user_id: user, except_session_id: except, issued_before: before, application, all_applications: Boolean(all) };
   if (before && Number.isNaN(Date.parse(before)))
     throw new Failure(400, 'invalid_field', 'This link contains an invalid time.');
-  const [{ revoked: total, applications, stored_sessions: unseen }, device] = await Promise.all([
-    ask(PATH, { ...selected, dry_run: true }),
+  const [counted, device] = await Promise.all([
+    ask(PATH, { ...selected, dry_run: true }).catch((failure) =>
+      failure.code === 'user_ambiguous' ? null : Promise.reject(failure),
+    ),
     session && showDevice(session),
   ]);
+  if (!counted) return chooseApplication(parameters, selected);
+  const { revoked: total, applications, stored_sessions: unseen } = counted;
   const subject = {
     device,
     user_id: device ? device.user_id : (user ?? null),
@@ -39,6 +46,7 @@ export async function end(parameters) {
           except ? 'all other sessions' : before ? 'older sessions' : 'all sessions',
           ' for ',
           named(user ?? 'all users'),
+          application && [' in ', named(application)],
         ],
     '?',
   ];
@@ -87,6 +95,25 @@ export async function end(parameters) {
   };
 }
 
+/** Asks which person is meant, if the user ID has sessions in applications that don't share their users. */
+async function chooseApplication(parameters, selected) {
+  const { revoked, applications } = await ask(PATH, { ...selected, all_applications: true, dry_run: true });
+  const option = (label, sessions, choice) =>
+    h('li', {}, line(null, label, [sessionCount(sessions)], opens(['Revoke in ', label, ' …'], 'end', { ...parameters, ...choice })));
+  return {
+    title: ['Which ', named(parameters.user), ' do you mean?'],
+    content: [
+      h('p', {}, "This user ID has sessions in applications that don't share their users, so it may be several people."),
+      h(
+        'ul',
+        { class: 'card list' },
+        Object.entries(applications).map(([name, sessions]) => option(name, sessions, { application: name })),
+        option('all applications', revoked, { all: 'yes' }),
+      ),
+    ],
+  };
+}
+
 const effect = (scope) =>
   ({
     session: 'The user must log in again on this device. Their other devices stay logged in.',
@@ -131,7 +158,7 @@ export function endOlder({ user }) {
     async act(form) {
       const before = new Date(form.get('before')).toISOString();
       // The node rejects a time in the future. Checking now lets the operator correct it in this dialog.
-      await ask(PATH, { user_id: user, issued_before: before, dry_run: true }).catch((failure) =>
+      await ask(PATH, { user_id: user, issued_before: before, all_applications: Boolean(user), dry_run: true }).catch((failure) =>
         Promise.reject(Object.assign(failure, failure.status === 400 && { field: 'before' })),
       );
       document.querySelector('dialog')?.classList.remove('waits');

@@ -186,7 +186,11 @@ function device(session, showsUser) {
   const ended = revoked
     ? ['revoked ', ago(session.ended_at), ' by ', endedBy(revoked)]
     : ['expired ', ago(session.ended_at)];
-  const about = [...deviceFacts(session, { hasLink: !showsUser }), isActive ? ago(session.last_seen_at) : ended];
+  const about = [
+    ...deviceFacts(session, { hasLink: !showsUser }),
+    isActive ? ago(session.last_seen_at) : ended,
+    ['in ', named(session.application)],
+  ];
   const title = [
     showsUser && [userLink(session.user_id), ' on '],
     named(name),
@@ -207,7 +211,6 @@ function device(session, showsUser) {
       'Details',
       facts([
         ['Session', h('a', { href: href('session', id) }, h('code', {}, id))],
-        ['Application', named(session.application)],
         ['Created', moment(session.started_at)],
         ['Last seen', moment(session.last_seen_at)],
         session.ended_at && ['Ended', moment(session.ended_at)],

@@ -2,7 +2,6 @@
 //! and the information that it needs to check its own settings. They also work while the node is
 //! stale.
 
-use super::admin::applications::APPLICATION_SCOPES;
 use super::health::{self, may_see_details};
 use super::sessions::store_report::StoreReport;
 use super::user_check::{check_user, encrypted_users_finding};
@@ -15,6 +14,7 @@ use curfew_findings::production::{ProductionChecker, replace_systemd_steps};
 use curfew_findings::{expiry, logouts, rejections};
 use curfew_model::domain::{ClusterId, NodeId, RejectionKind, Timestamp};
 use curfew_model::serde_string::AsText;
+use curfew_service::admin::applications::APPLICATION_SCOPES;
 use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;

@@ -166,7 +166,7 @@ routes! {
         /// the response explains the mistake in `warnings`. The same applies to `POST
         /// /v1/devices/end`.
         "Revoke sessions": POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
-            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse;
+            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse, or [AmbiguousUser];
 
         /// Explains why a session or credential is accepted or rejected.
         "Explain a credential": POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
@@ -193,7 +193,7 @@ routes! {
 
         /// Updates a session's attributes and claims, or adds a factor.
         ///
-        /// With `"apply": "now"`, the response also includes `index`, `position`, `elapsed_ms`, and
+        /// If the update applies immediately, the response also includes `index`, `position`, `elapsed_ms`, and
         /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
         "Update a session": PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::UpdateSession>,
@@ -650,17 +650,10 @@ routes! {
         "List policy settings": GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
             => admin::policy::settings, returns 200 SettingList;
 
-        /// An alias for `PATCH`, for older clients.
-        "Update the policy with PUT": PUT "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::policy::ChangePolicy>,
-            takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
-
         /// Atomically updates the specified settings, leaving all others unchanged.
         ///
-        /// With `dry_run`, the response shows what would change without applying it. While any
-        /// member runs an earlier release, `issuer`, `jwt_typ`, and `audit_entries_max` must each
-        /// be changed in a separate request. Combining one of them with other changes returns 409
-        /// `conflict`.
+        /// With `dry_run`, the response shows what would change without applying it. Lowering a
+        /// maximum lifetime or `sessions_per_user_max` also requires `sessions:revoke`.
         "Update the policy": PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::policy::ChangePolicy>,
             takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
@@ -690,8 +683,7 @@ routes! {
         ///
         /// Everything is validated before anything changes, and nothing is deleted. If the request
         /// is interrupted, send it again. A dry run needs only `admin:read`. Otherwise, your key also
-        /// needs `admin:write`, and the scopes that the route of each changed object requires. While
-        /// any member runs an earlier release, a declaration may return 503.
+        /// needs `admin:write`, and the scopes that the route of each changed object requires.
         "Apply a configuration": POST "/admin/v1/apply" ADMIN Needs(AdminRead), StrictWrite, []
             => write::<ApplyDeclaration>, takes Declaration, up to Batch, returns 200 DeclarationResult, or [UnknownApplication];
 
@@ -737,7 +729,8 @@ routes! {
         /// Your key must also have every scope that is granted to the new key. The new key is
         /// returned only in this response.
         "Create an API key": POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeySecretResponse;
+            => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeySecretResponse,
+            or [UnknownApplication];
 
         /// Creates or updates the API key whose name is in the path.
         ///
@@ -751,7 +744,7 @@ routes! {
             => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 
         "Revoke an API key": DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
-            => write::<admin::api_keys::RevokeKey>,
+            => write::<admin::api_keys::ResumeOrRevokeKey<false>>,
             returns 200 WritePosition, or [UnknownApiKey];
 
         /// Rotates an API key's secret.
@@ -760,6 +753,13 @@ routes! {
         "Rotate an API key": POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
             => write::<admin::api_keys::RotateKey>,
             may take RotateKeyRequest, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
+
+        /// Makes an API key that a restore has suspended valid again.
+        ///
+        /// Your key must also have every scope of the resumed key.
+        "Resume an API key": POST "/admin/v1/api-keys/{key_id}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
+            => write::<admin::api_keys::ResumeOrRevokeKey<true>>,
+            may take EmptyRequest, returns 200 WritePosition, or [UnknownApiKey];
     }
 
     /// Manage the keys that sign JWTs.
@@ -934,7 +934,7 @@ routes! {
         ///
         /// Each node writes at most 10 receipts per second for `api` and 200 for `admin`.
         /// Revocations beyond that rate have no receipt. There is also no receipt if no session was
-        /// revoked or if any member runs an earlier release.
+        /// revoked.
         "Get a revocation receipt": GET "/admin/v1/receipts/{position}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => admin::receipts::show, returns 200 ReceiptView<'static>, or [UnknownReceipt];
     }

@@ -71,7 +71,10 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         "the memory limit, eviction across applications, the permissions of a login, closed keys, \
          browser IDs, the owners of declarations, several replaced secrets",
     ),
-    (27, "suspended API keys"),
+    (
+        SUSPENDED_KEYS_LEVEL,
+        "suspended API keys, typed revocation reasons",
+    ),
 ];
 
 /// The newest format level that predates level tracking. Only higher levels are written to the
@@ -159,6 +162,10 @@ pub const KEY_ROLLBACK_LEVEL: u32 = 26;
 pub const WRAPPED_VALUES_LEVEL: u32 = 26;
 /// A declaration can name an owner.
 pub const OWNERS_LEVEL: u32 = 26;
+/// From this level on, a restore can suspend API keys.
+pub const SUSPENDED_KEYS_LEVEL: u32 = 27;
+/// From this level on, a caller's reason is never mistaken for one of Curfew's own.
+pub const TYPED_REASONS_LEVEL: u32 = 27;
 /// The level of a record that uses no newer field.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The previous release's level. Every peer supports it, and a node serves nothing below it.

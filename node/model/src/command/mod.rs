@@ -8,6 +8,7 @@ mod float;
 mod hash;
 mod lifetime;
 mod non_session;
+mod rules;
 mod stored_session;
 mod task;
 mod webhook;
@@ -17,6 +18,7 @@ pub use float::Float;
 pub use hash::*;
 pub use lifetime::*;
 pub use non_session::*;
+pub use rules::*;
 pub use stored_session::*;
 pub use task::*;
 pub use webhook::*;
@@ -196,6 +198,8 @@ tagged! {
         66 => SetMemory(u64) since 26,
         /// Tells every node about a closed key that no other entry reveals. Changes no rows.
         67 => NoteClosedKey(ClosedKey) since 26,
+        /// Makes an API key that a restore suspended valid again.
+        68 => ResumeApiKey(ApiKeyId) since 27,
     }
 }
 
@@ -227,33 +231,6 @@ impl From<StoredWrite> for Command {
             StoredWrite::End(end) => Self::EndStoredSession(end),
             StoredWrite::Renew(renew) => Self::RenewStoredSession(renew),
             StoredWrite::NonSession(write) => Self::WritePlain(write),
-        }
-    }
-}
-
-impl PeriodicTask {
-    /// Returns the tasks that can propose this command. Some commands can also come from API calls.
-    #[must_use]
-    pub fn for_command(command: &Command) -> &'static [Self] {
-        match command {
-            Command::Touch(_) => &[Self::Touch],
-            Command::NoteApiKeys(_) => &[Self::RecordApiKeyUsage],
-            Command::NoteProvider(_) => &[Self::RecordProviderStatus],
-            Command::Audit(_) => &[Self::Audit],
-            Command::Expire(_) => &[Self::Expire],
-            Command::FinalizeEndings(_) => &[Self::FinalizeEndings],
-            Command::DeleteExpired(_) => &[Self::DeleteExpired, Self::RecordTime],
-            Command::ContinueLogout => &[Self::ContinueLogouts],
-            Command::Reread(_) | Command::MoveKeys(_) => &[Self::Reindex],
-            Command::NoteDelivery(_) => &[Self::SendWebhooks],
-            Command::RotateSigningKey(_) => &[Self::RotateSigningKeys],
-            Command::RetireSigningKeys(_) => &[Self::RetireSigningKeys],
-            Command::RewrapSigningKeys(_) => &[Self::DeletePrivateKeys],
-            Command::RaiseLevel(_) => &[Self::RaiseLevel],
-            Command::BoundSessionBytes(_) => &[Self::BoundSessionBytes],
-            Command::SetMemory(_) => &[Self::RecordMemory],
-            Command::ShareAuditLog => &[Self::ShareAuditLog],
-            _ => &[],
         }
     }
 }
@@ -678,6 +655,7 @@ impl CreateApiKey {
         let last_used_at = None;
         ApiKey {
             earlier: Vec::new(),
+            is_suspended: false,
             index,
             id,
             name,

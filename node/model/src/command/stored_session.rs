@@ -10,13 +10,51 @@ use crate::domain::{
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
-/// The outcome of a save that ended the key's login, but whose new value did not fit.
-pub const ENDED_WITHOUT_SAVING: u64 = u64::MAX;
+/// The result of a [`StoreSession`] that was not rejected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SaveOutcome {
+    /// The value was stored, and has this version. A new session starts at version 1.
+    Saved(u64),
+    /// The condition was not met, or the save was late.
+    NotSaved,
+    /// The key's login has ended, but the new value did not fit.
+    EndedWithoutSaving,
+}
+
+/// The log and the peer protocol represent the outcome as one number.
+impl SaveOutcome {
+    const NOT_SAVED: u64 = 0;
+    const ENDED_WITHOUT_SAVING: u64 = u64::MAX;
+
+    #[must_use]
+    pub fn encode(self) -> u64 {
+        match self {
+            Self::Saved(version) => version,
+            Self::NotSaved => Self::NOT_SAVED,
+            Self::EndedWithoutSaving => Self::ENDED_WITHOUT_SAVING,
+        }
+    }
+
+    #[must_use]
+    pub fn decode(number: u64) -> Self {
+        match number {
+            Self::NOT_SAVED => Self::NotSaved,
+            Self::ENDED_WITHOUT_SAVING => Self::EndedWithoutSaving,
+            version => Self::Saved(version),
+        }
+    }
+}
+
+impl From<SaveOutcome> for super::Outcome {
+    fn from(outcome: SaveOutcome) -> Self {
+        Self::Count(outcome.encode())
+    }
+}
 
 /// Writes a stored session's data, starting a session if the key has none. If the data belongs to a
 /// different user, the existing session ends and a new one starts.
 ///
-/// The outcome is the new data version, [`ENDED_WITHOUT_SAVING`], or 0 if nothing changed.
+/// The outcome is a [`SaveOutcome`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoreSession {
     /// The ID to use if this write starts a session. It also identifies the write.

@@ -8,6 +8,7 @@ mod audit;
 pub(crate) mod basic;
 mod client_errors;
 mod disk_rollback;
+mod end_reason;
 mod fingerprint;
 mod history;
 mod idempotency;
@@ -38,13 +39,14 @@ pub use basic::timestamp::{Stamp, Timestamp};
 pub use basic::validation::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
 pub use client_errors::{FailedHandshakes, RejectedCommands, RejectionKind};
 pub use disk_rollback::{DiskState, DiskTracker, DiskVerdict, KnownDisk, StartHistory};
+pub use end_reason::EndReason;
 pub use fingerprint::Fingerprint;
 pub use history::{Fence, HistoryPoint, HistoryTime};
 pub use idempotency::Idempotency;
 pub use impersonation::{Actor, IMPERSONATION_TTL_MAX_MS};
 pub use keys::api_key::{
-    APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_SESSIONS,
-    PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME, limit_scopes,
+    APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_AUDIENCES,
+    OWN_SESSIONS, PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME, limit_scopes,
 };
 pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, SecondaryCa, Validity};
 pub use keys::invitation::{Invitation, InvitationId, InvitationRejection};

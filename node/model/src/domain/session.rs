@@ -101,7 +101,15 @@ tagged! {
 pub struct RevocationDetails {
     /// The name of the API key that revoked the session.
     pub by: String,
-    pub reason: Option<String>,
+    pub reason: Option<super::EndReason>,
+}
+
+impl RevocationDetails {
+    /// Returns the reason as the feed publishes it.
+    #[must_use]
+    pub fn reason_text(&self) -> Option<String> {
+        self.reason.as_deref().map(str::to_owned)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

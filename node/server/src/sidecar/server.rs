@@ -175,12 +175,9 @@ async fn route(
     }
 }
 
-/// Matches `/forward-auth` and any subpath, because Envoy appends the original request's path. The
-/// `/v1` prefix is accepted for compatibility with a node's route.
+/// Matches `/forward-auth` and any subpath, because Envoy appends the original request's path.
 fn is_forward_auth(path: &str) -> bool {
-    path.strip_prefix("/v1")
-        .unwrap_or(path)
-        .strip_prefix("/forward-auth")
+    path.strip_prefix("/forward-auth")
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -203,13 +200,7 @@ mod tests {
 
     #[test]
     fn forward_auth_accepts_the_path_that_envoy_appends() {
-        for path in [
-            "/forward-auth",
-            "/forward-auth/",
-            "/forward-auth/app/x",
-            "/v1/forward-auth",
-            "/v1/forward-auth/app/x",
-        ] {
+        for path in ["/forward-auth", "/forward-auth/", "/forward-auth/app/x"] {
             assert!(is_forward_auth(path), "{path}");
         }
         for path in [

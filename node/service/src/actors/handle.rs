@@ -23,7 +23,7 @@ use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{MintedJwt, PresentedJwt, SigningKeys};
 use curfew_model::command::ClosedKey;
-use curfew_model::command::{Command, DisabledTasks, Event, Patch, PeriodicTask};
+use curfew_model::command::{Command, DisabledTasks, Event, PeriodicTask};
 use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
     Timestamp,
@@ -112,23 +112,12 @@ impl Actors {
         !self.disabled_tasks().contains(task)
     }
 
-    /// Updates a session. Updates to the same session run sequentially on this node. `build_patch`
-    /// computes the patch from the current record. If another node's update is applied first, it
+    /// Updates a session. Updates to the same session run sequentially on this node. `build`
+    /// computes the command from the current record. If another node's update is applied first, it
     /// runs again, up to 64 times within 10 s. After that, the outcome is a conflict.
     ///
     /// # Errors
-    /// Returns the error from `build_patch`, or a [`ProposeError`].
-    pub(crate) async fn patch<E: Send + 'static>(
-        &self,
-        session: &Arc<Session>,
-        idempotency: Option<Idempotency>,
-        mut build_patch: impl FnMut(&Session) -> Result<Patch, E> + Send + 'static,
-    ) -> Result<CommittedWrite, PatchError<E>> {
-        let build = move |session: &Session| build_patch(session).map(Command::Patch);
-        self.update(session, idempotency, build).await
-    }
-
-    /// Like [`Self::patch`], for any command that expects a version.
+    /// Returns the error from `build`, or a [`ProposeError`].
     pub(crate) async fn update<E: Send + 'static>(
         &self,
         session: &Arc<Session>,

@@ -259,6 +259,10 @@ fn validate_api_key(
                 ..Caller::with_api_key(key.for_secret(hash))
             });
         }
+        ApiKeyStatus::Suspended => format!(
+            "the API key was suspended when the cluster was restored; unless it had been revoked, run `curfew api-keys resume {}`",
+            key.id
+        ),
         ApiKeyStatus::Expired(at) => format!("the API key expired at {at}"),
         ApiKeyStatus::Replaced(until) => {
             format!("the API key was replaced, and was valid until {until}; use the new one")

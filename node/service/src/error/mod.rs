@@ -94,6 +94,7 @@ kinds! {
     BrowserLoggedOut = 409 "browser_logged_out" "The browser has just logged out";
     BrowserLoggedIn = 409 "browser_logged_in" "The browser has just logged in";
     Conflict = 409 "conflict" "The current state does not allow the request";
+    AmbiguousUser = 409 "user_ambiguous" "The user ID has sessions in unrelated applications";
     NextKeyTooYoung = 409 "next_key_too_young" "The next signing key was published too recently to sign";
     /// A member is missing the cluster secret needed to encrypt the signing keys.
     ClusterSecretMissing = 409 "cluster_secret_lacking" "A node is missing the cluster secret";

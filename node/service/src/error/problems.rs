@@ -309,6 +309,16 @@ pub fn not_formed() -> Problem {
     )
 }
 
+/// Lists names in a message, omitting any after the first twenty.
+pub fn list_names(names: &[impl AsRef<str>]) -> String {
+    const LISTED_MAX: usize = 20;
+    let listed: Vec<&str> = names.iter().take(LISTED_MAX).map(AsRef::as_ref).collect();
+    match names.len() - listed.len() {
+        0 => listed.join(", "),
+        more => format!("{}, and {more} more", listed.join(", ")),
+    }
+}
+
 /// Converts a rejection from `apply` into an error.
 pub fn from_rejection(rejection: Rejection) -> Problem {
     let cause = match rejection {

@@ -15,7 +15,6 @@ use crate::service::Service;
 use crate::write::{AppliedWrite, propose_as_node};
 use curfew_consensus::propose::NotApplied;
 use curfew_crypto::tokens::ProviderJwt;
-use curfew_model::codec::LOGOUT_MONITORING_LEVEL;
 use curfew_model::command::{Command, NoteProvider, PeriodicTask, Rejection};
 use curfew_model::domain::{
     AttemptHistory, AuditRecord, ID_TOKEN_AGE_MAX_MS, LogIndex, PROVIDER_LEEWAY_MS, ProviderLogout,
@@ -183,10 +182,10 @@ impl Service {
             }
         }
         unfinished.is_verified = true;
-        let stream_error = self.record_stream_status(record, stream).await?;
+        self.record_stream_status(record, stream).await?;
         if logouts.is_empty() {
             responder.send(Ok(()));
-            self.record_provider_status(record, stream_error).await;
+            self.record_provider_status(record, None).await;
             return Ok("ignored");
         }
         let permit = self.provider_limits.commit_permits.try_acquire();
@@ -195,8 +194,7 @@ impl Service {
         let mut index = 0;
         for reported in &logouts {
             let mut logout = build_logout(record, reported, now);
-            logout.sid.take_if(|_| !self.supports_logout_monitoring());
-            logout.is_signal = token.kind == TokenKind::Signal && self.supports_logout_monitoring();
+            logout.is_signal = token.kind == TokenKind::Signal;
             let is_new = !self.cluster.view().read().has_logout(&logout);
             if is_new {
                 index = self
@@ -256,31 +254,18 @@ impl Service {
         }
     }
 
-    fn supports_logout_monitoring(&self) -> bool {
-        self.cluster
-            .view()
-            .read()
-            .has_level(LOGOUT_MONITORING_LEVEL)
-    }
-
-    /// Records a change in the stream's status. If the cluster's format level is too old for that,
-    /// returns an error message to record instead.
+    /// Records a change in the stream's status.
     async fn record_stream_status(
         &self,
         record: &ProviderRecord,
         stream: Option<StreamStatus>,
-    ) -> Result<Option<String>, Problem> {
+    ) -> Result<(), Problem> {
         let is_new = |status: &StreamStatus| {
             status.is_stopped != record.stream.is_stopped
                 && status.issued_at >= record.stream.issued_at
         };
         if !stream.as_ref().is_some_and(is_new) {
-            return Ok(None);
-        }
-        if !self.supports_logout_monitoring() {
-            return Ok(Some(
-                "the provider has stopped its signal stream".to_owned(),
-            ));
+            return Ok(());
         }
         let update = NoteProvider {
             provider: record.index,
@@ -289,7 +274,7 @@ impl Service {
         };
         self.commit_with_retry(Command::NoteProvider(update))
             .await
-            .map(|_| None)
+            .map(drop)
     }
 
     /// If the keys cannot be fetched now, responds immediately but keeps trying, because the

@@ -7,7 +7,6 @@ use crate::custom_token::{InvalidCustomToken, hash_custom_token};
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use curfew_crypto::tokens::{hash_browser_id, hash_presented_token};
-use curfew_model::codec::BROWSERS_LEVEL;
 use curfew_model::domain::{BrowserHash, TokenHash};
 
 /// A well-formed browser ID, hashed so that it can't be logged.
@@ -35,19 +34,6 @@ impl ServiceCall<'_> {
         hash_browser_id(self.caller.application(), &id.0)
     }
 
-    /// Like [`Self::browser_hash`], but fails during an upgrade. The error code is the one that
-    /// members with the earlier release return.
-    pub(super) async fn resolve_browser(self, id: BrowserId) -> Result<BrowserHash, Problem> {
-        let result = self
-            .require_format_level(BROWSERS_LEVEL, "browser_id")
-            .await;
-        result.map_err(|problem| match problem.kind() {
-            Kind::InvalidField => Problem::new(Kind::UnknownField, problem.detail()),
-            _ => problem,
-        })?;
-        Ok(self.browser_hash(id))
-    }
-
     /// Returns the credential of a browser's anonymous session.
     ///
     /// # Errors
@@ -58,7 +44,7 @@ impl ServiceCall<'_> {
         level: ReadConsistency,
     ) -> Result<SessionCredential, Problem> {
         self.caller.require_scope(ApiScope::SessionsRead)?;
-        let browser = self.resolve_browser(id).await?;
+        let browser = self.browser_hash(id);
         let not_found = || {
             Problem::new(
                 Kind::SessionNotFound,

@@ -3,7 +3,6 @@
 
 use crate::call::ServiceCall;
 use crate::error::{Problem, problems};
-use crate::scope::ApiScope;
 use crate::write::{AppliedWrite, partial_write_error};
 use curfew_model::command::{
     Command, Exclude, ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Selector, UserSelector,
@@ -17,12 +16,14 @@ use std::ops::Range;
 const COUNT_PAGES_MAX: usize = 400;
 
 /// Restricts a revocation to a subset of the user's sessions.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct UserFilter {
     /// Matches sessions that started before this time.
     pub before: Option<Timestamp>,
     /// Matches sessions of this application and of applications that share its users.
     pub application: Option<String>,
+    /// Whether the caller means everyone with this user ID, even in unrelated applications.
+    pub all_applications: bool,
 }
 
 impl UserFilter {
@@ -37,20 +38,16 @@ impl UserFilter {
     }
 }
 
-#[derive(Clone, Copy)]
-pub(crate) enum SessionSearch<'a> {
-    /// All sessions started with this application's API keys. Used only until all members
-    /// support application cutoffs.
-    Application(&'a str),
-    /// The sessions of one of the caller's users.
-    User(&'a UserSelector, &'a UserFilter),
+/// The sessions of one of the caller's users.
+pub(crate) struct UserSearch<'a> {
+    pub(crate) user: &'a UserSelector,
+    pub(crate) filter: UserFilter,
 }
 
-impl SessionSearch<'_> {
-    /// Revokes the sessions that exist when the call arrives. Sessions that start later stay active,
-    /// so revoke the API key that starts them first.
+impl UserSearch<'_> {
+    /// Revokes the sessions that exist when the call arrives. Sessions that start later stay active.
     pub(crate) async fn revoke(
-        self,
+        &self,
         call: ServiceCall<'_>,
         reason: Option<&str>,
     ) -> Result<AppliedWrite, Problem> {
@@ -98,33 +95,24 @@ impl SessionSearch<'_> {
 
     /// Builds the command that extends the revocation to sessions that a running import or reindex
     /// has yet to discover, if any.
-    fn build_exclusion(self, call: ServiceCall<'_>) -> Option<Exclude> {
+    fn build_exclusion(&self, call: ServiceCall<'_>) -> Option<Exclude> {
         let state = call.state();
         let mut applications = state.incomplete_applications();
-        let (subject, before) = match self {
-            Self::Application(name) => {
-                applications.retain(|application| *application == name);
-                (ExclusionTarget::All, None)
-            }
-            Self::User(user, filter) => {
-                applications.retain(|application| {
-                    filter.allows_application(&state, application)
-                        && call
-                            .caller
-                            .can_revoke_application_users(&state, application)
-                });
-                (ExclusionTarget::User(user.user_id.clone()), filter.before)
-            }
-        };
+        applications.retain(|application| {
+            self.filter.allows_application(&state, application)
+                && call
+                    .caller
+                    .can_revoke_application_users(&state, application)
+        });
         (!applications.is_empty()).then(|| Exclude {
             applications: applications.into_iter().map(str::to_owned).collect(),
-            subjects: vec![subject],
-            before,
+            subjects: vec![ExclusionTarget::User(self.user.user_id.clone())],
+            before: self.filter.before,
         })
     }
 
     /// Returns the number of matching sessions and the log index of the read.
-    pub(crate) async fn count(self, call: ServiceCall<'_>) -> Result<(u64, LogIndex), Problem> {
+    pub(crate) async fn count(&self, call: ServiceCall<'_>) -> Result<(u64, LogIndex), Problem> {
         let mut range = self.scan_range(call).await?;
         let mut count = 0;
         while !range.is_empty() {
@@ -134,68 +122,38 @@ impl SessionSearch<'_> {
     }
 
     /// Returns a range that covers the start index of every previously acknowledged session.
-    async fn scan_range(self, call: ServiceCall<'_>) -> Result<Range<LogIndex>, Problem> {
+    async fn scan_range(&self, call: ServiceCall<'_>) -> Result<Range<LogIndex>, Problem> {
         call.catch_up().await?;
         let now = call.now();
-        if matches!(self, Self::User(_, filter) if filter.before > Some(now)) {
+        if self.filter.before > Some(now) {
             return Err(problems::from_rejection(Rejection::InFuture(now)));
-        }
-        if let Self::User(_, filter) = self
-            && let Some(name) = &filter.application
-            && call.state().application(name).is_none()
-        {
-            return Err(Problem::invalid_field(
-                "when combined with user_id, application must be an application that has been added; `curfew applications list` shows them",
-            ));
         }
         Ok(0..call.state().last_applied() + 1)
     }
 
     /// Returns the start indexes of the next page of matches, and advances `range`.
-    async fn next_page(self, call: ServiceCall<'_>, range: &mut Range<LogIndex>) -> Vec<LogIndex> {
+    async fn next_page(&self, call: ServiceCall<'_>, range: &mut Range<LogIndex>) -> Vec<LogIndex> {
         if range.start > 0 {
             // Let other requests on this thread run.
             tokio::task::yield_now().await;
         }
         let now = call.now();
         let state = call.state();
-        let (revs, next) = match self {
-            Self::Application(name) => {
-                state.list_application_sessions(name, now, range.clone(), LISTED_SESSIONS_MAX)
-            }
-            Self::User(user, filter) => {
-                let after = range.start.checked_sub(1);
-                let page =
-                    state.list_user_sessions(&user.user_id, true, now, after, LISTED_SESSIONS_MAX);
-                let last = page.last().filter(|_| page.len() == LISTED_SESSIONS_MAX);
-                let matches = page.iter().filter(|session| {
-                    range.contains(&session.rev)
-                        && call.matches_user_revocation(&state, user, filter, session)
-                });
-                (
-                    matches.map(|session| session.rev).collect(),
-                    last.map(|last| last.rev + 1),
-                )
-            }
-        };
-        range.start = next.unwrap_or(range.end);
+        let after = range.start.checked_sub(1);
+        let page =
+            state.list_user_sessions(&self.user.user_id, true, now, after, LISTED_SESSIONS_MAX);
+        let matches = page.iter().filter(|session| {
+            range.contains(&session.rev)
+                && call.matches_user_revocation(&state, self.user, &self.filter, session)
+        });
+        let revs = matches.map(|session| session.rev).collect();
+        let last = page.last().filter(|_| page.len() == LISTED_SESSIONS_MAX);
+        range.start = last.map_or(range.end, |last| last.rev + 1);
         revs
     }
 }
 
 impl ServiceCall<'_> {
-    /// Counts an application's active sessions.
-    ///
-    /// # Errors
-    /// If the caller is not an operator, or a quorum does not respond.
-    pub async fn count_application_sessions(self, name: &str) -> Result<u64, Problem> {
-        self.caller.require_scope(ApiScope::AdminWrite)?;
-        self.catch_up().await?;
-        let now = self.now();
-        let selector = Selector::Application(name.to_owned());
-        Ok(self.state().count_revocable(&selector, now))
-    }
-
     /// Whether this caller's revocation of `user` applies to `session`.
     fn matches_user_revocation(
         self,

@@ -3,7 +3,7 @@
 
 use super::browser::BrowserId;
 use super::start::{NewSession, StartContext};
-use crate::actors::{ActorError, PatchError};
+use crate::actors::ActorError;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
@@ -116,7 +116,7 @@ impl ServiceCall<'_> {
         id: BrowserId,
         changes: &Arc<KeyChanges>,
     ) -> Result<AppliedWrite, Problem> {
-        let browser = self.resolve_browser(id).await?;
+        let browser = self.browser_hash(id);
         if changes.set.is_empty() {
             // Such a write creates no session, so the log wouldn't reveal that this node is behind.
             self.catch_up().await?;
@@ -188,16 +188,7 @@ impl ServiceCall<'_> {
                 data: changes.apply_to(old_bytes, max_bytes)?,
             }))
         };
-        let idempotency = self.idempotency_with_secret(None);
-        let applied = self
-            .service
-            .actors
-            .update(session, idempotency, build)
-            .await;
-        let applied = applied.map_err(|error| match error {
-            PatchError::Aborted(problem) => problem,
-            PatchError::Propose(error) => error.into(),
-        })?;
+        let applied = self.propose_update(session, None, build).await?;
         match applied.outcome {
             Outcome::Rejected(Rejection::VersionConflict(_)) => Err(contention()),
             Outcome::Rejected(rejection) => {

@@ -1,12 +1,12 @@
 //! Revokes sessions, selected by ID, credential, user, application, or start time.
 
 use super::browser::BrowserId;
-use super::bulk_revoke::{SessionSearch, UserFilter};
+use super::bulk_revoke::{UserFilter, UserSearch};
 use super::versions::ExpectedVersions;
 use crate::actors::AuditKind;
-use crate::audit::redact_credential;
+use crate::audit::{describe_session, redact_credential};
 use crate::call::ServiceCall;
-use crate::caller::{Access, Principal};
+use crate::caller::Access;
 use crate::consistency::ReadConsistency;
 use crate::credential::{SessionCredential, VerifiedCredential, ensure_jwt_matches_session};
 use crate::error::{Kind, Problem, problems};
@@ -15,9 +15,9 @@ use crate::lookup::{self, SessionWithStatus};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
-use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{
-    BrowserLogout, LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
+    BrowserLogout, LISTED_SESSIONS_MAX, Permission, Rejection, Selector, SessionVersion,
+    UserSelector,
 };
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
 use curfew_state::State;
@@ -42,7 +42,7 @@ pub enum RevokeTarget {
 /// matching sessions in several entries.
 enum RevokePlan<'a> {
     Entry(Selector),
-    Search(SessionSearch<'a>),
+    Search(UserSearch<'a>),
 }
 
 impl ServiceCall<'_> {
@@ -52,18 +52,15 @@ impl ServiceCall<'_> {
     /// # Errors
     /// [`Kind::InsufficientScope`].
     pub fn authorize_revocation(self, target: &RevokeTarget) -> Result<(), Problem> {
-        match (target, &self.caller.principal) {
-            (RevokeTarget::Id(_) | RevokeTarget::User(..), Principal::User(..)) => return Ok(()),
-            _ => self.caller.require_scope(ApiScope::SessionsRevoke)?,
-        }
-        match target {
-            RevokeTarget::Application(name) if name == self.caller.application() => Ok(()),
-            // These targets can revoke the sessions of other applications' users.
-            RevokeTarget::Application(_) | RevokeTarget::IssuedBefore(_) => {
-                self.caller.require_scope(ApiScope::AdminWrite)
-            }
-            _ => Ok(()),
-        }
+        self.authorize(match target {
+            RevokeTarget::Id(_) | RevokeTarget::User(..) => Permission::RevokeSelected,
+            RevokeTarget::Application(name) => Permission::RevokeApplication(name),
+            RevokeTarget::IssuedBefore(_) => Permission::REVOKE_EVERYONE,
+            RevokeTarget::Version(..)
+            | RevokeTarget::Token(_)
+            | RevokeTarget::Jwt(_)
+            | RevokeTarget::Browser(..) => Permission::AllOf(&[ApiScope::SessionsRevoke]),
+        })
     }
 
     /// Revokes sessions. A caller that wants a confirmation acquires its permit afterward, so that
@@ -76,11 +73,12 @@ impl ServiceCall<'_> {
         target: &RevokeTarget,
         reason: Option<&str>,
     ) -> Result<AppliedWrite, Problem> {
-        if !self.audit.is_audited() {
-            self.audit.begin(AuditKind::Revocation, self.caller);
+        self.audit.begin(AuditKind::Revocation, self.caller);
+        let audit_target = || {
             self.audit
-                .set_target(Some(target.describe(&self.state())), reason);
-        }
+                .set_target(Some(target.describe(&self.state())), reason)
+        };
+        audit_target();
         self.authorize_revocation(target)?;
         self.ensure_within_deadline()?;
         let result = match self.plan_revocation(target).await {
@@ -94,6 +92,9 @@ impl ServiceCall<'_> {
         };
         if !may_have_revoked {
             self.omit_from_audit_if_unknown(target);
+        } else if target.session(&self.state()).is_some() {
+            // This node may have learned of the session only now.
+            audit_target();
         }
         result
     }
@@ -101,24 +102,18 @@ impl ServiceCall<'_> {
     /// Keeps a call that has changed nothing out of the audit log if its credential is unknown.
     /// Anyone can cause such calls by sending a cookie, and they would push out real revocations.
     pub fn omit_from_audit_if_unknown(self, target: &RevokeTarget) {
-        if let RevokeTarget::Browser(_, presented) = target {
-            return match presented {
-                Some(target) => self.omit_from_audit_if_unknown(target),
-                None => self.audit.discard(),
-            };
-        }
-        let state = self.state();
         let is_known = match target {
-            RevokeTarget::Token(hash) => state.session_to_revoke(hash).is_some(),
-            RevokeTarget::Jwt(jwt) => {
-                unverified_session_id(jwt).is_some_and(|id| state.session(&id).is_some())
+            RevokeTarget::Browser(_, Some(presented)) => {
+                return self.omit_from_audit_if_unknown(presented);
+            }
+            RevokeTarget::Token(_) | RevokeTarget::Jwt(_) | RevokeTarget::Browser(_, None) => {
+                target.session(&self.state()).is_some()
             }
             RevokeTarget::Id(_)
             | RevokeTarget::Version(..)
             | RevokeTarget::User(..)
             | RevokeTarget::IssuedBefore(_)
-            | RevokeTarget::Application(_)
-            | RevokeTarget::Browser(..) => true,
+            | RevokeTarget::Application(_) => true,
         };
         if !is_known {
             self.audit.discard();
@@ -161,7 +156,7 @@ impl ServiceCall<'_> {
         };
         self.audit.begin(AuditKind::Revocation, self.caller);
         self.audit
-            .set_target(Some(format!("session_id {}", found.session.id)), None);
+            .set_target(Some(describe_session(&found.session)), None);
         if !self
             .caller
             .can_access_session(Access::OAuth, &found.session)
@@ -209,18 +204,18 @@ impl ServiceCall<'_> {
 
     async fn plan_revocation(self, target: &RevokeTarget) -> Result<RevokePlan<'_>, Problem> {
         let selector = match target {
-            RevokeTarget::Application(name) if self.state().has_level(APPLICATION_CUTOFF_LEVEL) => {
+            RevokeTarget::Application(name) => {
+                self.check_application(name).await?;
                 Selector::Application(name.clone())
             }
-            RevokeTarget::Application(name) => {
-                return Ok(RevokePlan::Search(SessionSearch::Application(name)));
+            RevokeTarget::User(user, filter) => {
+                let filter = Box::pin(self.resolve_user(user, filter)).await?;
+                let is_narrowed = filter.before.is_some() || filter.application.is_some();
+                if is_narrowed || self.needs_session_list(user) {
+                    return Ok(RevokePlan::Search(UserSearch { user, filter }));
+                }
+                Selector::User(user.clone())
             }
-            RevokeTarget::User(user, filter)
-                if *filter != UserFilter::default() || self.needs_session_list(user) =>
-            {
-                return Ok(RevokePlan::Search(SessionSearch::User(user, filter)));
-            }
-            RevokeTarget::User(user, _) => Selector::User(user.clone()),
             RevokeTarget::IssuedBefore(cutoff) => Selector::IssuedBefore(*cutoff),
             RevokeTarget::Version(id, expected) => self.select_by_version(*id, expected).await?,
             RevokeTarget::Id(id) => self.select_by_id(*id).await?,
@@ -242,13 +237,69 @@ impl ServiceCall<'_> {
         Ok(RevokePlan::Entry(selector))
     }
 
+    /// Rejects an application name that nothing has. The status is 400, because a client could take
+    /// 404 to mean that the sessions are already gone.
+    async fn check_application(self, name: &str) -> Result<(), Problem> {
+        if self.require_application(name).is_err() {
+            self.catch_up().await?;
+        }
+        let result = self.require_application(name);
+        result
+            .map_err(|problem| Problem::invalid_field(format!("application: {}", problem.detail())))
+    }
+
+    /// Decides whose sessions a user ID means. The same ID in unrelated applications belongs to
+    /// different people, so a caller who can reach several of them must choose.
+    async fn resolve_user(
+        self,
+        user: &UserSelector,
+        filter: &UserFilter,
+    ) -> Result<UserFilter, Problem> {
+        let mut filter = filter.clone();
+        if let Some(name) = &filter.application {
+            self.check_application(name).await?;
+            return Ok(filter);
+        }
+        let has_choice = self.caller.can_access_all_sessions() && self.state().has_applications();
+        if !has_choice || filter.all_applications {
+            return Ok(filter);
+        }
+        self.catch_up().await?;
+        let counts = self
+            .count_by_application((user, &filter), u64::MAX, None)
+            .await;
+        let names: Vec<String> = counts.into_keys().collect();
+        let state = self.state();
+        let own = self.caller.application();
+        // An application that logs out its own user means the person who is logged in there. The
+        // root key is an operator's, unless it keeps a session that it created.
+        let kept = user.except_session_id.and_then(|id| state.session(&id));
+        let is_own_logout = kept.is_some_and(|kept| kept.client_id == own)
+            || !self.caller.is_root() && names.iter().any(|name| name == own);
+        let is_related_to = |first: &str| {
+            names
+                .iter()
+                .all(|name| state.in_same_user_group(first, name))
+        };
+        if is_own_logout {
+            filter.application = (!is_related_to(own)).then(|| own.to_owned());
+        } else if names.first().is_some_and(|first| !is_related_to(first)) {
+            let detail = format!(
+                "nothing was revoked, because this user ID has sessions in applications that don't share their users: {}. Set application (--application) to one of them, or set all_applications to true (--all-applications)",
+                problems::list_names(&names)
+            );
+            return Err(Problem::new(Kind::AmbiguousUser, detail));
+        }
+        Ok(filter)
+    }
+
     async fn select_browser(
         self,
         id: BrowserId,
         presented: Option<&RevokeTarget>,
     ) -> Result<Selector, Problem> {
         let mut logout = BrowserLogout {
-            browser: self.resolve_browser(id).await?,
+            browser: self.browser_hash(id),
             token: None,
             session_id: None,
         };
@@ -330,12 +381,25 @@ fn to_field_error(problem: &Problem) -> Problem {
 }
 
 impl RevokeTarget {
-    /// Describes the target for the audit log. A credential is replaced with its session's ID.
+    /// Returns the one session that the target identifies, if this node knows it.
+    fn session(&self, state: &State) -> Option<Arc<Session>> {
+        match self {
+            Self::Id(id) | Self::Version(id, _) => state.session(id),
+            Self::Token(hash) => state.session_to_revoke(hash),
+            Self::Jwt(jwt) => state.session(&unverified_session_id(jwt)?),
+            Self::Browser(_, presented) => presented.as_ref()?.session(state),
+            Self::User(..) | Self::IssuedBefore(_) | Self::Application(_) => None,
+        }
+    }
+
+    /// Describes the target for the audit log. A credential is replaced with its session.
     pub fn describe(&self, state: &State) -> String {
-        let id = match self {
-            Self::Id(id) | Self::Version(id, _) => Some(*id),
-            Self::Token(hash) => state.session_to_revoke(hash).map(|session| session.id),
-            Self::Jwt(jwt) => unverified_session_id(jwt),
+        if let Some(session) = self.session(state) {
+            return describe_session(&session);
+        }
+        match self {
+            Self::Id(id) | Self::Version(id, _) => format!("session_id {id}"),
+            Self::Token(_) | Self::Jwt(_) => "unknown credential".to_owned(),
             Self::User(user, filter) => {
                 let application = filter.application.as_deref().map(redact_credential);
                 let parts = [
@@ -346,18 +410,12 @@ impl RevokeTarget {
                     application.map(|name| format!(" application {name}")),
                 ];
                 let parts: String = parts.into_iter().flatten().collect();
-                return format!("user_id {}{parts}", redact_credential(&user.user_id));
+                format!("user_id {}{parts}", redact_credential(&user.user_id))
             }
-            Self::Browser(_, None) => return "browser".to_owned(),
-            Self::Browser(_, Some(presented)) => return presented.describe(state),
-            Self::IssuedBefore(cutoff) => return format!("issued_before {cutoff}"),
-            Self::Application(application) => {
-                return format!("application {}", redact_credential(application));
-            }
-        };
-        id.map_or_else(
-            || "unknown credential".to_owned(),
-            |id| format!("session_id {id}"),
-        )
+            Self::Browser(_, None) => "browser".to_owned(),
+            Self::Browser(_, Some(presented)) => presented.describe(state),
+            Self::IssuedBefore(cutoff) => format!("issued_before {cutoff}"),
+            Self::Application(name) => format!("application {}", redact_credential(name)),
+        }
     }
 }

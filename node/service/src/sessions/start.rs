@@ -15,10 +15,6 @@ use crate::scope::ApiScope;
 use crate::service::Service;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{JwtContent, MintedJwt, hash_session_secret};
-use curfew_model::codec::{
-    APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL, LOGIN_LIMIT_LEVEL, LOGIN_PERMISSIONS_LEVEL,
-    ROTATION_LEVEL,
-};
 use curfew_model::command::{
     Command, ImpersonationRequest, LoginRestrictions, Outcome, PreviousLogin, Rejection, Start,
 };
@@ -83,25 +79,9 @@ impl ServiceCall<'_> {
                 "factors: the newest factor is older than session_max_age_seconds; authenticate the user again",
             ));
         }
-        if request.rotation {
-            self.require_format_level(ROTATION_LEVEL, "rotation")
-                .await?;
-        }
-        if request.sessions_per_user_max.is_some() {
-            self.require_format_level(LOGIN_LIMIT_LEVEL, "sessions_per_user_max")
-                .await?;
-        }
-        if request.inherit_data {
-            self.require_format_level(INHERITED_DATA_LEVEL, "inherit_data")
-                .await?;
-        }
-        let browser = match request.browser {
-            Some(id) => Some(self.resolve_browser(id).await?),
-            None => None,
-        };
+        let browser = request.browser.map(|id| self.browser_hash(id));
         let replaced = request.replaced_token.map(RevokeTarget::Token);
         if let Some(target) = &replaced {
-            self.ensure_can_replace()?;
             self.audit.begin(AuditKind::Revocation, self.caller);
             let description = target.describe(&self.state());
             self.audit
@@ -117,7 +97,7 @@ impl ServiceCall<'_> {
             None => None,
         };
         let may_end_logins = request.sessions_per_user_max.is_some() || browser.is_some();
-        let restrictions = match may_end_logins && self.state().has_level(LOGIN_PERMISSIONS_LEVEL) {
+        let restrictions = match may_end_logins {
             true => self.caller.login_restrictions(),
             false => LoginRestrictions::default(),
         };
@@ -169,18 +149,6 @@ impl ServiceCall<'_> {
         Ok(write.with_session(SessionWithStatus { session, status }, now))
     }
 
-    /// Checks that the caller may use `replaces_token`. During an upgrade, every node rejects the
-    /// field with 400, which matches the behavior of nodes that run the earlier release.
-    fn ensure_can_replace(self) -> Result<(), Problem> {
-        self.caller.require_scope(ApiScope::SessionsRevoke)?;
-        if self.state().has_level(APPLICATIONS_LEVEL) {
-            return Ok(());
-        }
-        Err(Problem::invalid_field(
-            "replaces_token: a member runs an earlier release; omit this field and revoke that session afterward",
-        ))
-    }
-
     /// Determines the audience of a new session. An application is limited to its own audience,
     /// because with another application's audience it could log in there as any user.
     fn resolve_audience(
@@ -188,7 +156,19 @@ impl ServiceCall<'_> {
         requested: Option<Vec<String>>,
     ) -> Result<Option<Vec<String>>, Problem> {
         let Some(name) = self.caller.scoped_application() else {
-            return Ok(requested);
+            let is_denied = |audience: &&String| {
+                let state = self.state();
+                let mut owners = state
+                    .applications()
+                    .filter(|owner| owner.audience == **audience);
+                owners.any(|owner| !self.caller.can_use_audience_of(&owner.name))
+            };
+            return match requested.iter().flatten().find(is_denied) {
+                Some(audience) => Err(Problem::invalid_field(format!(
+                    "audience: {audience:?} belongs to another application; use an API key of that application"
+                ))),
+                None => Ok(requested),
+            };
         };
         let allowed = self
             .state()

@@ -4,13 +4,12 @@
 use super::fields;
 use super::start::{REV_MAX, StartContext, check_data_size, check_jwt_size};
 use super::versions::ExpectedVersions;
-use crate::actors::PatchError;
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::hash_session_secret;
-use curfew_model::command::{Outcome, Patch, Rejection};
+use curfew_model::command::{Command, Outcome, Patch, Rejection};
 use curfew_model::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
 use curfew_platform::random;
 use curfew_state::FACTORS_MAX;
@@ -22,8 +21,9 @@ pub struct SessionUpdate {
     pub attributes: ObjectUpdate,
     pub claims: ObjectUpdate,
     pub add_factor: Option<Factor>,
-    /// Whether verifiers must reject JWTs issued before the update.
-    pub revoke_old_jwts: bool,
+    /// Whether verifiers must reject JWTs issued before the update. By default, they must if the
+    /// update changes or removes a claim, because those JWTs may grant what it takes away.
+    pub revoke_old_jwts: Option<bool>,
 }
 
 impl ServiceCall<'_> {
@@ -51,7 +51,7 @@ impl ServiceCall<'_> {
             secret.map(|secret| hash_session_secret(&secret, current.session.rotation.is_some()));
         let is_conditional = update.expected.is_specified();
         let service = self.service.clone();
-        let build_patch = move |current: &Session| -> Result<Patch, Problem> {
+        let build_patch = move |current: &Session| -> Result<Command, Problem> {
             let patch = update.to_patch(current, token)?;
             let draft = update.preview(current, &patch);
             // If the limit has been lowered, reject only updates that grow the data.
@@ -59,18 +59,10 @@ impl ServiceCall<'_> {
                 check_data_size(draft.data_bytes(), &rules.policy)?;
             }
             check_jwt_size(&service, (&draft).into(), &rules)?;
-            Ok(patch)
+            Ok(Command::Patch(patch))
         };
-        let idempotency = self.idempotency_with_secret(secret.as_ref());
-        let applied = self
-            .service
-            .actors
-            .patch(&current.session, idempotency, build_patch)
-            .await;
-        let applied = applied.map_err(|error| match error {
-            PatchError::Aborted(problem) => problem,
-            PatchError::Propose(error) => error.into(),
-        })?;
+        let proposal = self.propose_update(&current.session, secret.as_ref(), build_patch);
+        let applied = proposal.await?;
         if !is_conditional
             && matches!(
                 applied.outcome,
@@ -151,6 +143,13 @@ impl SessionUpdate {
             );
             return Err(Problem::invalid_field(detail));
         }
+        let claims = self.claims.apply_to(&current.claims);
+        let takes_away = |new: &Map<String, Value>| {
+            let old: Map<String, Value> = serde_json::from_str(&current.claims).unwrap_or_default();
+            old.iter().any(|(name, value)| new.get(name) != Some(value))
+        };
+        let revoke_old_jwts =
+            (self.revoke_old_jwts).unwrap_or_else(|| claims.as_ref().is_some_and(takes_away));
         Ok(Patch {
             session_id: current.id,
             expected_version: current.version,
@@ -159,14 +158,12 @@ impl SessionUpdate {
                 .apply_to(&current.attributes)
                 .map(|object| fields::validate_attributes(&object))
                 .transpose()?,
-            claims: self
-                .claims
-                .apply_to(&current.claims)
+            claims: claims
                 .map(|object| fields::validate_claims(&object))
                 .transpose()?,
             add_factor: self.add_factor.clone(),
             token,
-            revoke_old_jwts: self.revoke_old_jwts,
+            revoke_old_jwts,
         })
     }
 

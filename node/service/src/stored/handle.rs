@@ -9,7 +9,6 @@ use crate::consistency::ReadConsistency;
 use crate::error::{Kind, Problem, problems};
 use crate::service::Service;
 use curfew_crypto::tokens::hash_session_key;
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{Command, RequestedLifetime};
 use curfew_model::domain::{SESSION_KEY_MAX_BYTES, Session, StoredLifetime, Timestamp, TokenHash};
 use curfew_state::SessionData;
@@ -174,14 +173,6 @@ impl<'a> StoredSessions<'a> {
     ) -> StoredLifetime {
         let has_user = current.session.user_id.is_some();
         self.call.state().stored_lifetime(requested_ms, has_user)
-    }
-
-    /// Returns the database label for writes, or 0 while a member is too old to store labels.
-    pub(super) fn database_label(self) -> u16 {
-        match self.call.state().has_level(APPLICATIONS_LEVEL) {
-            true => self.database,
-            false => 0,
-        }
     }
 
     pub(super) fn resolve_lifetime(self, lifetime: Lifetime) -> RequestedLifetime {

@@ -5,7 +5,6 @@ use super::transaction_draft::StoredValue;
 use super::write::Condition;
 use crate::error::{Problem, problems};
 use crate::scope::ApiScope;
-use curfew_model::codec::{ATOMIC_UPDATES_LEVEL, NON_SESSION_KEYS_LEVEL};
 use curfew_model::command::{HashUpdate, NonSessionChange, Rejection};
 use curfew_model::domain::Timestamp;
 use curfew_values::StoredHash;
@@ -52,12 +51,9 @@ impl StoredSessions<'_> {
     /// Same as [`Self::atomically`], or if the key holds a string or a field cannot be incremented.
     pub async fn update_hash(self, key: &[u8], update: HashUpdate) -> Result<i64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
-        self.ensure_hashes_supported()?;
         // `apply` updates a non-session hash, so concurrent updates never conflict. A session needs a
         // transaction, because the node must find the user in the updated value.
-        let has_level = self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
-        if has_level
-            && self.draft.is_none()
+        if self.draft.is_none()
             && let Some(non_session_key) = self.resolve_non_session_key(key).await?
         {
             return self
@@ -106,15 +102,6 @@ impl StoredSessions<'_> {
             }
         }
         Ok((result, false))
-    }
-
-    pub(super) fn ensure_hashes_supported(self) -> Result<(), Problem> {
-        let detail =
-            "a member runs an earlier release, which cannot read a hash; finish the upgrade";
-        let has_level = self.call.state().has_level(NON_SESSION_KEYS_LEVEL);
-        has_level
-            .then_some(())
-            .ok_or_else(|| Problem::invalid_field(detail))
     }
 
     /// Reads a value inside a transaction. The read is not recorded, so it cannot make a late save

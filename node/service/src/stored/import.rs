@@ -11,14 +11,13 @@ use crate::call::ServiceCall;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use curfew_crypto::tokens::hash_session_key;
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
     Command, NonSessionChange, OpenImport, PutCondition, RemoveCondition, RequestedLifetime,
 };
 use curfew_model::domain::{
     Blob, ImportOrigin, LogIndex, RevocationScope, Timestamp, TokenHash, non_session_slot,
 };
-use curfew_values::{ParseStatus, StoredHash};
+use curfew_values::ParseStatus;
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
 
@@ -204,18 +203,18 @@ fn source_hash(source: &str) -> u64 {
 
 impl StoredSessions<'_> {
     /// Opens an import, during which the cluster records logouts so that imported sessions cannot
-    /// undo them. Does nothing unless every member supports this.
+    /// undo them.
     async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
         let restart = run.start_over;
         let has_source = run.source.is_some();
         let application = self.application().to_owned();
         let now = self.call.now();
-        let must_open = {
-            let state = self.call.state();
-            state.has_level(APPLICATIONS_LEVEL)
-                && (restart || state.must_open_import(&application, has_source, now))
-        };
-        if must_open {
+        if restart
+            || self
+                .call
+                .state()
+                .must_open_import(&application, has_source, now)
+        {
             self.call
                 .write(
                     Command::OpenImport(OpenImport {
@@ -276,9 +275,6 @@ impl StoredSessions<'_> {
     ) -> Result<ImportOutcome, Problem> {
         let token = hash_key(&incoming.key)?;
         self.check_value_size(&incoming.value)?;
-        if StoredHash::has_signature(&incoming.value) {
-            self.ensure_hashes_supported()?;
-        }
         if let Some(non_session_key) = self.resolve_non_session_key(&incoming.key).await? {
             return self
                 .with_fresh_deadline(async |store| {
@@ -294,15 +290,10 @@ impl StoredSessions<'_> {
         let mut lifetime = incoming
             .ttl_ms
             .map_or(RequestedLifetime::Unspecified, RequestedLifetime::Ms);
-        let has_level = self.call.state().has_level(APPLICATIONS_LEVEL);
-        let origin = run
-            .source
-            .as_deref()
-            .filter(|_| has_level)
-            .map(|source| ImportOrigin {
-                source: source_hash(source),
-                expires_at: incoming.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
-            });
+        let origin = run.source.as_deref().map(|source| ImportOrigin {
+            source: source_hash(source),
+            expires_at: incoming.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
+        });
         let mut result = ImportOutcome::Stored;
         match self.find_active(&token)? {
             Some(current) if !current.is_imported && self.was_logged_out(&current, incoming) => {
@@ -337,7 +328,7 @@ impl StoredSessions<'_> {
                 .await?;
             put.metadata.origin = origin;
             // Without a source, the caller's `read_after` determines which revocations apply.
-            if has_level && origin.is_none() {
+            if origin.is_none() {
                 put.metadata.read_after = run.read_after.unwrap_or(LogIndex::MAX);
             }
             Ok(put)
@@ -347,8 +338,8 @@ impl StoredSessions<'_> {
                 .with_fresh_deadline(async |store| store.store(build_command).await)
                 .await?
             {
-                1.. => result,
-                0 => match self.find_active(&token)? {
+                true => result,
+                false => match self.find_active(&token)? {
                     Some(current) if !current.is_imported => ImportOutcome::Changed,
                     _ if self.has_ended_in_cluster(token) => ImportOutcome::Ended,
                     _ => ImportOutcome::Revoked,

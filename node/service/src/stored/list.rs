@@ -155,7 +155,7 @@ impl StoredSessions<'_> {
             return Err(NotApplied::TooOld.into());
         }
         let mut removed = 0;
-        let label = selected_database_only.then(|| self.database_label());
+        let label = selected_database_only.then_some(self.database);
         self.clear_up_to(call.service.cluster.last_applied(), label, &mut removed)
             .await
             .map_err(|problem| match removed {

@@ -4,7 +4,6 @@ use super::handle::{StoredSessions, fields_changed_error, hash_key};
 use super::transaction_draft::StoredValue;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
-use curfew_model::codec::{ATOMIC_UPDATES_LEVEL, FLOAT_COUNTERS_LEVEL};
 use curfew_model::command::{
     Command, CounterIncrement, Float, HashUpdate, NonSessionChange, NonSessionWrite, Rejection,
 };
@@ -101,9 +100,8 @@ impl StoredSessions<'_> {
     pub async fn increment(
         self,
         key: &[u8],
-        mut increment: CounterIncrement,
+        increment: CounterIncrement,
     ) -> Result<Option<i64>, Problem> {
-        increment.reset_if_no_ttl &= self.call.state().has_level(ATOMIC_UPDATES_LEVEL);
         self.update_counter(key, NonSessionChange::Add(increment))
             .await
     }
@@ -111,18 +109,13 @@ impl StoredSessions<'_> {
     /// Like [`Self::increment`], for a floating-point number at a key or in a `field` of its hash.
     ///
     /// # Errors
-    /// Same as [`Self::increment`], or if a member runs an earlier release.
+    /// Same as [`Self::increment`].
     pub async fn increment_float(
         self,
         key: &[u8],
         field: Option<&[u8]>,
         amount: Float,
     ) -> Result<Option<Float>, Problem> {
-        if !self.call.state().has_level(FLOAT_COUNTERS_LEVEL) {
-            return Err(Problem::invalid_field(
-                "a member runs an earlier release, which has no floating-point counters; finish the upgrade",
-            ));
-        }
         let change = field.map_or(NonSessionChange::AddFloat(amount), |name| {
             NonSessionChange::UpdateHash(HashUpdate::AddFloat((Blob(name.into()), amount)))
         });

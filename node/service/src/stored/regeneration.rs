@@ -3,7 +3,6 @@
 use super::handle::StoredSessions;
 use super::transaction_draft::ActiveSession;
 use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read};
-use curfew_model::codec::CLOSED_KEYS_LEVEL;
 use curfew_model::command::{ClosedKey, Command};
 use curfew_model::domain::TokenHash;
 use std::sync::PoisonError;
@@ -60,9 +59,7 @@ impl StoredSessions<'_> {
 
     fn tracks_closed_keys(self) -> bool {
         let state = self.call.state();
-        state.policy().session_max_age_ms.is_some()
-            && state.has_level(CLOSED_KEYS_LEVEL)
-            && self.draft.is_none()
+        state.policy().session_max_age_ms.is_some() && self.draft.is_none()
     }
 
     /// The client's command has succeeded, so a failure is only logged.

@@ -2,6 +2,7 @@
 
 use super::handle::{StoredSessions, hash_key};
 use crate::actors::AuditKind;
+use crate::audit::describe_session;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::partial_write_error;
@@ -173,7 +174,7 @@ impl StoredSessions<'_> {
         let mut logins = sessions.filter(|session| session.user_id.is_some());
         let Some(first) = logins.next() else { return };
         let target = match logins.count() {
-            0 => format!("session_id {}", first.id),
+            0 => describe_session(first),
             more => format!("session_id {} and {more} more", first.id),
         };
         self.call

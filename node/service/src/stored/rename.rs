@@ -5,7 +5,6 @@ use super::transaction_draft::{PendingValue, RenamedSession, StoredValue};
 use super::write::Condition;
 use crate::error::Problem;
 use crate::scope::ApiScope;
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::RequestedLifetime;
 
 impl StoredSessions<'_> {
@@ -23,11 +22,6 @@ impl StoredSessions<'_> {
     ) -> Result<Option<bool>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
-        if !self.call.state().has_level(APPLICATIONS_LEVEL) {
-            return Err(Problem::invalid_field(
-                "a member runs an earlier release, which cannot move a session; finish the upgrade",
-            ));
-        }
         let old_token = hash_key(from)?;
         let new_token = hash_key(to)?;
         self.atomically(async |store| {

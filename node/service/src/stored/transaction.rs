@@ -11,7 +11,6 @@ use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::partial_write_error;
 use curfew_consensus::propose::NotApplied;
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
     Command, PutCondition, RemoveCondition, RequestedLifetime, StoreSession, StoredVersion,
     StoredWrite, Transaction,
@@ -233,38 +232,22 @@ impl StoredSessions<'_> {
                 .map(|original| &original.session)
                 .chain(replaced),
         );
-        let is_committed = if self.call.state().has_level(APPLICATIONS_LEVEL) {
-            let may_skip = draft.may_skip_renewal
-                && watched.is_empty()
-                && writes.iter().all(|write| self.can_skip(write));
-            let is_committed = match self
-                .write_transaction(Transaction { read_set, writes }, &mut starts)
-                .await
-            {
-                Err(problem) if may_skip && problem.kind() == Kind::DiskFull => {
-                    self.report_skipped_renewal();
-                    return Ok(true);
-                }
-                result => result?,
-            };
-            if is_committed {
-                metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(start_count);
-                metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(removed.count() as u64);
+        let may_skip = draft.may_skip_renewal
+            && watched.is_empty()
+            && writes.iter().all(|write| self.can_skip(write));
+        let is_committed = match self
+            .write_transaction(Transaction { read_set, writes }, &mut starts)
+            .await
+        {
+            Err(problem) if may_skip && problem.kind() == Kind::DiskFull => {
+                self.report_skipped_renewal();
+                return Ok(true);
             }
-            is_committed
-        } else {
-            // Members on an earlier release cannot decode transactions. Even so, if two clients
-            // delete the same session, only one succeeds.
-            let first = writes.remove(0);
-            let is_removal = matches!(first, StoredWrite::End(_));
-            let is_committed =
-                self.write(first.into()).await.map_err(map_key_conflict)? > 0 || !is_removal;
-            if is_committed {
-                self.write_remaining(writes).await?;
-            }
-            is_committed
+            result => result?,
         };
         if is_committed {
+            metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(start_count);
+            metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(removed.count() as u64);
             self.write_remaining(starts).await?;
             for key in draft
                 .keys

@@ -9,12 +9,9 @@ use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use curfew_model::codec::{
-    APPLICATIONS_LEVEL, CLOSED_KEYS_LEVEL, FAIR_CAPACITY_LEVEL, QUARANTINE_LEVEL,
-};
 use curfew_model::command::{
-    Command, ENDED_WITHOUT_SAVING, NonSessionChange, PutCondition, Rejection, RequestedLifetime,
-    SetValue, StoreSession, ValueError, WriteMetadata,
+    Command, NonSessionChange, PutCondition, Rejection, RequestedLifetime, SaveOutcome, SetValue,
+    StoreSession, ValueError, WriteMetadata,
 };
 use curfew_model::domain::{
     Blob, DropReason, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
@@ -140,13 +137,13 @@ impl StoredSessions<'_> {
                 let result = self.store(build_command).await;
                 // Passport and others log out by saving without the user.
                 let may_have_ended = match &result {
-                    Ok(version) => *version > 0,
+                    Ok(is_stored) => *is_stored,
                     Err(problem) => problem.is_storage_full(),
                 };
                 let replaced =
                     login.filter(|old| may_have_ended && self.call.state().was_replaced(old.rev));
                 self.audit_revocations(replaced.iter());
-                let is_stored = result? > 0;
+                let is_stored = result?;
                 // A logout that keeps the key still meets the condition of a late `SET XX`.
                 is_blocked = !is_stored
                     && condition == Condition::IfPresent
@@ -178,7 +175,7 @@ impl StoredSessions<'_> {
         value: &[u8],
     ) -> Result<bool, Problem> {
         self.catch_up().await?;
-        if self.is_non_session_key(key) || !self.call.state().has_level(FAIR_CAPACITY_LEVEL) {
+        if self.is_non_session_key(key) {
             return Ok(false);
         }
         let put = self
@@ -210,9 +207,7 @@ impl StoredSessions<'_> {
                     && self.call.state().has_lock_reserve(self.application())
             }
         };
-        is_login
-            && value.len() <= LOCK_MAX_BYTES
-            && self.call.state().has_level(FAIR_CAPACITY_LEVEL)
+        is_login && value.len() <= LOCK_MAX_BYTES
     }
 
     /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.
@@ -265,7 +260,7 @@ impl StoredSessions<'_> {
                 .session
                 .stored_key
                 .map_or(0, |key| key.metadata.database);
-            current.has_value(value) && label == self.database_label()
+            current.has_value(value) && label == self.database
         };
         let can_skip = |current: Option<&ActiveSession>| {
             !condition.is_met(current.is_some()) || current.is_some_and(is_same)
@@ -319,21 +314,23 @@ impl StoredSessions<'_> {
             .value_reader(&self.call.state(), self.application())
     }
 
-    /// Returns the value's new version, or 0 if it was not stored. Rebuilds the command if the
+    /// Returns whether the write took effect. Rebuilds the command if the
     /// application's fields change concurrently.
     pub(super) async fn store(
         self,
         build_command: impl AsyncFn() -> Result<StoreSession, Problem>,
-    ) -> Result<u64, Problem> {
+    ) -> Result<bool, Problem> {
         loop {
             let put = build_command().await?;
             let is_login = put.user_id.is_some();
-            match self.write(Command::StoreSession(put)).await {
-                Ok(ENDED_WITHOUT_SAVING) if is_login => {
+            let result = self.write(Command::StoreSession(put)).await;
+            match result.map(SaveOutcome::decode) {
+                Ok(SaveOutcome::EndedWithoutSaving) if is_login => {
                     return Err(problems::ended_without_saving());
                 }
+                Ok(outcome) => return Ok(outcome != SaveOutcome::NotSaved),
                 Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
-                result => return result.map_err(map_key_conflict),
+                Err(problem) => return Err(map_key_conflict(problem)),
             }
         }
     }
@@ -376,15 +373,12 @@ impl StoredSessions<'_> {
             link: link.map(Box::new),
             value_digest: (user_id.is_none() && reader.has_quarantine())
                 .then(|| digest(key, value)),
-            is_remembered: inspection.is_remembered
-                && self.call.state().has_level(QUARANTINE_LEVEL),
+            is_remembered: inspection.is_remembered,
             is_login_lock: user_id.is_none() && self.is_login_lock(key, value),
             continues: continuation.login,
-            is_age_uncertain: continuation.is_uncertain
-                && self.call.state().has_level(CLOSED_KEYS_LEVEL),
+            is_age_uncertain: continuation.is_uncertain,
             ..WriteMetadata::default()
         };
-        let supports_metadata = self.call.state().has_level(APPLICATIONS_LEVEL);
         let granted_lifetime = self
             .call
             .state()
@@ -408,9 +402,7 @@ impl StoredSessions<'_> {
             writer: match inspection.writer {
                 // For anonymous sessions, the framework determines whether a save after `DEL` is
                 // late.
-                _ if has_new_key && (user_id.is_some() || !supports_metadata) => {
-                    SessionWriter::NewKeyAtLogin
-                }
+                _ if has_new_key && user_id.is_some() => SessionWriter::NewKeyAtLogin,
                 Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin,
                 Writer::ReadsBeforeWrite => SessionWriter::ReadsBeforeWrite,
                 Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty,
@@ -419,11 +411,7 @@ impl StoredSessions<'_> {
             },
             user_id,
             last_read: self.last_read(&token).map_or(0, |read| read.index),
-            metadata: if supports_metadata {
-                metadata
-            } else {
-                WriteMetadata::default()
-            },
+            metadata,
         })
     }
 

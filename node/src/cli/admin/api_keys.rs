@@ -1,4 +1,4 @@
-//! `curfew api-keys create|list|rotate|revoke|reset-root`.
+//! `curfew api-keys create|list|rotate|revoke|resume|reset-root`.
 //!
 //! A new key is shown only once. It is written to the terminal, a file, or a pipe, either alone or
 //! as part of the JSON response with `--json`. If writing the key to its destination fails, the
@@ -37,6 +37,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ApiKeysArgs) -> Result<(), Cl
         ApiKeysCommand::List(args) => list(console, &target, &args),
         ApiKeysCommand::Rotate(args) => rotate(console, &target, &args),
         ApiKeysCommand::Revoke { id_or_name } => revoke(console, &target, &id_or_name),
+        ApiKeysCommand::Resume { ids_or_names } => resume(console, &target, &ids_or_names),
         ApiKeysCommand::ResetRoot(_) if target.has_client_flags() => Err(CliError::Usage(
             "reset-root does not contact a node: set --data-dir and omit the other flags"
                 .to_owned(),
@@ -58,6 +59,7 @@ fn create(
     let body = NewKeyRequest {
         name: args.name.clone(),
         application: args.application.clone(),
+        all_applications: args.all_applications.then_some(true),
         scopes: args.scope.clone(),
         own_sessions: args.own_sessions.then_some(true),
         new_key_at_login: args.new_key_at_login.then_some(true),
@@ -66,27 +68,13 @@ fn create(
     };
     let output = KeyOutput::open(console, args.output.out.as_deref(), target, true)?;
     let recovery_hint = "the API key may have been created without its secret being delivered: if `curfew api-keys list` shows it, revoke it and create a new one";
-    let response = client.post(PATH, &body);
-    let issued_key = response
-        .as_ref()
-        .ok()
-        .map(NodeResponse::parse::<ApiKeySecretResponse>);
-    deliver_key(console, output, None, response, recovery_hint)?;
-    let can_access_all_sessions = issued_key.transpose()?.is_some_and(|issued_key| {
-        !issued_key.api_key.own_sessions
-            && args
-                .scope
-                .iter()
-                .any(|scope| scope.starts_with("sessions:"))
-    });
-    if can_access_all_sessions && args.application.is_some() && !target.json {
-        console.eprint(
-            "warning: --application does not match an existing application, so this API key can \
-             access the sessions of all applications; run `curfew applications list` to see the \
-             names",
-        );
-    }
-    Ok(())
+    deliver_key(
+        console,
+        output,
+        None,
+        client.post(PATH, &body),
+        recovery_hint,
+    )
 }
 
 fn rotate(
@@ -128,6 +116,28 @@ fn revoke(
     ))
 }
 
+/// Looks up every key first, so that a misspelled name resumes none.
+fn resume(
+    console: &mut Console<'_>,
+    target: &TargetArgs,
+    ids_or_names: &[String],
+) -> Result<(), CliError> {
+    let client = admin_client(target)?;
+    let find = |id_or_name: &String| {
+        let path = resolve_key_path(&client, id_or_name)?;
+        client.get(&path).map(|_| path)
+    };
+    let paths: Vec<String> = ids_or_names.iter().map(find).collect::<Result<_, _>>()?;
+    for (id_or_name, path) in ids_or_names.iter().zip(paths) {
+        let response = client.post(&format!("{path}/resume"), &serde_json::Map::new())?;
+        console.print(&match target.json {
+            true => response.text,
+            false => format!("{} is resumed", render::escape_text(id_or_name)),
+        })?;
+    }
+    Ok(())
+}
+
 fn list(
     console: &mut Console<'_>,
     target: &TargetArgs,
@@ -161,6 +171,9 @@ fn format_scopes(key: &ApiKeyView) -> String {
     }
     if key.new_key_at_login {
         text.push_str(" (new key at login)");
+    }
+    if key.suspended {
+        text.push_str(" (suspended)");
     }
     text
 }

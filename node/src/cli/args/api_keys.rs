@@ -34,6 +34,15 @@ pub(crate) enum ApiKeysCommand {
         #[arg(value_name = "ID|NAME")]
         id_or_name: String,
     },
+    /// Resume API keys that a restore has suspended
+    ///
+    /// Name only keys that weren't revoked or rotated after the backup, because their secrets in the
+    /// backup become valid again.
+    Resume {
+        /// IDs (key_...) or names of the API keys
+        #[arg(value_name = "ID|NAME", required = true)]
+        ids_or_names: Vec<String>,
+    },
     /// Replace a lost root API key
     ///
     /// Requires access to a node's data directory.
@@ -48,10 +57,12 @@ pub(crate) struct CreateKeyArgs {
     /// with must have every scope that you grant
     #[arg(long, value_name = "SCOPE", required = true, value_delimiter = ',')]
     pub(crate) scope: Vec<String>,
-    /// Application that uses the key, which becomes the client_id of its sessions [default: the
-    /// key's name]
+    /// Existing application that the key belongs to [default: the key's name]
     #[arg(long, value_name = "NAME")]
     pub(crate) application: Option<String>,
+    /// Let the key's sessions scopes apply to all applications, as an operator's key needs
+    #[arg(long, conflicts_with = "own_sessions")]
+    pub(crate) all_applications: bool,
     /// Restrict the key to sessions created by its own application
     #[arg(long)]
     pub(crate) own_sessions: bool,

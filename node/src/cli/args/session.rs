@@ -162,6 +162,9 @@ pub(crate) struct RevokeArgs {
     /// With --user, keep this session active
     #[arg(long, value_name = "SESSION_ID", requires = "user")]
     pub(crate) except: Option<String>,
+    /// With --user, revoke that ID in every application, even if they don't share their users
+    #[arg(long, requires = "user", conflicts_with = "application")]
+    pub(crate) all_applications: bool,
     /// Reason for the revocation, visible to subscribers of the revocation feed
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,

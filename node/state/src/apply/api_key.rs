@@ -66,6 +66,25 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
+    pub(super) fn resume_api_key(&mut self, id: ApiKeyId) -> Result<CommandResult, Rejection> {
+        let key = self.require_api_key(id)?;
+        self.set_suspended(&key, false);
+        Ok(CommandResult::applied(StoredOutcome::Done))
+    }
+
+    pub(super) fn suspend_api_keys(&mut self) {
+        for key in self.api_keys_after(None, usize::MAX) {
+            self.set_suspended(&key, true);
+        }
+    }
+
+    fn set_suspended(&mut self, key: &ApiKey, is_suspended: bool) {
+        self.put_api_key(ApiKey {
+            is_suspended,
+            ..key.clone()
+        });
+    }
+
     pub(super) fn record_api_key_uses(&mut self, entry: Entry, command: &NoteApiKeys) -> Outcome {
         let uses = command.last_used.iter().take(API_KEY_USAGE_BATCH_MAX);
         Outcome::Count(

@@ -296,7 +296,7 @@ fn compromise_revocation(recovery: &CompromiseRecovery) -> SessionEnd {
         index: recovery.index,
         cause: EndCause::Revoked(RevocationDetails {
             by: OPERATOR.to_owned(),
-            reason: Some(REVOCATION_REASON.to_owned()),
+            reason: Some(REVOCATION_REASON.into()),
         }),
     }
 }

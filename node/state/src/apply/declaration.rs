@@ -67,7 +67,8 @@ impl State {
             }
             Declare::ApiKeyUpdate((key, overlap_ms)) => {
                 let old = self.require_api_key(key.id)?;
-                let is_valid = old.status(&key.hash, entry.at) == ApiKeyStatus::Valid
+                let status = old.status(&key.hash, entry.at);
+                let is_valid = matches!(status, ApiKeyStatus::Valid | ApiKeyStatus::Suspended)
                     && (old.hash == key.hash || self.has_level(KEY_ROLLBACK_LEVEL));
                 self.use_secret(key.hash, is_valid, |state| {
                     state.update_api_key(entry, &key, overlap_ms)

@@ -10,8 +10,8 @@ use crate::rows::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 use crate::{Resource, State};
 use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, DroppedItem, Event, Outcome, Rejection,
-    ReplayedWrite, Request,
+    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, Deduplication, DroppedItem, Event, Outcome,
+    Rejection, ReplayedWrite,
 };
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
 
@@ -24,43 +24,28 @@ pub(crate) struct CommandMeta {
     pub(super) should_store_outcome: bool,
 }
 
-/// Returns whether a request's outcome must be stored. A sequence ID already detects retries, so
-/// requests with one normally store nothing. Audit batches are an exception because they are
-/// retried as new writes. Session updates are another, because revocation exports scan the stored
-/// outcomes to find changed sessions.
-pub(super) fn needs_stored_outcome(request: &Request) -> bool {
-    request.sequence_id.is_none()
-        || matches!(
-            request.command,
-            Command::Audit(_) | Command::Patch(_) | Command::Extend(_)
-        )
-}
-
-pub(crate) struct CommandResult {
-    outcome: StoredOutcome,
-    /// Whether the command changed the state. If not, its outcome is not stored.
-    has_changed: bool,
+pub(crate) enum CommandResult {
+    /// The command took effect, and must not be applied again.
+    Applied(StoredOutcome),
+    /// The command changed nothing or is safe to repeat, so its outcome is not stored.
+    Unrecorded(Outcome),
+    /// The handler detects retries itself, and returns the index of the entry that took effect.
+    AtIndex((LogIndex, Outcome)),
 }
 
 impl CommandResult {
-    /// Creates the result of a command that took effect and must not be applied again.
     pub(super) fn applied(outcome: StoredOutcome) -> Self {
-        Self {
-            outcome,
-            has_changed: true,
-        }
+        Self::Applied(outcome)
     }
 
     pub(super) fn no_op() -> Self {
-        Self {
-            outcome: StoredOutcome::Count(0),
-            has_changed: false,
-        }
+        Self::Unrecorded(Outcome::Count(0))
     }
 }
 
 impl State {
-    /// Applies a command at most once. A retry returns the original outcome and log index.
+    /// Applies a command according to its [`Deduplication`]. A retry returns the original outcome and
+    /// log index.
     ///
     /// Rejections are not stored, so a rejected write may succeed on retry unless it has a sequence
     /// ID.
@@ -68,22 +53,29 @@ impl State {
         &mut self,
         entry: Entry,
         meta: CommandMeta,
-        command: impl FnOnce(&mut Self) -> Result<CommandResult, Rejection>,
+        command: Command,
     ) -> (LogIndex, Outcome) {
-        if let Some(original) = self.find_outcome(meta) {
+        let is_repeatable = command.rules().deduplication == Deduplication::Repeatable;
+        if !is_repeatable && let Some(original) = self.find_outcome(meta) {
             return original;
         }
-        let outcome =
-            if meta.should_store_outcome && self.tables.outcomes.len() >= CACHED_OUTCOMES_MAX {
-                Outcome::Rejected(Rejection::Overloaded(StateLimit::RememberedOutcomes))
-            } else {
-                command(self).map_or_else(Outcome::Rejected, |result| {
-                    if result.has_changed && meta.should_store_outcome {
-                        self.store_outcome(entry, meta, result.outcome);
-                    }
-                    self.resolve_outcome(result.outcome)
-                })
-            };
+        let stores_outcome = meta.should_store_outcome && !is_repeatable;
+        let result = if stores_outcome && self.tables.outcomes.len() >= CACHED_OUTCOMES_MAX {
+            Err(Rejection::Overloaded(StateLimit::RememberedOutcomes))
+        } else {
+            self.dispatch(entry, meta, command)
+        };
+        let outcome = match result {
+            Ok(CommandResult::Applied(outcome)) => {
+                if stores_outcome {
+                    self.store_outcome(entry, meta, outcome);
+                }
+                self.resolve_outcome(outcome)
+            }
+            Ok(CommandResult::Unrecorded(outcome)) => outcome,
+            Ok(CommandResult::AtIndex(result)) => return result,
+            Err(rejection) => Outcome::Rejected(rejection),
+        };
         (entry.index, outcome)
     }
 
@@ -176,7 +168,7 @@ impl State {
         {
             return (entry.index, Outcome::Rejected(rejection));
         }
-        let (index, outcome) = self.dispatch(entry, meta, command);
+        let (index, outcome) = self.apply_once(entry, meta, command);
         // If an earlier entry applied the command, it also stored the result.
         if index == entry.index
             && let Some(stored_outcome) = to_stored_outcome(&outcome)
@@ -193,18 +185,9 @@ impl State {
 
     /// Whether the command revokes something, so that applying it twice is safer than rejecting it.
     fn may_skip_idempotency_record(&self, entry: Entry, command: &Command) -> bool {
-        let may_revoke = matches!(
-            command,
-            Command::Revoke(_)
-                | Command::Refresh(_)
-                | Command::Exclude(_)
-                | Command::LogOut(_)
-                | Command::Note(_)
-                | Command::RevokeApiKey(_)
-                | Command::RevokeExposed(_)
-                | Command::WithdrawSigningKey(_)
-        );
-        may_revoke && self.may_use_reserve(command, entry.at) && self.has_level(FAIR_CAPACITY_LEVEL)
+        command.rules().may_skip_record
+            && self.may_use_reserve(command, entry.at)
+            && self.has_level(FAIR_CAPACITY_LEVEL)
     }
 
     fn replay_write(

@@ -27,7 +27,9 @@ pub use restore::{INDEX_GAP, NewCluster, SessionRestoreMode};
 use super::limits::{IDEMPOTENT_WRITES_PRUNED_PER_ENTRY, OUTCOMES_PRUNED_PER_ENTRY};
 use super::rows::{ClusterTime, StoredOutcome};
 use super::{ApplyResult, State};
-use curfew_model::command::{COMMAND_ID_TTL_MS, Command, Outcome, Rejection, Request};
+use curfew_model::command::{
+    COMMAND_ID_TTL_MS, Command, Deduplication, Outcome, Rejection, Request,
+};
 use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_model::paging::page_size;
 use deduplication::{CommandMeta, CommandResult};
@@ -149,191 +151,120 @@ impl State {
         let meta = CommandMeta {
             id: request.id,
             created_at: request.created_at,
-            should_store_outcome: deduplication::needs_stored_outcome(&request),
+            should_store_outcome: request.sequence_id.is_none()
+                || request.command.rules().deduplication == Deduplication::AlwaysStored,
         };
         match request.idempotency {
-            None => self.dispatch(entry, meta, request.command),
+            None => self.apply_once(entry, meta, request.command),
             Some(idempotency) => self.apply_idempotent(entry, meta, idempotency, request.command),
         }
     }
 
+    /// Passes a command to its handler.
     fn dispatch(
         &mut self,
         entry: Entry,
         meta: CommandMeta,
         command: Command,
-    ) -> (LogIndex, Outcome) {
-        let with_index = |outcome| (entry.index, outcome);
-        let count_outcome =
-            |result: Result<u64, Rejection>| result.map_or_else(Outcome::Rejected, Outcome::Count);
+    ) -> Result<CommandResult, Rejection> {
+        let unrecorded = |outcome| Ok(CommandResult::Unrecorded(outcome));
+        let count = |count| unrecorded(Outcome::Count(count));
+        let at_index = |result| Ok(CommandResult::AtIndex(result));
         match command {
-            Command::Init(init) => with_index(self.init(entry, init)),
-            Command::Start(start) => self.start_session(entry, start).map_or_else(
-                |rejection| with_index(Outcome::Rejected(rejection)),
-                |session| (session.rev, Outcome::Session(session)),
-            ),
-            Command::Patch(patch) => {
-                self.apply_once(entry, meta, |state| state.patch(entry, patch))
+            Command::Init(init) => unrecorded(self.init(entry, init)),
+            Command::Start(start) => {
+                let session = self.start_session(entry, start)?;
+                at_index((session.rev, Outcome::Session(session)))
             }
-            Command::Extend(extend) => {
-                self.apply_once(entry, meta, |state| state.extend(entry, &extend))
-            }
-            Command::Refresh(refresh) => {
-                self.apply_once(entry, meta, |state| state.refresh(entry, refresh))
-            }
-            Command::Touch(touch) => with_index(self.touch(entry, &touch)),
+            Command::Patch(patch) => self.patch(entry, patch),
+            Command::Extend(extend) => self.extend(entry, &extend),
+            Command::Refresh(refresh) => self.refresh(entry, refresh),
+            Command::Touch(touch) => unrecorded(self.touch(entry, &touch)),
             Command::Expire(expire) => {
-                with_index(self.batch_revocations(entry, |state| state.expire(entry, &expire)))
+                unrecorded(self.batch_revocations(entry, |state| state.expire(entry, &expire)))
             }
-            Command::Revoke(revoke) => {
-                self.apply_once(entry, meta, |state| state.revoke(entry, revoke))
-            }
-            Command::FinalizeEndings(finalize) => with_index(
+            Command::Revoke(revoke) => self.revoke(entry, revoke),
+            Command::FinalizeEndings(finalize) => unrecorded(
                 self.batch_revocations(entry, |state| state.finalize_revocations(entry, &finalize)),
             ),
-            Command::DeleteExpired(delete) => with_index(self.delete_expired(entry, &delete)),
-            Command::RetireNode(retire) => {
-                self.apply_once(entry, meta, |state| state.retire_node(&retire))
+            Command::DeleteExpired(delete) => unrecorded(self.delete_expired(entry, &delete)),
+            Command::RetireNode(retire) => self.retire_node(&retire),
+            Command::ResetRoot(reset) => Ok(self.reset_root(&reset)),
+            Command::RotateSigningKey(rotate) => self.rotate_key(entry, rotate),
+            Command::WithdrawSigningKey(withdraw) => self.withdraw_key(entry, withdraw),
+            Command::RetireSigningKeys(retire) => self.retire_keys(entry, retire),
+            Command::RewrapSigningKeys(rewrap) => self.rewrap_keys(rewrap),
+            Command::ChangeCa(change) => self.change_ca(change),
+            Command::Reseal(reseal) => count(self.reseal(reseal)),
+            Command::SetPolicy(set) => self.set_policy(entry, set),
+            Command::CreateApiKey(create) => self.create_api_key(entry, create),
+            Command::RotateApiKey(rotate) => self.rotate_api_key(entry, &rotate),
+            Command::RevokeApiKey(revoke) => self.revoke_api_key(&revoke),
+            Command::ResumeApiKey(id) => self.resume_api_key(id),
+            Command::NoteApiKeys(command) => unrecorded(self.record_api_key_uses(entry, &command)),
+            Command::RecoverClock(recover) => at_index(self.recover_clock(entry, meta, recover)),
+            Command::NoteAccepting(note) => unrecorded(self.record_stale_acceptance(entry, note)),
+            Command::Note(number) => count(number),
+            Command::SetIssuer(set) => self.set_issuer(entry, set),
+            Command::SetJwtTyp(set) => self.set_jwt_typ(entry, set),
+            Command::CreateInvitation(create) => self.create_invitation(entry, create),
+            Command::UseInvitation(command) => self.use_invitation(entry, command),
+            Command::RevokeInvitation(id) => self.revoke_invitation(id),
+            Command::Audit(records) => Ok(self.append_audit(records)),
+            Command::BoundSessionBytes(average) => unrecorded(self.limit_session_bytes(average)),
+            Command::SetMemory(bytes) => unrecorded(self.set_voter_memory(bytes)),
+            Command::NoteClosedKey(key) => unrecorded(self.announce_closed_key(key)),
+            Command::ShareAuditLog => unrecorded(self.enable_fair_audit_pruning()),
+            Command::BeginTimeline(id) => unrecorded(self.begin_timeline(id)),
+            Command::ConfirmArchive => unrecorded(self.confirm_archive()),
+            Command::RaiseLevel(level) => unrecorded(self.raise_format_level(level)),
+            Command::StoreSession(put) => at_index(self.save_session_once(entry, meta, put)),
+            Command::EndStoredSession(end) => {
+                self.check_write_age(entry, meta)?;
+                self.delete_stored_session(entry, end)
             }
-            Command::ResetRoot(reset) => {
-                self.apply_once(entry, meta, |state| Ok(state.reset_root(&reset)))
+            Command::RenewStoredSession(renew) => {
+                self.check_write_age(entry, meta)?;
+                unrecorded(self.renew_stored_session(entry, renew))
             }
-            Command::RotateSigningKey(rotate) => {
-                self.apply_once(entry, meta, |state| state.rotate_key(entry, rotate))
-            }
-            Command::WithdrawSigningKey(withdraw) => {
-                self.apply_once(entry, meta, |state| state.withdraw_key(entry, withdraw))
-            }
-            Command::RetireSigningKeys(retire) => {
-                self.apply_once(entry, meta, |state| state.retire_keys(entry, retire))
-            }
-            Command::RewrapSigningKeys(rewrap) => {
-                self.apply_once(entry, meta, |state| state.rewrap_keys(rewrap))
-            }
-            Command::ChangeCa(change) => {
-                self.apply_once(entry, meta, |state| state.change_ca(change))
-            }
-            Command::Reseal(reseal) => with_index(Outcome::Count(self.reseal(reseal))),
-            Command::SetPolicy(set) => {
-                self.apply_once(entry, meta, |state| state.set_policy(entry, set))
-            }
-            Command::CreateApiKey(create) => {
-                self.apply_once(entry, meta, |state| state.create_api_key(entry, create))
-            }
-            Command::RotateApiKey(rotate) => {
-                self.apply_once(entry, meta, |state| state.rotate_api_key(entry, &rotate))
-            }
-            Command::RevokeApiKey(revoke) => {
-                self.apply_once(entry, meta, |state| state.revoke_api_key(&revoke))
-            }
-            Command::NoteApiKeys(command) => with_index(self.record_api_key_uses(entry, &command)),
-            Command::RecoverClock(recover) => self.recover_clock(entry, meta, recover),
-            Command::NoteAccepting(command) => {
-                with_index(self.record_stale_acceptance(entry, command))
-            }
-            Command::Note(number) => with_index(Outcome::Count(number)),
-            Command::SetIssuer(set) => {
-                self.apply_once(entry, meta, |state| state.set_issuer(entry, set))
-            }
-            Command::SetJwtTyp(set) => {
-                self.apply_once(entry, meta, |state| state.set_jwt_typ(entry, set))
-            }
-            Command::CreateInvitation(create) => {
-                self.apply_once(entry, meta, |state| state.create_invitation(entry, create))
-            }
-            Command::UseInvitation(command) => {
-                self.apply_once(entry, meta, |state| state.use_invitation(entry, command))
-            }
-            Command::RevokeInvitation(id) => {
-                self.apply_once(entry, meta, |state| state.revoke_invitation(id))
-            }
-            Command::Audit(records) => {
-                self.apply_once(entry, meta, |state| Ok(state.append_audit(records)))
-            }
-            Command::BoundSessionBytes(average) => with_index(self.limit_session_bytes(average)),
-            Command::SetMemory(bytes) => with_index(self.set_voter_memory(bytes)),
-            Command::NoteClosedKey(key) => with_index(self.announce_closed_key(key)),
-            Command::ShareAuditLog => with_index(self.enable_fair_audit_pruning()),
-            Command::BeginTimeline(id) => with_index(self.begin_timeline(id)),
-            Command::ConfirmArchive => with_index(self.confirm_archive()),
-            Command::RaiseLevel(level) => with_index(self.raise_format_level(level)),
-            Command::StoreSession(put) => self.save_session_once(entry, meta, put),
-            Command::EndStoredSession(end) => self.apply_once(entry, meta, |state| {
-                state.check_write_age(entry, meta)?;
-                state.delete_stored_session(entry, end)
-            }),
-            Command::RenewStoredSession(renew) => with_index(
-                self.check_write_age(entry, meta)
-                    .map_or_else(Outcome::Rejected, |()| {
-                        self.renew_stored_session(entry, renew)
-                    }),
-            ),
-            Command::Transaction(writes) => self.apply_once(entry, meta, |state| {
-                state.apply_transaction(entry, meta, writes)
-            }),
-            Command::WritePlain(write) => self.apply_once(entry, meta, |state| {
-                state.check_write_age(entry, meta)?;
-                let number = state.apply_non_session_write(entry, write)?.cast_unsigned();
+            Command::Transaction(writes) => self.apply_transaction(entry, meta, writes),
+            Command::WritePlain(write) => {
+                self.check_write_age(entry, meta)?;
+                let number = self.apply_non_session_write(entry, write)?.cast_unsigned();
                 Ok(CommandResult::applied(StoredOutcome::Count(number)))
-            }),
-            Command::MoveKeys(step) => with_index(count_outcome(self.move_keys(entry, step))),
+            }
+            Command::MoveKeys(step) => count(self.move_keys(entry, step)?),
             Command::NoteSessionRead(token) => {
-                with_index(self.record_key_read(entry, &token, None))
+                unrecorded(self.record_key_read(entry, &token, None))
             }
             Command::NoteApplicationRead(read) => {
-                with_index(self.record_key_read(entry, &read.token, Some(&read.client_id)))
+                unrecorded(self.record_key_read(entry, &read.token, Some(&read.client_id)))
             }
-            Command::AddApplication(add) => {
-                self.apply_once(entry, meta, |state| state.add_application(entry, add))
-            }
-            Command::Declare(declare) => {
-                self.apply_once(entry, meta, |state| state.declare(entry, declare))
-            }
-            Command::RemoveApplication(name) => {
-                self.apply_once(entry, meta, |state| state.remove_application(&name))
-            }
-            Command::AddProvider(provider) => {
-                self.apply_once(entry, meta, |state| state.add_provider(entry, *provider))
-            }
-            Command::RemoveProvider(name) => {
-                self.apply_once(entry, meta, |state| state.remove_provider(&name))
-            }
-            Command::LogOut(logout) => {
-                with_index(count_outcome(self.apply_provider_logout(entry, logout)))
-            }
-            Command::ContinueLogout => with_index(count_outcome(self.continue_logout(entry))),
-            Command::NoteProvider(command) => {
-                with_index(self.record_provider_status(entry, command))
-            }
-            Command::ChangeWebhook(change) => {
-                self.apply_once(entry, meta, |state| state.change_webhook(entry, change))
-            }
-            Command::NoteDelivery(command) => with_index(self.record_delivery(entry, command)),
-            Command::SetFields(set) => {
-                self.apply_once(entry, meta, |state| state.set_fields(entry, set))
-            }
-            Command::Reread(reread) => with_index(
+            Command::AddApplication(add) => self.add_application(entry, add),
+            Command::Declare(declare) => self.declare(entry, declare),
+            Command::RemoveApplication(name) => self.remove_application(&name),
+            Command::AddProvider(provider) => self.add_provider(entry, *provider),
+            Command::RemoveProvider(name) => self.remove_provider(&name),
+            Command::LogOut(logout) => count(self.apply_provider_logout(entry, logout)?),
+            Command::ContinueLogout => count(self.continue_logout(entry)?),
+            Command::NoteProvider(note) => unrecorded(self.record_provider_status(entry, note)),
+            Command::ChangeWebhook(change) => self.change_webhook(entry, change),
+            Command::NoteDelivery(note) => unrecorded(self.record_delivery(entry, note)),
+            Command::SetFields(set) => self.set_fields(entry, set),
+            Command::Reread(reread) => unrecorded(
                 self.batch_revocations(entry, |state| state.apply_reindex_batch(entry, reread)),
             ),
-            Command::OpenImport(open) => {
-                self.apply_once(entry, meta, |state| state.open_import(entry, &open))
+            Command::OpenImport(open) => self.open_import(entry, &open),
+            Command::Exclude(exclude) => unrecorded(self.apply_exclusions(entry, &exclude)),
+            Command::DropVisitors(revs) => unrecorded(self.remove_anonymous_sessions(entry, &revs)),
+            Command::PutData(put) => {
+                self.check_write_age(entry, meta)?;
+                self.put_data(entry, put)
             }
-            Command::Exclude(exclude) => with_index(self.apply_exclusions(entry, &exclude)),
-            Command::DropVisitors(revs) => with_index(self.remove_anonymous_sessions(entry, &revs)),
-            Command::PutData(put) => self.apply_once(entry, meta, |state| {
-                state.check_write_age(entry, meta)?;
-                state.put_data(entry, put)
-            }),
-            Command::KeepReceipt(receipt) => with_index(self.store_receipt(*receipt)),
-            Command::SetAuditEntriesMax(set) => {
-                self.apply_once(entry, meta, |state| state.set_audit_entries_max(entry, set))
-            }
-            Command::SetSettings(set) => {
-                self.apply_once(entry, meta, |state| state.set_settings(entry, set))
-            }
-            Command::RevokeExposed(revoke) => {
-                self.apply_once(entry, meta, |state| state.revoke_exposed(entry, revoke))
-            }
+            Command::KeepReceipt(receipt) => unrecorded(self.store_receipt(*receipt)),
+            Command::SetAuditEntriesMax(set) => self.set_audit_entries_max(entry, set),
+            Command::SetSettings(set) => self.set_settings(entry, set),
+            Command::RevokeExposed(revoke) => self.revoke_exposed(entry, revoke),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Converts a backup's state into the initial state of a new cluster.
 //!
 //! A single backup does not record what was revoked after it was taken, so by default every session
-//! and signing key of the old cluster is revoked (G5). If later revocations are known, the other
-//! sessions stay active, and only the signing keys and the root API key are replaced.
+//! and signing key of the old cluster is revoked, and every API key is suspended (G5). If later
+//! revocations are known, the other sessions and API keys stay valid. In both cases, the signing keys
+//! and the root API key are replaced.
 
 use super::Entry;
 use super::sessions::session::cap_idle_timeout;
@@ -10,10 +11,11 @@ use super::sessions::termination::OPERATOR;
 use crate::index::live_sessions::UserHash;
 use crate::limits::PROVIDER_LOGOUT_RETENTION_MS;
 use crate::providers::LogoutRecord;
-use crate::rows::{ClusterMetadata, Cutoff, RootKey, SessionData, UsedSecret};
+use crate::rows::{ClusterMetadata, Cutoff, SessionData, UsedSecret};
 use crate::table::Record as _;
 use crate::{LoadError, State};
 use curfew_model::codec::{self, DecodeError, NEWEST_LEVEL};
+use curfew_model::command::ResetRoot;
 use curfew_model::domain::{
     ApiKey, AuditRecord, ClusterId, EndCause, Fingerprint, Keyring, LogIndex, RevocationDetails,
     RevocationScope, SecretHash, Session, SessionEnd, SessionId, SessionStatus, Timestamp,
@@ -44,8 +46,9 @@ pub struct NewCluster {
 /// How a restore treats the old cluster's sessions and signing keys.
 #[derive(Clone, Debug)]
 pub enum SessionRestoreMode {
-    /// Revokes every session and installs new signing keys.
-    RevokeAll(Keyring),
+    /// Revokes every session, suspends every API key, and replaces the signing keys and the root API
+    /// key.
+    RevokeAll(Keyring, SecretHash),
     /// Keeps the sessions still active after replaying later revocations. Replaces the signing keys
     /// and root API key, because only the old cluster knows whether they are still valid.
     Keep(Keyring, SecretHash),
@@ -105,16 +108,16 @@ impl State {
         self.pause_restored_webhooks(entry);
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
         match new.sessions {
-            SessionRestoreMode::RevokeAll(keyring) => {
+            SessionRestoreMode::RevokeAll(keyring, root_key) => {
                 self.revoke_all_sessions(entry, REASON_RESTORED, until);
+                self.suspend_api_keys();
                 self.replace_signing_keys(entry, keyring, |key| key);
+                self.reset_root(&ResetRoot { root_key });
             }
             SessionRestoreMode::Keep(keyring, root_key) => {
                 self.revoke_all_jwts(entry, REASON_RESTORED, until, None);
                 self.replace_signing_keys(entry, keyring, |key| key);
-                self.tables
-                    .root_key
-                    .put(RootKey { hash: root_key }, &mut self.ledger);
+                self.reset_root(&ResetRoot { root_key });
             }
             SessionRestoreMode::Resurrect => {}
         }
@@ -470,7 +473,7 @@ impl State {
         };
         let revoked = RevocationDetails {
             by: OPERATOR.to_owned(),
-            reason: Some(reason.to_owned()),
+            reason: Some(reason.into()),
         };
         let end = self
             .resolve_session_end(entry, &session)

@@ -37,6 +37,10 @@ impl fmt::Display for SessionTotals {
 pub(crate) struct TotalsByApplication(BTreeMap<String, SessionTotals>);
 
 impl TotalsByApplication {
+    pub(crate) fn application_names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     pub(crate) fn add(&mut self, session: &Session) {
         let delta = SessionTotals {
             sessions: 1,

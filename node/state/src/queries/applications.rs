@@ -7,6 +7,7 @@ use curfew_model::domain::{
     Application, ApplicationScope, CONSOLE_CLIENT_ID, LogIndex, Session, SessionStatus, Timestamp,
     UserGroup,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 // Key space 25: applications, keyed by the log index of their creation. Rows are immutable.
@@ -35,6 +36,21 @@ impl State {
     #[must_use]
     pub fn has_applications(&self) -> bool {
         !self.indexes.applications.is_empty()
+    }
+
+    /// Returns the registered applications, and the application names that only an API key, a
+    /// session, or a non-session key has.
+    #[must_use]
+    pub fn known_applications(&self) -> BTreeSet<&str> {
+        let registered = self.applications().map(|application| &application.name);
+        let mut names: BTreeSet<&str> = registered
+            .chain(self.tables.api_keys.values().map(|key| &key.application))
+            .chain(self.all_non_session_counts().keys())
+            .map(String::as_str)
+            .chain(self.indexes.records.application_names())
+            .collect();
+        names.remove(CONSOLE_CLIENT_ID);
+        names
     }
 
     /// Returns the user ID namespace for sessions with this `client_id`.

@@ -1,128 +1,30 @@
 //! Decides which commands a leader rejects while its disk is full.
 //!
 //! The remaining space is reserved for revocations, deletions, and the small administrative and
-//! maintenance commands that keep the cluster running. The matches here are exhaustive, so every
-//! new command must be classified.
+//! maintenance commands that keep the cluster running. [`Command::rules`] classifies each command,
+//! and this module decides the cases that depend on the state.
 
 use crate::State;
 use curfew_model::command::{
-    Command, Declare, HashUpdate, NonSessionChange, NonSessionWrite, Refresh, RenewStoredSession,
-    StoreSession, StoredWrite, WebhookChange,
+    Command, DiskRule, DiskUse, HashUpdate, NonSessionChange, NonSessionWrite, Refresh,
+    RenewStoredSession, StoreSession, StoredWrite,
 };
-use curfew_model::domain::{AuditKind, AuditRecord, RefreshAction, Timestamp, non_session_slot};
+use curfew_model::domain::{RefreshAction, Timestamp, non_session_slot};
 
 /// Clients round TTLs to seconds, so a smaller difference does not count as shortening a TTL.
 const TTL_ROUNDING_MS: u64 = 1_000;
-
-/// How a command uses disk space, from least to most.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum DiskUse {
-    /// Revokes, deletes, or maintains the cluster. These commands may use the whole disk reserve.
-    Minimal,
-    /// Shrinks the value of a session whose user is unknown. Such a write may be a logout, so it
-    /// may use part of the disk reserve.
-    PossibleLogout,
-    /// Adds no application data (a renewal, for example), but must not use the disk reserve.
-    Rewrite,
-    /// Adds application data.
-    Growth,
-}
-
-impl DiskUse {
-    fn minimal_if(may_use_reserve: bool) -> Self {
-        if may_use_reserve {
-            Self::Minimal
-        } else {
-            Self::Rewrite
-        }
-    }
-}
 
 impl State {
     /// Returns how `command` would use disk space if it were applied at `now`.
     #[must_use]
     pub fn disk_use(&self, command: &Command, now: Timestamp) -> DiskUse {
-        match command {
-            Command::Start(_) | Command::Patch(_) | Command::Extend(_) | Command::PutData(_) => {
-                DiskUse::Growth
-            }
-            Command::StoreSession(store) => self.session_disk_use(store, now),
-            Command::WritePlain(write) => self.non_session_disk_use(write, now),
-            Command::Transaction(transaction) => {
-                self.transaction_disk_use(&transaction.writes, now)
-            }
-            Command::RenewStoredSession(renew) => self.renewal_disk_use(renew, now),
-            Command::Refresh(refresh) => DiskUse::minimal_if(self.is_token_reused(refresh, now)),
-            Command::Audit(records) => DiskUse::minimal_if(records.iter().any(is_mutation)),
-            Command::NoteProvider(status) => DiskUse::minimal_if(status.stream.is_some()),
-            Command::Declare(declare) => {
-                DiskUse::minimal_if(!matches!(declare, Declare::Application(_) | Declare::ApiKey(_)))
-            }
-            Command::ChangeWebhook(webhook) => {
-                DiskUse::minimal_if(!matches!(webhook.change, WebhookChange::Add(_)))
-            }
-
-            // Usage tracking, and setting up applications.
-            Command::Touch(_)
-            | Command::NoteApiKeys(_)
-            | Command::NoteClosedKey(_)
-            | Command::CreateApiKey(_)
-            | Command::AddApplication(_)
-            | Command::SetFields(_)
-            | Command::OpenImport(_)
-            | Command::AddProvider(_) => DiskUse::Rewrite,
-
-            // Revocation, expiration, and deletion.
-            Command::Revoke(_)
-            | Command::Expire(_)
-            | Command::FinalizeEndings(_)
-            | Command::DeleteExpired(_)
-            | Command::EndStoredSession(_)
-            | Command::DropVisitors(_)
-            | Command::RevokeExposed(_)
-            | Command::Exclude(_)
-            | Command::LogOut(_)
-            | Command::ContinueLogout
-            | Command::KeepReceipt(_)
-            // Recording a read updates each tombstone at most twice. If reads were not recorded, a
-            // save that logs a user out could be mistaken for a stale write and dropped.
-            | Command::NoteSessionRead(_)
-            | Command::NoteApplicationRead(_)
-            // Administration, which an operator may need to resolve the problem.
-            | Command::Init(_)
-            | Command::RetireNode(_)
-            | Command::ResetRoot(_)
-            | Command::RecoverClock(_)
-            | Command::SetPolicy(_)
-            | Command::SetSettings(_)
-            | Command::SetIssuer(_)
-            | Command::SetJwtTyp(_)
-            | Command::SetAuditEntriesMax(_)
-            | Command::RotateApiKey(_)
-            | Command::RevokeApiKey(_)
-            | Command::CreateInvitation(_)
-            | Command::UseInvitation(_)
-            | Command::RevokeInvitation(_)
-            | Command::RemoveApplication(_)
-            | Command::ChangeCa(_)
-            | Command::RemoveProvider(_)
-            // Key management and background maintenance.
-            | Command::RotateSigningKey(_)
-            | Command::WithdrawSigningKey(_)
-            | Command::RetireSigningKeys(_)
-            | Command::RewrapSigningKeys(_)
-            | Command::Reseal(_)
-            | Command::Reread(_)
-            | Command::MoveKeys(_)
-            | Command::BoundSessionBytes(_)
-            | Command::SetMemory(_)
-            | Command::ShareAuditLog
-            | Command::RaiseLevel(_)
-            | Command::BeginTimeline(_)
-            | Command::ConfirmArchive
-            | Command::Note(_)
-            | Command::NoteAccepting(_)
-            | Command::NoteDelivery(_) => DiskUse::Minimal,
+        match command.rules().disk {
+            DiskRule::Fixed(disk_use) => disk_use,
+            DiskRule::Save(store) => self.session_disk_use(store, now),
+            DiskRule::Renewal(renew) => self.renewal_disk_use(renew, now),
+            DiskRule::NonSession(write) => self.non_session_disk_use(write, now),
+            DiskRule::Transaction(writes) => self.transaction_disk_use(writes, now),
+            DiskRule::Refresh(refresh) => DiskUse::minimal_if(self.is_token_reused(refresh, now)),
         }
     }
 
@@ -219,9 +121,4 @@ impl State {
             NonSessionChange::Delete | NonSessionChange::DeleteImported => DiskUse::Minimal,
         }
     }
-}
-
-fn is_mutation(record: &AuditRecord) -> bool {
-    matches!(record.kind(), AuditKind::Change | AuditKind::Revocation)
-        && record.code.as_deref() != Some("disk_full")
 }

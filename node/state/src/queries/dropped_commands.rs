@@ -131,6 +131,7 @@ impl State {
             | Command::RotateSigningKey(_)
             | Command::RewrapSigningKeys(_)
             | Command::CreateApiKey(_)
+            | Command::ResumeApiKey(_)
             | Command::Declare(
                 Declare::Application(_)
                 | Declare::ApiKey(_)

@@ -8,13 +8,10 @@ use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::codec::{APPLICATIONS_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
-    DropReason, EndCause, KeyMetadata, LogIndex, Session, SessionEnd, SessionStatus, SessionWriter,
-    StoredSessionKey, Timestamp, TokenHash, has_condition,
+    DropReason, EndCause, EndReason, KeyMetadata, LogIndex, Session, SessionEnd, SessionStatus,
+    SessionWriter, StoredSessionKey, Timestamp, TokenHash, has_condition,
 };
 use std::sync::Arc;
-
-/// The revocation reason for a login that a save replaced with a different user, or with none.
-pub(crate) const REASON_REPLACED: &str = "the application has ended the login";
 
 impl State {
     /// If the save may be an old copy of an ended session, returns that session's tombstone and the
@@ -199,7 +196,7 @@ fn is_exempt_from_quarantine(tombstone: &Session, put: &StoreSession, may_restor
 
 /// Returns whether the session ended because a save changed or removed its user.
 fn is_replacement(end: &SessionEnd) -> bool {
-    matches!(&end.cause, EndCause::Revoked(details) if details.reason.as_deref() == Some(REASON_REPLACED))
+    matches!(&end.cause, EndCause::Revoked(details) if details.reason == Some(EndReason::Replaced))
 }
 
 /// Whether the application deleted the session while it had no user.

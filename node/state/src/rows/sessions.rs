@@ -3,8 +3,8 @@
 use crate::table::Record;
 use curfew_model::codec::Since;
 use curfew_model::domain::{
-    ApplicationScope, Blob, BrowserHash, EndCause, ImportOrigin, LogIndex, RevocationDetails,
-    RevocationEntry, SealedSecret, Session, SessionEnd, Timestamp,
+    ApplicationScope, Blob, BrowserHash, EndCause, EndReason, ImportOrigin, LogIndex,
+    RevocationDetails, RevocationEntry, SealedSecret, Session, SessionEnd, Timestamp,
 };
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,7 @@ pub(crate) struct Cutoff {
     pub(crate) scope: CutoffScope,
     /// The name of the caller's API key, or `operator`.
     pub(crate) revoked_by: String,
-    pub(crate) reason: Option<String>,
+    pub(crate) reason: Option<EndReason>,
 }
 
 tagged! {

@@ -7,7 +7,7 @@ use super::*;
 use crate::{Capacity, IDEMPOTENCY_RETENTION_MIN_MS, REVOCATIONS_MAX, Resource};
 use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{
-    DroppedItem, ENDED_WITHOUT_SAVING, EndStoredSession, PutData, RemoveCondition, StoreSession,
+    DroppedItem, EndStoredSession, PutData, RemoveCondition, SaveOutcome, StoreSession,
     StoredWrite, Transaction,
 };
 use curfew_model::domain::{Blob, Idempotency};
@@ -226,7 +226,7 @@ fn logout_keeps_its_remaining_data_only_if_it_fits() {
     assert_eq!(env.apply_put(env.save_of_size(1, "", 1_990)), 1);
     assert_eq!(env.lookup(1), some_session("", &"x".repeat(1_990)));
     let result = env.apply(Command::StoreSession(env.save_of_size(2, "", 9_000)));
-    assert_eq!(result.outcome, Outcome::Count(ENDED_WITHOUT_SAVING));
+    assert_eq!(result.outcome, SaveOutcome::EndedWithoutSaving.into());
     assert!(
         result
             .events

@@ -16,7 +16,7 @@ fn receipt(index: LogIndex) -> Receipt {
         is_admin: true,
         details: RevocationDetails {
             by: "root".to_owned(),
-            reason: Some("logout".to_owned()),
+            reason: Some(curfew_model::domain::EndReason::Logout),
         },
         sessions: 1,
         scope: ReceiptScope::User,

@@ -5,6 +5,7 @@ use super::*;
 use crate::{Loader, NewCluster, SessionRestoreMode};
 use curfew_model::command::RotateApiKey;
 use curfew_model::command::{CreateApiKey, CreateInvitation, RetireNode};
+use curfew_model::domain::ApiKeyStatus;
 use curfew_model::domain::{
     AllScope, ApiKeyId, AuditRecord, EndCause, Fingerprint, InvitationId, RevocationScope,
     SessionScope, SigningKeyScope, SigningKeyState, StoreUuid, UserScope,
@@ -104,7 +105,7 @@ impl TestEnv {
 }
 
 fn revoke_all_mode() -> SessionRestoreMode {
-    SessionRestoreMode::RevokeAll(keyring(["c", "d"]))
+    SessionRestoreMode::RevokeAll(keyring(["c", "d"]), SecretHash([9; 32]))
 }
 
 #[test]
@@ -128,6 +129,21 @@ fn restored_cluster_keeps_policy_and_api_keys_only() {
         ),
         (None, 0)
     );
+}
+
+#[test]
+fn restore_without_later_revocations_suspends_api_keys_and_replaces_the_root_key() {
+    let mut env = source_cluster();
+    env.restore(revoke_all_mode());
+    let id = ApiKeyId([1; 12]);
+    let status = |env: &TestEnv| {
+        let key = env.state.api_key(id).unwrap();
+        key.status(&key.hash, env.now)
+    };
+    assert_eq!(status(&env), ApiKeyStatus::Suspended);
+    assert_eq!(env.state.root_key(), Some(&SecretHash([9; 32])));
+    env.run(Command::ResumeApiKey(id));
+    assert_eq!(status(&env), ApiKeyStatus::Valid);
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn operator_can_revoke_a_user_in_all_applications() {
     ];
     let counts = json!({"forum-2": 1, "shop-2": 2});
     for dry_run in [true, false] {
-        let body = json!({"user_id": "u2", "reason": "theft", "dry_run": dry_run});
+        let body = json!({"user_id": "u2", "all_applications": true, "reason": "theft", "dry_run": dry_run});
         let revocation = node().post("/v1/sessions/revoke", &body).expect(200, "");
         assert_eq!(revocation.body["applications"], counts);
     }
@@ -154,7 +154,8 @@ fn operator_can_revoke_a_user_in_one_application() {
         .post("/v1/sessions/revoke", &mistyped)
         .expect(400, "invalid_field");
     assert_eq!(revoke(Some("shop-one")), json!({"shop-one": 1}));
-    assert_eq!(revoke(None), json!({"forum-one": 1, "root": 1}));
+    assert_eq!(revoke(Some("root")), json!({"root": 1}));
+    assert_eq!(revoke(None), json!({"forum-one": 1}));
 }
 
 #[test]
@@ -186,7 +187,10 @@ fn user_with_many_sessions_is_hidden_from_other_applications() {
     );
     assert_eq!(list["next_cursor"], Value::Null);
     let revocation = node
-        .post("/v1/sessions/revoke", &json!({"user_id": "bot"}))
+        .post(
+            "/v1/sessions/revoke",
+            &json!({"user_id": "bot", "all_applications": true}),
+        )
         .expect(200, "");
     assert_eq!(
         revocation.body["applications"],
@@ -304,7 +308,7 @@ fn existing_keys_keep_access_and_are_reported() {
     let application = &response.body["application"];
     assert_eq!(application["api_keys"], json!(["shop-2"]));
     assert_eq!(application["reached_by"], json!(["shop"]));
-    assert_eq!(application["audience_named_by"], json!(["shop", "bound"]));
+    assert_eq!(application["audience_named_by"], json!(["shop"]));
     let forum = App::add(node, &json!({"name": "forum"}));
     let session = forum.create_session("7");
     assert_eq!(App(node, unrestricted_key.key).status(&session), "active");

@@ -10,6 +10,7 @@ mod console;
 mod declaration_plans;
 mod declarations;
 mod import;
+mod key_reach;
 mod keys;
 mod policy;
 mod receipts;

@@ -53,7 +53,7 @@ fn status_warns_when_session_capacity_is_low() {
 #[test]
 fn policy_supports_read_dry_run_and_update() {
     let (node, stopper) = start_node("http-policy");
-    let put_policy = |body: &Value| node.request("PUT", "/admin/v1/policy", Some(body));
+    let patch_policy = |body: &Value| node.request("PATCH", "/admin/v1/policy", Some(body));
     let initial = node.get("/admin/v1/policy").expect(200, "");
     assert_eq!(
         (
@@ -65,7 +65,7 @@ fn policy_supports_read_dry_run_and_update() {
     );
     assert_eq!(initial.body["policy"]["session_ttl_seconds"], 2_592_000);
 
-    let dry_run = put_policy(&json!({"dry_run": true, "preset": "aal2"})).expect(200, "");
+    let dry_run = patch_policy(&json!({"dry_run": true, "preset": "aal2"})).expect(200, "");
     assert_eq!(
         (
             &dry_run.body["dry_run"],
@@ -79,7 +79,7 @@ fn policy_supports_read_dry_run_and_update() {
         "nothing was changed"
     );
 
-    let update = put_policy(&json!({"jwt_ttl_seconds": 20, "sessions_per_user_max": 2, "sessions_per_user_mode": "refuse"})).expect(200, "");
+    let update = patch_policy(&json!({"jwt_ttl_seconds": 20, "sessions_per_user_max": 2, "sessions_per_user_mode": "refuse"})).expect(200, "");
     assert_eq!(
         (update.header("etag"), &update.body["version"]),
         (Some("\"2\""), &json!(2))
@@ -98,7 +98,7 @@ fn policy_supports_read_dry_run_and_update() {
         .body["policy"]
         .clone();
     assert_eq!(
-        put_policy(&current_policy).expect(200, "").body["changed"],
+        patch_policy(&current_policy).expect(200, "").body["changed"],
         json!([]),
         "the returned policy can be sent back"
     );
@@ -107,16 +107,16 @@ fn policy_supports_read_dry_run_and_update() {
         .expect(200, "")
         .body;
     assert_eq!(
-        put_policy(&document).expect(200, "").body["changed"],
+        patch_policy(&document).expect(200, "").body["changed"],
         json!([]),
         "the entire response can be sent back"
     );
-    put_policy(&json!({"policy": {}, "version": 1})).expect(412, "version_mismatch");
-    put_policy(&json!({"policy": {}, "jwt_ttl_seconds": 20})).expect(400, "unknown_field");
+    patch_policy(&json!({"policy": {}, "version": 1})).expect(412, "version_mismatch");
+    patch_policy(&json!({"policy": {}, "jwt_ttl_seconds": 20})).expect(400, "unknown_field");
 
     for stale in ["\"1\"", "\"3\""] {
         node.request_with_headers(
-            "PUT",
+            "PATCH",
             "/admin/v1/policy",
             &[("If-Match", stale)],
             Some(&json!({"leeway_seconds": 1})),
@@ -124,19 +124,19 @@ fn policy_supports_read_dry_run_and_update() {
         .expect(412, "version_mismatch");
     }
     node.request_with_headers(
-        "PUT",
+        "PATCH",
         "/admin/v1/policy",
         &[("If-Match", "\"2\"")],
         Some(&json!({"leeway_seconds": 1})),
     )
     .expect(200, "");
-    let rejection = put_policy(&json!({"leeway_seconds": 31})).expect(400, "invalid_field");
+    let rejection = patch_policy(&json!({"leeway_seconds": 31})).expect(400, "invalid_field");
     assert!(
         rejection
             .json_string("/detail")
             .contains("leeway_seconds: must be 0 to 30, not 31")
     );
-    put_policy(&json!({"leeway": 1})).expect(400, "unknown_field");
+    patch_policy(&json!({"leeway": 1})).expect(400, "unknown_field");
     let merge = [("Content-Type", "application/merge-patch+json")];
     let patch_response = node
         .request_with_headers(
@@ -176,13 +176,17 @@ fn jwts_stay_valid_when_the_issuer_changes() {
     let old_session = node.create_session("issuer-1");
     let issuer = "https://sessions.example/new";
     node.request(
-        "PUT",
+        "PATCH",
         "/admin/v1/policy",
         Some(&json!({"issuer": "id.example"})),
     )
     .expect(400, "invalid_field");
     let update = node
-        .request("PUT", "/admin/v1/policy", Some(&json!({"issuer": issuer})))
+        .request(
+            "PATCH",
+            "/admin/v1/policy",
+            Some(&json!({"issuer": issuer})),
+        )
         .expect(200, "");
     assert_eq!(
         (
@@ -206,7 +210,7 @@ fn jwts_stay_valid_when_the_issuer_changes() {
 fn saved_policy_is_restored_in_one_step() {
     let (node, stopper) = start_node("http-policy-saved");
     let put = |headers: &[(&str, &str)], body: &Value| {
-        node.request_with_headers("PUT", "/admin/v1/policy", headers, Some(body))
+        node.request_with_headers("PATCH", "/admin/v1/policy", headers, Some(body))
     };
     let saved_policy = node.get("/admin/v1/policy").expect(200, "").body["policy"].clone();
     let new_policy = json!({"leeway_seconds": 1, "jwt_alg": "EdDSA", "issuer": "https://other.example", "jwt_typ": "JWT", "audit_entries_max": 5_000});
@@ -307,7 +311,7 @@ fn concurrent_policy_changes_are_all_applied() {
 }
 
 fn set_policy(node: &HttpNode, change: &Value) {
-    node.request("PUT", "/admin/v1/policy", Some(change))
+    node.request("PATCH", "/admin/v1/policy", Some(change))
         .expect(200, "");
 }
 

@@ -29,6 +29,48 @@ fn create_admin_session(node: HttpNode, user: &str) -> HttpSession {
 }
 
 #[test]
+fn taking_a_claim_away_applies_immediately_by_default() {
+    let (node, _stopper) = start_node("http-change-default");
+    let claims = json!({"role": "admin", "org": {"id": 1}, "groups": ["a", "b"]});
+    for (update, is_immediate) in [
+        (json!({"claims": {"role": "guest"}}), true),
+        (json!({"claims": {"role": null}}), true),
+        (json!({"claims": {"org": {"id": 2}}}), true),
+        (json!({"claims": {"groups": ["a"]}}), true),
+        (json!({"claims": null}), true),
+        (
+            json!({"claims": {"plan": "pro"}, "confirm": "everywhere"}),
+            true,
+        ),
+        (
+            json!({"claims": {"role": "guest"}, "apply": "next_jwt"}),
+            false,
+        ),
+        (json!({"claims": {"role": "admin", "absent": null}}), false),
+        (json!({"claims": {"plan": "pro"}}), false),
+        (json!({"attributes": {"theme": "dark"}}), false),
+    ] {
+        let session = node.create_session_with(&json!({"user_id": "ada", "claims": claims}));
+        let response = node.request("PATCH", &path(&session), Some(&update));
+        let has_receipt = response.expect(200, "").body["position"].is_string();
+        let headers = [
+            ("Authorization", &*format!("Bearer {ROOT_KEY}")),
+            ("Content-Type", "application/x-www-form-urlencoded"),
+        ];
+        let form = format!("token={}", session.jwt);
+        let old_jwt = send(
+            node.api,
+            "POST",
+            "/oauth2/introspect",
+            &headers,
+            form.as_bytes(),
+        );
+        let is_rejected = old_jwt.expect(200, "").body["active"] == false;
+        assert_eq!([is_rejected, has_receipt], [is_immediate; 2], "{update}");
+    }
+}
+
+#[test]
 fn change_events_reach_only_subscribers_that_support_them() {
     let (node, _stopper) = start_node("http-change-feed");
     let session = create_admin_session(node, "ada");

@@ -13,5 +13,6 @@ mod lifecycle;
 mod own_sessions;
 mod refresh;
 mod response_cache;
+mod revocation_targets;
 mod session_data;
 mod validation;

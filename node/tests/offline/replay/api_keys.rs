@@ -69,6 +69,7 @@ impl ApiKeys {
             last_used_at,
             created_by,
             earlier: Vec::new(),
+            is_suspended: false,
         });
         Outcome::Done
     }

@@ -307,7 +307,7 @@ impl Model {
                 &command.selector,
                 &RevocationDetails {
                     by: command.revoked_by.clone(),
-                    reason: command.reason.clone(),
+                    reason: command.reason.as_deref().map(Into::into),
                 },
             )),
             Command::FinalizeEndings(command) => count(self.finalize_pending(index, command.max)),
@@ -553,7 +553,7 @@ impl Model {
             if ended.contains(&actor.rev) && session.status(now) == SessionStatus::Active {
                 let details = RevocationDetails {
                     by: actor.session_id.to_string(),
-                    reason: Some("the session of the actor has ended".to_owned()),
+                    reason: Some("the session of the actor has ended".into()),
                 };
                 let end = SessionEnd {
                     at: now,

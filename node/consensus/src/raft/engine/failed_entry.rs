@@ -35,7 +35,7 @@ impl CommandKind {
     pub(super) fn new(command: &Command) -> Self {
         Self {
             name: command.variant(),
-            tasks: PeriodicTask::for_command(command),
+            tasks: command.rules().tasks,
         }
     }
 

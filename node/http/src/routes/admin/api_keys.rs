@@ -1,8 +1,5 @@
-//! Routes to create, list, rotate, and revoke API keys. A secret is returned only when it is
+//! Routes to create, list, rotate, resume, and revoke API keys. A secret is returned only when it is
 //! created, or in a retry with the same `Idempotency-Key`.
-//!
-//! A caller can grant only the scopes and the lifetime that its own key has. This also applies to
-//! rotation, because the response contains a secret.
 
 use crate::format::cursor::CursorKind;
 use crate::format::pagination::{parse_page_params, truncate_to_page};
@@ -12,13 +9,10 @@ use crate::request::position::WritePosition;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_crypto::tokens;
-use curfew_model::command::{Command, CreateApiKey, Rejection, RevokeApiKey, RotateApiKey};
-use curfew_model::domain::{
-    ApiKey, ApiKeyId, LogIndex, NEW_KEY_AT_LOGIN, OWN_SESSIONS, SecretHash, Timestamp, check_name,
-};
+use curfew_model::command::Rejection;
+use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, Timestamp, check_name};
 use curfew_model::serde_string::AsText;
-use curfew_platform::random;
-use curfew_service::caller::Caller;
+use curfew_service::admin::api_keys::NewApiKey;
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::{DateTime, JsonObject, check_count, contains_credential, sanitize_name};
 use curfew_service::scope::{ApiScope, ApiScopes};
@@ -105,9 +99,8 @@ impl WriteRequest for CreateKey {
         let request: NewKeyRequest = call.body().await?.deserialize()?;
         // Validate at time 0 to skip the expiry check, because a retry may arrive after the key has
         // expired.
-        call.caller.require_scopes(
-            ValidatedApiKey::validate(request.clone(), Timestamp::default())?.scopes,
-        )?;
+        call.caller
+            .require_scopes(validate_key(request.clone(), Timestamp::default())?.scopes)?;
         Ok(Self {
             request,
             created_key: None,
@@ -115,22 +108,10 @@ impl WriteRequest for CreateKey {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let new_key = ValidatedApiKey::validate(self.request.clone(), call.shared.cluster.now())?;
-        let is_registered = call
-            .service()
-            .state()
-            .application(&new_key.application)
-            .is_some();
-        let secret = random::token_bytes();
-        let hash = tokens::hash_api_key(&tokens::encode_api_key(secret));
-        let command = new_key.into_command(&call.caller, hash, is_registered)?;
-        let write = AppliedWrite::from_applied(
-            call.service()
-                .propose(Command::CreateApiKey(command.clone()), Some(&secret))
-                .await?,
-        )?;
-        self.created_key = Some(command.into_api_key(write.index, call.shared.cluster.now()));
-        Ok(write.with_secret(Some(secret)))
+        let new_key = validate_key(self.request.clone(), call.shared.cluster.now())?;
+        let (write, key) = call.service().create_api_key(new_key).await?;
+        self.created_key = Some(key);
+        Ok(write)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -171,34 +152,14 @@ impl WriteRequest for RotateKey {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let old_key = find_key(call, self.id).ok_or_else(unknown_key_error)?;
-        let now = call.shared.cluster.now();
-        call.caller
-            .require_scopes(ApiScopes::from_bits(old_key.scopes))?;
-        if let Some(at) = old_key.expires_at.filter(|at| now >= *at) {
-            return Err(Problem::new(
-                Kind::Conflict,
-                format!("the API key expired at {at}; create a new one"),
-            )
-            .into());
-        }
-        let secret = random::token_bytes();
-        let command = RotateApiKey {
-            id: self.id,
-            hash: tokens::hash_api_key(&tokens::encode_api_key(secret)),
-            overlap_ms: self.overlap_ms,
-        };
-        let write = AppliedWrite::from_applied(
-            call.service()
-                .propose(Command::RotateApiKey(command.clone()), Some(&secret))
-                .await?,
-        )?;
-        self.rotated_key = Some(command.apply_to(&old_key, now));
-        Ok(write.with_secret(Some(secret)))
+        let service = call.service();
+        let (write, key) = service.rotate_api_key(self.id, self.overlap_ms).await?;
+        self.rotated_key = Some(key);
+        Ok(write)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let current_key = find_key(call, self.id);
+        let current_key = call.service().state().api_key(self.id).cloned();
         let has_new_secret = |row: &&ApiKey| {
             self.rotated_key
                 .as_ref()
@@ -215,23 +176,22 @@ impl WriteRequest for RotateKey {
     }
 }
 
-/// `DELETE /admin/v1/api-keys/{key_id}`: revokes a key. The key may have scopes that the caller
-/// lacks, because a revocation grants nothing.
-pub(crate) struct RevokeKey(ApiKeyId);
+/// `POST /admin/v1/api-keys/{key_id}/resume` or `DELETE /admin/v1/api-keys/{key_id}`
+pub(crate) struct ResumeOrRevokeKey<const RESUMES: bool>(ApiKeyId);
 
-impl WriteRequest for RevokeKey {
+impl<const RESUMES: bool> WriteRequest for ResumeOrRevokeKey<RESUMES> {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
+        if RESUMES {
+            call.require_empty_body().await?;
+        }
         parse_key_id(call).map(Self)
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        if let Some(row) = find_key(call, self.0) {
-            call.set_audit_target(Some(row.name.clone()), None);
-        }
-        Ok(call
-            .service()
-            .write(Command::RevokeApiKey(RevokeApiKey { id: self.0 }), None)
-            .await?)
+        Ok(match RESUMES {
+            true => call.service().resume_api_key(self.0).await?,
+            false => call.service().revoke_api_key(self.0).await?,
+        })
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -248,10 +208,6 @@ fn parse_key_id(call: &Call) -> Result<ApiKeyId, Problem> {
             format!("there is no such API key: {error}"),
         )
     })
-}
-
-fn find_key(call: &Call, id: ApiKeyId) -> Option<Arc<ApiKey>> {
-    call.shared.cluster.view().read().api_key(id).cloned()
 }
 
 fn unknown_key_error() -> Problem {
@@ -302,13 +258,13 @@ pub struct ApiKeyView {
     pub application: String,
     pub scopes: Vec<String>,
     /// Whether the key can access only sessions created by its own application.
-    #[serde(default)]
-    #[schemars(!default)]
     pub own_sessions: bool,
     /// Whether the application generates a new session ID at each login.
+    pub new_key_at_login: bool,
+    /// Whether a restore has suspended the key. It is rejected until you resume it.
     #[serde(default)]
     #[schemars(!default)]
-    pub new_key_at_login: bool,
+    pub suspended: bool,
     pub created_at: AsText<Timestamp>,
     /// The name of the API key that created this one.
     pub created_by: String,
@@ -335,6 +291,7 @@ impl ApiKeyView {
                 .collect(),
             own_sessions: key.is_limited_to_own_sessions(),
             new_key_at_login: key.uses_new_key_at_login(),
+            suspended: key.is_suspended,
             created_at: AsText(key.created_at),
             created_by: key.created_by.clone(),
             expires_at: key.expires_at.map(AsText),
@@ -345,74 +302,28 @@ impl ApiKeyView {
     }
 }
 
-/// A validated [`NewKeyRequest`].
-#[derive(Debug)]
-pub(super) struct ValidatedApiKey {
-    name: String,
-    application: String,
-    scopes: ApiScopes,
-    /// Whether the key may act only on sessions of its own application.
-    own_sessions: bool,
-    /// Whether the application generates a new session key at each login.
-    new_key_at_login: bool,
-    expires_at: Option<Timestamp>,
-}
-
-impl ValidatedApiKey {
-    /// `is_registered` says whether the key belongs to a registered application.
-    pub(super) fn into_command(
-        self,
-        caller: &Caller,
-        hash: SecretHash,
-        is_registered: bool,
-    ) -> Result<CreateApiKey, Problem> {
-        caller.require_scopes(self.scopes)?;
-        if is_registered && self.scopes.has_admin() {
-            let detail = "the API key of a registered application cannot have admin scopes; specify a different application";
-            return Err(Problem::invalid_field(detail));
-        }
-        Ok(CreateApiKey {
-            id: random::api_key_id(),
-            scopes: self.bits(),
-            name: self.name,
-            application: self.application,
-            hash,
-            expires_at: self.expires_at,
-            created_by: caller.name().to_owned(),
-        })
+pub(super) fn validate_key(body: NewKeyRequest, now: Timestamp) -> Result<NewApiKey, Problem> {
+    let name = validate_name("name", body.name)?;
+    let application = body
+        .application
+        .map(|text| validate_name("application", text))
+        .transpose()?;
+    let scopes = parse_scopes(body.scopes)?;
+    let own_sessions = body.own_sessions.unwrap_or(false);
+    if own_sessions && scopes.has_admin() {
+        return Err(Problem::invalid_field(
+            "own_sessions cannot be combined with admin scopes; remove one or the other",
+        ));
     }
-
-    /// Returns the scopes and flags as the bit set that the state stores.
-    fn bits(&self) -> u32 {
-        let bit = |is_set, bit| if is_set { bit } else { 0 };
-        self.scopes.bits()
-            | bit(self.own_sessions, OWN_SESSIONS)
-            | bit(self.new_key_at_login, NEW_KEY_AT_LOGIN)
-    }
-
-    pub(super) fn validate(body: NewKeyRequest, now: Timestamp) -> Result<Self, Problem> {
-        let name = validate_name("name", body.name)?;
-        let application = body
-            .application
-            .map(|text| validate_name("application", text))
-            .transpose()?;
-        let scopes = parse_scopes(body.scopes)?;
-        let own_sessions = body.own_sessions.unwrap_or(false);
-        if own_sessions && scopes.has_admin() {
-            return Err(Problem::invalid_field(
-                "own_sessions cannot be combined with admin scopes; remove one or the other",
-            ));
-        }
-        let expires_at = resolve_expiry(body.expires_in_seconds, body.expires_at, now)?;
-        Ok(Self {
-            application: application.unwrap_or_else(|| name.clone()),
-            name,
-            scopes,
-            own_sessions,
-            new_key_at_login: body.new_key_at_login.unwrap_or(false),
-            expires_at,
-        })
-    }
+    Ok(NewApiKey {
+        expires_at: resolve_expiry(body.expires_in_seconds, body.expires_at, now)?,
+        application: application.unwrap_or_else(|| name.clone()),
+        name,
+        scopes,
+        own_sessions,
+        all_applications: body.all_applications.unwrap_or(false),
+        new_key_at_login: body.new_key_at_login.unwrap_or(false),
+    })
 }
 
 /// The API key to create.
@@ -421,9 +332,14 @@ impl ValidatedApiKey {
 pub struct NewKeyRequest {
     /// A unique name of up to 64 bytes. It appears in records, such as the audit log.
     pub name: String,
-    /// The `client_id` of the sessions that the key creates. Defaults to the name. A key for a
-    /// registered application always has `own_sessions` and cannot have any `admin` scope.
+    /// The key's application, which becomes the `client_id` of its sessions. It defaults to the
+    /// key's name, and any other value must be an existing application. A key for a registered
+    /// application always has `own_sessions` and cannot have any `admin` scope.
     pub application: Option<String>,
+    /// Once the cluster has an application, this must be `true` for a key whose `sessions` scopes
+    /// apply to all applications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub all_applications: Option<bool>,
     /// One or more of `sessions:read`, `sessions:write`, `sessions:revoke`, `revocations:read`,
     /// `admin:read`, `admin:write`, `admin:members`, and `admin:keys`.
     pub scopes: Vec<String>,
@@ -522,7 +438,8 @@ pub(super) fn validate_overlap(seconds: Option<u64>) -> Result<u64, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_model::domain::PreviousApiKey;
+    use curfew_model::domain::{PreviousApiKey, SecretHash};
+    use curfew_service::caller::Caller;
     use curfew_service::json;
     use serde_json::{Value, json};
 
@@ -532,8 +449,8 @@ mod tests {
         json::parse_object(body.to_string().as_bytes()).expect("an object")
     }
 
-    fn parse_request(body: &Value) -> Result<ValidatedApiKey, Problem> {
-        ValidatedApiKey::validate(json_object(body).deserialize()?, NOW)
+    fn parse_request(body: &Value) -> Result<NewApiKey, Problem> {
+        validate_key(json_object(body).deserialize()?, NOW)
     }
 
     #[test]
@@ -650,6 +567,7 @@ mod tests {
                 scopes: None,
             }),
             earlier: Vec::new(),
+            is_suspended: false,
             created_at: Timestamp(0),
             rotated_at: Some(Timestamp(1)),
             expires_at: None,
@@ -657,7 +575,7 @@ mod tests {
             created_by: "root".to_owned(),
         };
         let to_json = |now| serde_json::to_value(ApiKeyView::new(&key, now)).expect("serializable");
-        let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false,
+        let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false, "suspended": false,
             "created_at": "1970-01-01T00:00:00.000Z", "created_by": "root", "expires_at": null, "rotated_at": "1970-01-01T00:00:00.001Z",
             "overlap_until": "2026-01-01T10:00:00.001Z", "last_used_at": "1970-01-01T00:00:00.002Z"});
         assert_eq!(to_json(NOW), expected);

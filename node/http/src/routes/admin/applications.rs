@@ -8,27 +8,20 @@ use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use curfew_crypto::tokens;
-use curfew_model::command::{AddApplication, Command, CreateApiKey, Rejection};
-use curfew_model::domain::{Application, NEW_KEY_AT_LOGIN, ROOT_KEY_NAME, Timestamp};
-use curfew_platform::random;
+use curfew_model::command::Rejection;
+use curfew_model::domain::{Application, ROOT_KEY_NAME, Timestamp};
+use curfew_service::admin::applications::{APPLICATION_SCOPES, NewApplication};
 use curfew_service::caller::{Access, Caller};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::console;
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::scope::{ApiScope, ApiScopes};
+use curfew_service::scope::ApiScope;
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::slice;
 
-/// The scopes of an application's first API key, which cover both its server and its verifiers.
-pub(crate) const APPLICATION_SCOPES: [ApiScope; 4] = [
-    ApiScope::SessionsRead,
-    ApiScope::SessionsWrite,
-    ApiScope::SessionsRevoke,
-    ApiScope::RevocationsRead,
-];
 /// Verifiers accept the `curfew` audience by default, and the other one belongs to the console.
 const RESERVED_AUDIENCES: [&str; 2] = ["curfew", console::AUDIENCE];
 const AUDIENCE_MAX_BYTES: usize = 255;
@@ -52,12 +45,8 @@ pub struct ApplicationView {
     /// can.
     pub audience_named_by: Vec<String>,
     /// The number of its sessions that are active or that have ended but are still retained.
-    #[serde(default)]
-    #[schemars(!default)]
     pub sessions: u64,
     /// The number of those sessions that have a user.
-    #[serde(default)]
-    #[schemars(!default)]
     pub sessions_with_user: u64,
     /// When it was added.
     pub created_at: String,
@@ -94,7 +83,8 @@ impl ApplicationView {
                 None if !has_expired => {
                     view.reached_by
                         .extend(can_access_sessions(&caller, application).then(name));
-                    let can_create = caller.scopes.contains(ApiScope::SessionsWrite);
+                    let can_create = caller.scopes.contains(ApiScope::SessionsWrite)
+                        && caller.can_use_audience_of(&application.name);
                     view.audience_named_by.extend(can_create.then(name));
                 }
                 _ => {}
@@ -216,43 +206,17 @@ pub struct ApplicationRequest {
 }
 
 /// `POST /admin/v1/applications`
-pub(crate) struct CreateApplication(ApplicationRequest);
+pub(crate) struct CreateApplication(NewApplication);
 
 impl WriteRequest for CreateApplication {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let request = validate_application(call.body().await?.deserialize()?)?;
         call.set_audit_target(Some(format!("application {}", request.name)), None);
-        call.caller.require_scopes(scopes())?;
         Ok(Self(request))
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let request = &self.0;
-        let secret = random::token_bytes();
-        let new_key_at_login = request.new_key_at_login.unwrap_or(false);
-        let api_key = CreateApiKey {
-            id: random::api_key_id(),
-            name: unique_key_name(&call.service().state(), &request.name),
-            application: request.name.clone(),
-            scopes: scopes().bits()
-                | if new_key_at_login {
-                    NEW_KEY_AT_LOGIN
-                } else {
-                    0
-                },
-            hash: tokens::hash_api_key(&tokens::encode_api_key(secret)),
-            expires_at: None,
-            created_by: call.caller.name().to_owned(),
-        };
-        let command = AddApplication {
-            api_key,
-            audience: request.audience.clone().unwrap_or_default(),
-            shares_users_with: request.shares_users_with.clone(),
-        };
-        Ok(call
-            .service()
-            .write(Command::AddApplication(command), Some(secret))
-            .await?)
+        Ok(call.service().add_application(self.0.clone()).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -283,7 +247,7 @@ impl WriteRequest for CreateApplication {
 /// Validates the name and the audience, and fills in the default audience.
 pub(super) fn validate_application(
     mut request: ApplicationRequest,
-) -> Result<ApplicationRequest, Problem> {
+) -> Result<NewApplication, Problem> {
     request.name = validate_name("name", request.name)?;
     // The root key creates sessions under its own name, and `.` and `..` can't be used in a URL
     // path.
@@ -298,7 +262,7 @@ pub(super) fn validate_application(
             "name begins or ends with whitespace; remove it",
         ));
     }
-    let audience = request.audience.get_or_insert_with(|| request.name.clone());
+    let audience = request.audience.unwrap_or_else(|| request.name.clone());
     if audience.is_empty()
         || audience.len() > AUDIENCE_MAX_BYTES
         || !audience.bytes().all(|byte| byte.is_ascii_graphic())
@@ -311,24 +275,12 @@ pub(super) fn validate_application(
     if RESERVED_AUDIENCES.contains(&audience.as_str()) {
         return Err(problems::audience_taken());
     }
-    Ok(request)
-}
-
-fn scopes() -> ApiScopes {
-    APPLICATION_SCOPES
-        .into_iter()
-        .fold(ApiScopes::NONE, ApiScopes::with)
-}
-
-/// Returns the application's name, with a numeric suffix if an API key already has that name.
-fn unique_key_name(state: &State, application: &str) -> String {
-    // Leave space for the suffix, because key names are limited to 64 bytes.
-    let stem = &application[..application.floor_char_boundary(56)];
-    let numbered = (2..).map(|number| format!("{stem}-{number}"));
-    let mut names = std::iter::once(application.to_owned()).chain(numbered);
-    names
-        .find(|name| !state.has_api_key_named(name))
-        .unwrap_or_default()
+    Ok(NewApplication {
+        name: request.name,
+        audience,
+        shares_users_with: request.shares_users_with,
+        new_key_at_login: request.new_key_at_login.unwrap_or(false),
+    })
 }
 
 /// `DELETE /admin/v1/applications/{application}`
@@ -340,23 +292,7 @@ impl WriteRequest for DeleteApplication {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        call.service()
-            .state()
-            .application(&self.0)
-            .ok_or_else(unknown_application_error)?;
-        call.set_audit_target(Some(format!("application {}", self.0)), None);
-        // Otherwise, the next application with this name would inherit the active sessions.
-        let active = call.service().count_application_sessions(&self.0).await?;
-        if active > 0 {
-            let detail = format!(
-                "the application still has active sessions ({active}); revoke its API keys, then revoke the sessions with `curfew session revoke --application`"
-            );
-            return Err(Problem::new(Kind::Conflict, detail).into());
-        }
-        Ok(call
-            .service()
-            .write(Command::RemoveApplication(self.0.clone()), None)
-            .await?)
+        Ok(call.service().remove_application(&self.0).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {

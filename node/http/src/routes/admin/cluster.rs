@@ -44,12 +44,7 @@ impl WriteRequest for FormCluster {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let cluster = &call.shared.cluster;
-        cluster.init().await.map_err(Problem::from)?;
-        // Wait so that the response shows the working cluster. The cluster is formed even if this
-        // wait fails.
-        let _ = cluster.barrier().await;
-        Ok(record_for_retries(call, cluster.last_applied()).await)
+        Ok(call.service().form_cluster().await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -71,13 +66,7 @@ impl WriteRequest for AddMember {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let index = call
-            .shared
-            .cluster
-            .add_learner(self.0.clone())
-            .await
-            .map_err(Problem::from)?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call.service().add_member(self.0.clone()).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -95,13 +84,7 @@ impl WriteRequest for PromoteMember {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let index = call
-            .shared
-            .cluster
-            .promote(self.0)
-            .await
-            .map_err(Problem::from)?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call.service().promote_member(self.0).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -119,13 +102,7 @@ impl WriteRequest for DemoteMember {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let index = call
-            .shared
-            .cluster
-            .demote(self.0)
-            .await
-            .map_err(Problem::from)?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call.service().demote_member(self.0).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -142,13 +119,7 @@ impl WriteRequest for RemoveMember {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let index = call
-            .shared
-            .cluster
-            .remove(self.0)
-            .await
-            .map_err(Problem::from)?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call.service().remove_member(self.0).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -171,13 +142,10 @@ impl WriteRequest for ReplaceMember {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let index = call
-            .shared
-            .cluster
-            .replace(self.old_id, self.new_id)
-            .await
-            .map_err(Problem::from)?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call
+            .service()
+            .replace_member(self.old_id, self.new_id)
+            .await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -201,14 +169,9 @@ impl WriteRequest for AdmitNode {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let (index, new_id) = call
-            .shared
-            .cluster
-            .admit(self.id, call.caller.name().to_owned())
-            .await
-            .map_err(Problem::from)?;
+        let (write, new_id) = call.service().admit_node(self.id).await?;
         self.new_id = Some(new_id);
-        Ok(record_for_retries(call, index).await)
+        Ok(write)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -225,13 +188,7 @@ impl WriteRequest for TransferLeadership {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let index = call
-            .shared
-            .cluster
-            .transfer_leadership(self.0.node_id)
-            .await
-            .map_err(Problem::from)?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call.service().transfer_leadership(self.0.node_id).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -254,7 +211,7 @@ impl WriteRequest for BuildSnapshot {
             .snapshot()
             .await
             .map_err(|error| problems::snapshot_failed(&error.to_string()))?;
-        Ok(record_for_retries(call, index).await)
+        Ok(call.service().record_for_retries(index).await)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -266,13 +223,6 @@ impl WriteRequest for BuildSnapshot {
         );
         Ok(response)
     }
-}
-
-/// Records a change outside the replicated state, so that a retry with the same `Idempotency-Key`
-/// finds it.
-async fn record_for_retries(call: &Call, index: LogIndex) -> AppliedWrite {
-    call.service().record_idempotent_result(index).await;
-    AppliedWrite::at_index(index)
 }
 
 /// The node that replaces the member.
@@ -417,8 +367,6 @@ pub struct ClusterView {
     /// The current Raft term.
     pub term: u64,
     /// The leaders that this node has seen since it started, newest first, up to 16.
-    #[serde(default)]
-    #[schemars(!default)]
     pub recent_leaders: Vec<ObservedLeaderView>,
     /// The number of additional voter failures that the cluster can tolerate, or `null` if no
     /// leader responded.
@@ -446,8 +394,6 @@ pub struct ClusterView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub capacity: Vec<CapacityView>,
     /// The cluster's problems, most severe first, or the single finding `healthy`.
-    #[serde(default)]
-    #[schemars(!default)]
     pub findings: Vec<Finding>,
 }
 
@@ -600,19 +546,19 @@ pub struct MemberView {
     pub round_trip_us: Option<u64>,
     /// The release that the member runs, or `null` if unknown.
     pub version: Option<String>,
-    /// The commit that the member's binary was built from, or `null` for releases before 0.2.0.
+    /// The commit that the member's binary was built from, or `null` if unknown.
     pub commit: Option<String>,
     /// The IDs of the member's cluster secrets, or `null` if unknown.
     pub secret_ids: Option<Vec<String>>,
     /// Whether the member is fresh. This field, `staleness_ms`, and `backups` are reported by the
-    /// member itself, and are `null` if it did not respond or runs an earlier release.
+    /// member itself, and are `null` if it did not respond.
     pub fresh: Option<bool>,
     /// The maximum age of the member's data in milliseconds, or `null` if unknown.
     pub staleness_ms: Option<u64>,
     /// The status of the member's backups, or `null` if unknown.
     pub backups: Option<BackupView>,
     /// The names of the member's failing `/readyz` conditions. This field and `certificates` are
-    /// `null` if the member did not respond or runs an earlier release.
+    /// `null` if the member did not respond.
     pub failing: Option<Vec<String>>,
     /// The certificates of the member's listeners, or `null` if unknown.
     pub certificates: Option<Vec<CertificateView>>,

@@ -8,9 +8,8 @@ use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
 use curfew_findings::application::LogoutEvidence;
 use curfew_findings::logouts::linking_command;
-use curfew_model::codec::QUARANTINE_LEVEL;
-use curfew_model::command::{Command, SetFields, SetKeyRules};
-use curfew_model::domain::{NonSessionPatterns, SUGGESTED_QUARANTINE_MS, has_condition};
+use curfew_model::command::{SetFields, SetKeyRules};
+use curfew_model::domain::{NonSessionPatterns, SUGGESTED_QUARANTINE_MS};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
@@ -101,8 +100,6 @@ pub struct KeysView {
     /// Whether the logins need `new_key_at_login` and have all used new keys so far.
     pub proposes_new_key_at_login: bool,
     /// How long the key of an ended login is quarantined, or 0 if it isn't.
-    #[serde(default)]
-    #[schemars(!default)]
     pub quarantine_ms: u64,
     /// The suggested quarantine, if the application needs one and has none.
     pub proposed_quarantine_ms: Option<u64>,
@@ -160,15 +157,9 @@ pub struct FieldsView {
     /// The fields that appear to identify the user and the device.
     pub proposed: ProposedFields,
     /// The paths in `user`, `browser`, and `address` that match nothing in the sampled sessions.
-    #[serde(default)]
-    #[schemars(!default)]
     pub unmatched: Vec<String>,
-    #[serde(default)]
-    #[schemars(!default)]
     pub keys: KeysView,
     /// The ID tokens in the sampled sessions that are not linked to any provider.
-    #[serde(default)]
-    #[schemars(!default)]
     pub unlinked_id_tokens: Vec<UnlinkedIdToken>,
 }
 
@@ -274,17 +265,6 @@ impl ChangeFields {
         let service = call.service();
         let application = &self.command.application;
         let keys = &self.command.keys;
-        if keys.quarantine_ms.is_some() {
-            service
-                .require_format_level(QUARANTINE_LEVEL, "quarantine_ms")
-                .await?;
-        }
-        // Earlier releases don't support conditions and would fail to find the user.
-        if self.command.user.as_deref().is_some_and(has_condition) {
-            service
-                .require_format_level(QUARANTINE_LEVEL, "a path with a condition")
-                .await?;
-        }
         if let Some(patterns) = keys.non_session.clone() {
             self.moves = service.count_conversions(application, patterns).await?;
         }
@@ -319,9 +299,7 @@ impl WriteRequest for ChangeFields {
         if self.is_dry_run {
             return Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()));
         }
-        Ok(service
-            .write(Command::SetFields(self.command.clone()), None)
-            .await?)
+        Ok(service.set_fields(self.command.clone()).await?)
     }
 
     async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
@@ -401,25 +379,7 @@ pub(super) fn check_paths(field: &str, paths: &[String]) -> Result<(), Problem> 
 /// Returns the application named in the path, which must exist.
 fn application_from_path(call: &Call) -> Result<String, Problem> {
     let name = call.path_param("application")?;
-    require_application(call, &name).map(|()| name)
-}
-
-/// Checks that the application is registered, has stored keys, or is named by an API key.
-pub(super) fn require_application(call: &Call, name: &str) -> Result<(), Problem> {
-    let state = call.service().state();
-    let has_api_key = || {
-        state
-            .api_keys_after(None, usize::MAX)
-            .iter()
-            .any(|key| key.application == name)
-    };
-    let has_stored_keys = state.stored_counts().contains_key(name)
-        || state.all_non_session_counts().contains_key(name);
-    if has_stored_keys || state.application(name).is_some() || has_api_key() {
-        return Ok(());
-    }
-    let detail = "no application has this name; run `curfew api-keys list` to see the applications that have an API key";
-    Err(Problem::new(Kind::UnknownApplication, detail))
+    call.service().require_application(&name).map(|()| name)
 }
 
 async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Problem> {

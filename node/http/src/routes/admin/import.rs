@@ -71,7 +71,7 @@ pub struct ImportResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The application whose logouts the cluster is tracking. Included only if the request has
-    /// `source` and no member runs an earlier release.
+    /// `source`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remembered_for: Option<String>,
     pub position: String,

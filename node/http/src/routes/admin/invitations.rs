@@ -9,14 +9,13 @@ use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use curfew_consensus::raft::InvitationCode;
-use curfew_model::command::{self, Command};
+use curfew_model::command::{self, Permission};
 use curfew_model::domain::{
     Invitation, InvitationId, InvitationRejection, LogIndex, StoreUuid, Timestamp,
 };
 use curfew_model::serde_string::AsText;
 use curfew_platform::random;
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::scope::ApiScopes;
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::{INVITATION_TTL_MAX_MS, INVITATION_USES_MAX, State};
 use schemars::JsonSchema;
@@ -56,7 +55,7 @@ impl WriteRequest for CreateInvitation {
             ttl_seconds,
             INVITATION_TTL_MAX_MS / 1_000,
         )?;
-        call.caller.require_scopes(ApiScopes::known())?;
+        call.service().authorize(Permission::ObtainRootKey)?;
         Ok(Self {
             uses,
             ttl_ms: ttl_seconds * 1_000,
@@ -76,17 +75,16 @@ impl WriteRequest for CreateInvitation {
             ttl_ms: self.ttl_ms,
             created_by,
         };
-        let written = AppliedWrite::from_applied(
-            call.service()
-                .propose(Command::CreateInvitation(command.clone()), Some(&secret))
-                .await?,
-        )?;
+        let written = call
+            .service()
+            .create_invitation(command.clone(), secret)
+            .await?;
         self.proposed_invitation = Some(build_invitation(
             command,
             written.index,
             call.shared.cluster.now(),
         ));
-        Ok(written.with_secret(Some(secret)))
+        Ok(written)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -170,10 +168,7 @@ impl WriteRequest for RevokeInvitation {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        Ok(call
-            .service()
-            .write(Command::RevokeInvitation(self.0), None)
-            .await?)
+        Ok(call.service().revoke_invitation(self.0).await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {

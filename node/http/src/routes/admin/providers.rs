@@ -2,21 +2,19 @@
 
 use super::connection::ClusterEndpoints;
 use super::delivery_status::{DeliveryStatus, check_name};
-use super::fields::{check_paths, require_application};
+use super::fields::check_paths;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position::WritePosition;
 use crate::routes::sessions::validation::validate_lifetime;
 use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
-use curfew_model::codec::{LOGOUT_MONITORING_LEVEL, QUARANTINE_LEVEL};
-use curfew_model::command::{Command, Rejection};
+use curfew_model::command::Permission;
 use curfew_model::domain::{Provider, ProviderUrls, ROOT_KEY_NAME, SignalStream, check_issuer};
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::error::{Problem, problems};
+use curfew_service::error::Problem;
 use curfew_service::outbound::normalize_url;
 use curfew_service::provider_keys::{IssuerMetadata, KeySource, TokenKind};
-use curfew_service::scope::ApiScope;
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::{ProviderRecord, State};
 use schemars::JsonSchema;
@@ -45,12 +43,8 @@ pub struct ProviderView {
     /// The `aud` claim of Shared Signals events, or `null` if signals are not accepted.
     pub signals_audience: Option<String>,
     /// The configured URL of the provider's metadata, or `null` if none is set.
-    #[serde(default)]
-    #[schemars(!default)]
     pub metadata_url: Option<String>,
     /// The configured URL of the provider's keys, or `null` if none is set.
-    #[serde(default)]
-    #[schemars(!default)]
     pub keys_url: Option<String>,
     /// The back-channel logout URL to enter at the provider. It begins with `cluster_url` if that
     /// is set, and otherwise with the cluster's issuer.
@@ -234,20 +228,17 @@ impl AddProvider {
         let mut provider = self.build(call)?;
         let application = &provider.application;
         if application != ROOT_KEY_NAME && !is_planned(application) {
-            require_application(call, application).map_err(|problem| {
-                Problem::new(
-                    problem.kind(),
-                    format!(
-                        "application (defaults to the client ID): {}",
-                        problem.detail()
-                    ),
-                )
-            })?;
-        }
-        if provider.max_session_lifetime_ms.is_some() {
             call.service()
-                .require_format_level(QUARANTINE_LEVEL, "max_session_lifetime_seconds")
-                .await?;
+                .require_application(application)
+                .map_err(|problem| {
+                    Problem::new(
+                        problem.kind(),
+                        format!(
+                            "application (defaults to the client ID): {}",
+                            problem.detail()
+                        ),
+                    )
+                })?;
         }
         // `cluster_url` is exempt from this check, because nodes never connect to it.
         let urls = &provider.urls;
@@ -268,8 +259,7 @@ impl AddProvider {
             }
             let source = KeySource::for_signals(&signals.issuer, &metadata.issuer, urls);
             signals.issuer = fetch_metadata(call, source).await?.issuer;
-            signals.has_back_channel = metadata.supports_backchannel_logout != Some(false)
-                && call.service().state().has_level(LOGOUT_MONITORING_LEVEL);
+            signals.has_back_channel = metadata.supports_backchannel_logout != Some(false);
         }
         self.warnings.clear();
         if metadata.supports_backchannel_logout == Some(false) {
@@ -287,7 +277,7 @@ impl WriteRequest for AddProvider {
         let request: ProviderRequest = call.body().await?.deserialize()?;
         check_name(&request.name)?;
         call.set_audit_target(Some(format!("provider {}", request.name)), None);
-        call.caller.require_scope(ApiScope::SessionsRevoke)?;
+        call.service().authorize(Permission::ADD_PROVIDER)?;
         Self::new(request)
     }
 
@@ -299,11 +289,7 @@ impl WriteRequest for AddProvider {
                     .to_owned(),
             );
         }
-        call.service().revalidate_caller()?;
-        Ok(call
-            .service()
-            .write(Command::AddProvider(Box::new(provider)), None)
-            .await?)
+        Ok(call.service().add_provider(provider).await?)
     }
 
     async fn respond(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
@@ -396,14 +382,7 @@ impl WriteRequest for RemoveProvider {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        if call.service().state().provider(&self.0).is_none() {
-            return Err(problems::from_rejection(Rejection::UnknownProvider).into());
-        }
-        call.set_audit_target(Some(format!("provider {}", self.0)), None);
-        Ok(call
-            .service()
-            .write(Command::RemoveProvider(self.0.clone()), None)
-            .await?)
+        Ok(call.service().remove_provider(&self.0).await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {

@@ -1,7 +1,7 @@
 //! Routes for troubleshooting a receiver that rejects messages: set custom headers, inspect the
 //! next message, and skip it.
 
-use super::webhooks::{find_webhook, propose_change};
+use super::webhooks::find_webhook;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position::WritePosition;
@@ -55,7 +55,10 @@ impl WriteRequest for SetWebhookHeaders {
         let Self(name, headers) = self;
         find_webhook(call, name)?;
         let headers = encrypt_headers(call, name, headers);
-        Ok(propose_change(call, name, WebhookChange::SetHeaders(headers), None).await?)
+        Ok(call
+            .service()
+            .change_webhook(name, WebhookChange::SetHeaders(headers), None)
+            .await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -203,7 +206,7 @@ impl WriteRequest for SkipMessage {
             }
         };
         call.set_audit_target(Some(format!("webhook {name}, message {id}")), None);
-        Ok(propose_change(call, name, skip, None).await?)
+        Ok(call.service().change_webhook(name, skip, None).await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {

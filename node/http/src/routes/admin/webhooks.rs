@@ -6,15 +6,10 @@ use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::http::header::LOCATION;
 use actix_web::{HttpResponse, HttpResponseBuilder};
-use curfew_crypto::tokens::hash_api_key;
-use curfew_model::codec::DECLARATIONS_LEVEL;
-use curfew_model::command::Declare;
-use curfew_model::command::{ChangeWebhook, Command, NewWebhook, Rejection, WebhookChange};
+use curfew_model::command::{NewWebhook, Permission, Rejection, WebhookChange};
 use curfew_model::domain::{NodeId, Owner, SealedSecret, Timestamp, Webhook, WebhookPause};
-use curfew_model::domain::{SecretHash, WebhookSecret};
 use curfew_platform::random;
 use curfew_service::error::{Problem, problems};
-use curfew_service::scope::ApiScope;
 use curfew_service::webhooks::message::{OutgoingMessage, encode_secret};
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::State;
@@ -41,8 +36,6 @@ pub struct WebhookView {
     /// Whether messages were dropped and the receiver has not been notified yet.
     pub has_dropped: bool,
     /// The names of the custom headers that are sent with each message.
-    #[serde(default)]
-    #[schemars(!default)]
     pub headers: Vec<String>,
     #[serde(flatten)]
     pub attempts: DeliveryStatus,
@@ -156,7 +149,7 @@ impl WriteRequest for AddWebhook {
         let request: WebhookRequest = call.body().await?.deserialize()?;
         check_name(&request.name)?;
         call.set_audit_target(Some(format!("webhook {}", request.name)), None);
-        call.caller.require_scope(ApiScope::RevocationsRead)?;
+        call.service().authorize(Permission::RECEIVE_WEBHOOK)?;
         Ok(Self(request))
     }
 
@@ -174,13 +167,10 @@ impl WriteRequest for AddWebhook {
             secret,
             created_by: call.caller.name().to_owned(),
         };
-        Ok(propose_change(
-            call,
-            &self.0.name,
-            WebhookChange::Add(webhook),
-            Some(plaintext),
-        )
-        .await?)
+        Ok(call
+            .service()
+            .change_webhook(&self.0.name, WebhookChange::Add(webhook), Some(plaintext))
+            .await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -196,20 +186,17 @@ pub(crate) struct RotateWebhookSecret(String);
 impl WriteRequest for RotateWebhookSecret {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         call.require_empty_body().await?;
-        call.caller.require_scope(ApiScope::RevocationsRead)?;
+        call.service().authorize(Permission::RECEIVE_WEBHOOK)?;
         call.path_param("webhook").map(Self)
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        remember_secrets(call, &*find_webhook(call, &self.0)?).await;
+        find_webhook(call, &self.0)?;
         let (plaintext, secret) = generate_secret(call, &self.0);
-        Ok(propose_change(
-            call,
-            &self.0,
-            WebhookChange::Rotate(secret),
-            Some(plaintext),
-        )
-        .await?)
+        Ok(call
+            .service()
+            .change_webhook(&self.0, WebhookChange::Rotate(secret), Some(plaintext))
+            .await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -230,15 +217,12 @@ impl<const RESUMES: bool> WriteRequest for ResumeOrRemoveWebhook<RESUMES> {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let webhook = find_webhook(call, &self.0)?;
+        find_webhook(call, &self.0)?;
         let change = match RESUMES {
             true => WebhookChange::Resume,
-            false => {
-                remember_secrets(call, &webhook).await;
-                WebhookChange::Remove
-            }
+            false => WebhookChange::Remove,
         };
-        Ok(propose_change(call, &self.0, change, None).await?)
+        Ok(call.service().change_webhook(&self.0, change, None).await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -267,51 +251,6 @@ pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Prob
     Ok(webhook)
 }
 
-/// The hashes by which the state remembers a secret: for this webhook, and for any webhook. They
-/// differ because webhooks may share a secret while it is valid.
-pub(super) type SecretHashes = [SecretHash; 2];
-
-pub(super) fn hash_secret(name: &str, secret: &[u8]) -> SecretHashes {
-    [name, ""].map(|name| hash_api_key(&format!("{name} {}", encode_secret(secret))))
-}
-
-/// Returns each of the webhook's secrets that this node can decrypt, with its hash.
-pub(super) fn hashed_secrets<'a>(
-    call: &Call,
-    webhook: &'a Webhook,
-) -> Vec<(SecretHashes, &'a WebhookSecret)> {
-    let owner = Owner::WebhookSecret(webhook.name.clone());
-    let hash = |secret: &'a WebhookSecret| {
-        let plaintext = call.shared.secrets.decrypt(&owner, &secret.sealed).ok()?;
-        Some((hash_secret(&webhook.name, &plaintext), secret))
-    };
-    webhook.secrets.iter().filter_map(hash).collect()
-}
-
-/// Keeps a declaration from reviving the secrets that are about to be dropped. A failure doesn't
-/// stop the caller, because dropping a leaked secret matters more.
-pub(crate) async fn remember_secrets(call: &Call, webhook: &Webhook) {
-    let service = call.service().without_idempotency();
-    for hash in hashed_secrets(call, webhook)
-        .into_iter()
-        .flat_map(|(hashes, _)| hashes)
-    {
-        let is_new =
-            |state: &State| state.has_level(DECLARATIONS_LEVEL) && !state.is_secret_used(&hash);
-        let command = Command::Declare(Declare::WebhookSecret(hash));
-        if is_new(&service.state())
-            && let Err(problem) = service.write(command, None).await
-        {
-            let (webhook, error) = (&webhook.name, problem.detail());
-            tracing::warn!(
-                webhook,
-                error,
-                "a declaration could restore the webhook's old secret"
-            );
-        }
-    }
-}
-
 fn generate_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
     let plaintext = random::token_bytes();
     let owner = Owner::WebhookSecret(name.to_owned());
@@ -321,17 +260,6 @@ fn generate_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
             .secrets
             .encrypt(&owner, &plaintext, random::bytes()),
     )
-}
-
-pub(super) async fn propose_change(
-    call: &Call,
-    name: &str,
-    change: WebhookChange,
-    issued_secret: Option<[u8; 32]>,
-) -> Result<AppliedWrite, Problem> {
-    let name = name.to_owned();
-    let command = Command::ChangeWebhook(ChangeWebhook { name, change });
-    call.service().write(command, issued_secret).await
 }
 
 fn respond_with_secret(

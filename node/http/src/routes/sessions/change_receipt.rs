@@ -19,16 +19,16 @@ pub struct ChangeReceipt {
     /// The nodes and verifiers that acknowledged the change. Included only with `confirm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<Confirmation>,
-    /// The number of verifiers that run an earlier release and therefore accept older JWTs until
-    /// they expire. `null` if a node did not respond.
+    /// The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs
+    /// until they expire. `null` if a node did not respond.
     pub older_verifiers: Option<u64>,
     /// The time since the node received the request, in milliseconds.
     pub elapsed_ms: u64,
 }
 
 impl ChangeReceipt {
-    /// Waits for the requested confirmation level and counts the verifiers that run an older
-    /// release.
+    /// Waits for the requested confirmation level and counts the verifiers that didn't subscribe
+    /// to changes.
     ///
     /// # Errors
     /// See [`ConfirmLevel::wait`].

@@ -17,7 +17,6 @@ use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
 use curfew_model::command::UserSelector;
 use curfew_model::domain::{Session, SessionId, Timestamp};
-use curfew_service::audit::redact_credential;
 use curfew_service::error::Problem;
 use curfew_service::lookup;
 use curfew_service::sessions::bulk_revoke::UserFilter;
@@ -140,10 +139,9 @@ impl WriteRequest for RevokeDevices {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let EndDevicesRequest { session_id, others } = call.body().await?.deserialize()?;
         let warning = session_id.as_deref().and_then(session_id_warning);
-        let (target, audit_target) = match (session_id, others) {
+        let target = match (session_id, others) {
             (Some(id), None | Some(false)) if !id.is_empty() => {
-                let id = lookup::parse_id_or_placeholder(&id);
-                (RevokeTarget::Id(id), format!("session_id {id}"))
+                RevokeTarget::Id(lookup::parse_id_or_placeholder(&id))
             }
             (None, Some(true)) => {
                 let service = call.service();
@@ -153,14 +151,7 @@ impl WriteRequest for RevokeDevices {
                     user_id: current.user().to_owned(),
                     except_session_id: Some(current.id),
                 };
-                let audit_target = format!(
-                    "the other sessions of user_id {}",
-                    redact_credential(current.user())
-                );
-                (
-                    RevokeTarget::User(selector, UserFilter::default()),
-                    audit_target,
-                )
+                RevokeTarget::User(selector, UserFilter::default())
             }
             _ => {
                 return Err(Problem::invalid_field(
@@ -168,7 +159,8 @@ impl WriteRequest for RevokeDevices {
                 ));
             }
         };
-        call.set_audit_target(Some(audit_target), None);
+        let description = target.describe(&call.service().state());
+        call.set_audit_target(Some(description), None);
         Ok(Self { target, warning })
     }
 

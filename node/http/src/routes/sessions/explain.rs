@@ -187,7 +187,7 @@ impl DecidingRule {
                     EndCause::Revoked(revocation) => {
                         let reason = revocation
                             .reason
-                            .as_ref()
+                            .as_deref()
                             .map(|reason| format!(", reason: {reason}"))
                             .unwrap_or_default();
                         Self {
@@ -405,7 +405,7 @@ mod tests {
         );
         let (rule, detail) = explain(&ended(EndCause::Revoked(RevocationDetails {
             by: "shop".to_owned(),
-            reason: Some("logout".to_owned()),
+            reason: Some("logout".into()),
         })));
         assert!(
             rule == "revoked"

@@ -410,7 +410,7 @@ mod tests {
         };
         let revoked = ended(EndCause::Revoked(RevocationDetails {
             by: "root".to_owned(),
-            reason: Some("logout".to_owned()),
+            reason: Some("logout".into()),
         }));
         assert_eq!(
             end_fields(&revoked),

@@ -5,10 +5,10 @@ use super::device_info::DeviceInfo;
 use crate::request::call::Call;
 use crate::request::confirm::ConfirmResult;
 use crate::request::context::ApiContext;
-use curfew_model::codec::{self, RECEIPTS_LEVEL};
+use curfew_model::codec;
 use curfew_model::domain::{
-    LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, RevocationDetails, Session,
-    SessionId, TokenHash,
+    EndReason, LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, RevocationDetails,
+    Session, SessionId, TokenHash,
 };
 use curfew_platform::clock::BootTime;
 use curfew_service::confirmation::store_receipt;
@@ -74,9 +74,7 @@ impl ReceiptDraft {
         let shared = self.shared.clone();
         let receipt = {
             let state = shared.cluster.view().read();
-            let cluster = state
-                .cluster()
-                .filter(|cluster| cluster.format_level >= RECEIPTS_LEVEL)?;
+            let cluster = state.cluster()?;
             let position = Position {
                 cluster: cluster.cluster_id,
                 index: self.index,
@@ -133,7 +131,7 @@ impl ReceiptDraft {
             is_admin: self.is_admin,
             details: RevocationDetails {
                 by: self.by,
-                reason,
+                reason: reason.map(EndReason::from_stored),
             },
             sessions: self.sessions,
             scope,

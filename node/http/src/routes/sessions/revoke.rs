@@ -241,10 +241,12 @@ pub struct RevokeRequest {
     pub session_jwt: Option<String>,
     /// Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this
     /// ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or
-    /// `session_jwt`. While any member runs a release before 0.6.0, the node returns 400.
+    /// `session_jwt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub browser_id: Option<String>,
-    /// Revokes all of this user's sessions.
+    /// Revokes all of this user's sessions. If your API key reaches several applications that don't
+    /// share their users, and the ID has sessions in more than one of them, also send `application`
+    /// or `all_applications`. Otherwise, the node returns 409 `user_ambiguous`.
     pub user_id: Option<String>,
     /// With `user_id`, a session to keep active.
     pub except_session_id: Option<String>,
@@ -252,9 +254,13 @@ pub struct RevokeRequest {
     /// and revoke the key first. To revoke the sessions of a different application, the API key
     /// also needs `admin:write`.
     ///
-    /// When combined with `user_id`, this must be a registered application. The user's sessions are
-    /// then revoked in that application and in the applications that share its users.
+    /// When combined with `user_id`, the user's sessions are revoked in that application and in the
+    /// applications that share its users. If no application, API key, or session has this name, the
+    /// node returns 400.
     pub application: Option<String>,
+    /// With `user_id`, revokes that ID in every application that your API key reaches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub all_applications: Option<bool>,
     /// Revokes all sessions created before this time, which also requires `admin:write`. When
     /// combined with `user_id`, it revokes only that user's sessions and does not require
     /// `admin:write`.
@@ -336,6 +342,12 @@ fn validate_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
 }
 
 fn parse_with_browser(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
+    if body.all_applications == Some(true) && (body.user_id.is_none() || body.application.is_some())
+    {
+        return Err(Problem::invalid_field(
+            "all_applications is allowed only with user_id, and not with application",
+        ));
+    }
     let Some(browser) = BrowserId::parse(body.browser_id.as_deref())? else {
         return parse_target(body);
     };
@@ -359,6 +371,7 @@ fn parse_target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
         user_id,
         except_session_id,
         application,
+        all_applications,
         issued_before,
         ..
     } = body;
@@ -397,6 +410,7 @@ fn parse_target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
             let filter = UserFilter {
                 before: before.map(|DateTime(timestamp)| timestamp),
                 application: application.transpose()?,
+                all_applications: all_applications.unwrap_or(false),
             };
             Ok(RevokeTarget::User(user, filter))
         }

@@ -25,16 +25,10 @@ pub struct StoreReport {
     pub cut: u64,
     /// The number of values that may be permanent records, because they have no TTL and are not
     /// logins from a known framework. The policy will expire them.
-    #[serde(default)]
-    #[schemars(!default)]
     pub without_lifetime: u64,
     /// The number of logins created under the key of a revoked login by the same user.
-    #[serde(default)]
-    #[schemars(!default)]
     pub returned: u64,
     /// The number of non-session keys that the application has.
-    #[serde(default)]
-    #[schemars(!default)]
     pub plain_values: u64,
     /// The numbers of the Redis databases that the sessions were written to.
     pub databases: Vec<u16>,

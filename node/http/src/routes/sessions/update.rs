@@ -58,11 +58,13 @@ impl WriteRequest for UpdateSession {
     /// Returns the updated session and its new token, if any. For an immediate change, the response
     /// also reports how far the change has propagated.
     async fn respond(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
-        let receipt = match self.request.apply {
-            Apply::NextJwt => None,
-            Apply::Now => {
-                Some(ChangeReceipt::wait(call, &mut written, self.request.confirm).await?)
-            }
+        let ChangeRequest { apply, confirm, .. } = self.request;
+        let is_immediate = apply == Some(Apply::Now)
+            || confirm.is_everywhere()
+            || written.session()?.session.changed_at == written.index;
+        let receipt = match is_immediate {
+            true => Some(ChangeReceipt::wait(call, &mut written, confirm).await?),
+            false => None,
         };
         let SessionWithStatus { session, status } = written.session()?;
         let secret = written.secret().filter(|secret| {
@@ -90,12 +92,11 @@ fn deserialize_merge<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Objec
 }
 
 /// When services must see the new claims.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum Apply {
     /// The next JWT contains the new claims. Services may accept an older JWT until it expires,
     /// which takes up to 5 minutes by default.
-    #[default]
     NextJwt,
     /// Immediately. Within milliseconds, verifiers reject older JWTs with the code
     /// `session_changed`. The session remains active, and the client exchanges its JWT or session
@@ -121,11 +122,11 @@ pub(crate) struct ChangeRequest {
     /// A session stored through the Redis-compatible endpoint keeps its key. An anonymous session
     /// cannot have factors.
     add_factor: Option<FactorRequest>,
-    /// When the change takes effect for JWTs. The default is `next_jwt`.
-    #[serde(default)]
-    apply: Apply,
-    /// How far the change must propagate before the node responds. Allowed only with
-    /// `"apply": "now"`. The default is `quorum`.
+    /// When the change takes effect for JWTs. The default is `now` if the update changes or removes
+    /// a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`.
+    apply: Option<Apply>,
+    /// How far the change must propagate before the node responds. The default is `quorum`, which
+    /// is the only value that `"apply": "next_jwt"` allows.
     #[serde(default, skip_serializing_if = "is_default")]
     confirm: ConfirmLevel,
 }
@@ -148,7 +149,8 @@ fn validate_change(
         apply,
         confirm,
     } = request;
-    if apply == Apply::NextJwt && confirm == ConfirmLevel::Everywhere {
+    let apply = apply.or(confirm.is_everywhere().then_some(Apply::Now));
+    if apply == Some(Apply::NextJwt) && confirm.is_everywhere() {
         return Err(Problem::invalid_field(
             "confirm is allowed only with \"apply\": \"now\"; other changes reach a service with the next JWT",
         ));
@@ -161,7 +163,7 @@ fn validate_change(
         attributes,
         claims,
         add_factor,
-        revoke_old_jwts: apply == Apply::Now,
+        revoke_old_jwts: apply.map(|apply| apply == Apply::Now),
     })
 }
 

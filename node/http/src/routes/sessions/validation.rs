@@ -165,20 +165,17 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// session remains active. An unknown or ended session is not an error.
     ///
     /// This field requires the additional scope `sessions:revoke`, and a logout is recorded in the
-    /// audit log. While any member runs an earlier release, the node returns 400.
-    // Older releases reject this field even if it is `null`.
+    /// audit log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces_token: Option<String>,
     /// If `true`, the new session inherits the latest data of the session in `replaces_token`, so
     /// that no concurrent write is lost. That session must be an active login of the same user and
     /// application, and the token must not predate a step-up. You can also send `visitor_token`,
-    /// whose session takes precedence. If neither session qualifies, `data` applies. While any
-    /// member runs an earlier release, the node returns 400.
+    /// whose session takes precedence. If neither session qualifies, `data` applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherit_data: Option<bool>,
     /// The browser's random ID. The login replaces the browser's other sessions in the same write,
     /// and inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`.
-    /// While any member runs a release before 0.6.0, the node returns 400.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = CUSTOM_TOKEN_CHARS_MIN, max = CUSTOM_TOKEN_CHARS_MAX))]
     pub browser_id: Option<String>,
@@ -193,7 +190,7 @@ pub struct StartRequest<Object = Map<String, Value>> {
     pub id_token: Option<String>,
     /// If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes
     /// the session if a retired refresh token is reused. Requires `user_id`, and cannot be combined
-    /// with `session_token` or `actor`. While any member runs an earlier release, the node returns 400.
+    /// with `session_token` or `actor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<bool>,
     /// The session's lifetime. The policy sets the default and the maximum.
@@ -205,8 +202,7 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// Limits the user's concurrent sessions, including this one. It applies only to this login and
     /// can only lower the policy's limit. The oldest sessions are evicted, unless the policy's
     /// `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are
-    /// counted, and an eviction without `sessions:revoke` fails with 403. While any member runs a
-    /// release before 0.5.0, the node returns 400.
+    /// counted, and an eviction without `sessions:revoke` fails with 403.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub sessions_per_user_max: Option<u64>,

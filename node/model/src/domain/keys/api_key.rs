@@ -45,13 +45,16 @@ pub struct ApiKey {
     /// The secrets before `previous` that a declaration has kept valid, newest first.
     #[serde(with = "Since::<26>")]
     pub earlier: Vec<PreviousApiKey>,
+    /// Set by a restore that can't know whether the key was revoked after the backup.
+    #[serde(with = "Since::<27>")]
+    pub is_suspended: bool,
 }
 
 /// The most replaced secrets that an API key or a webhook keeps valid at the same time.
 pub const PREVIOUS_SECRETS_MAX: usize = 64;
 
 /// The bits in [`ApiKey::scopes`] that take access away instead of granting it.
-const RESTRICTIONS: u32 = OWN_SESSIONS | APPLICATION_SCOPED;
+const RESTRICTIONS: u32 = OWN_SESSIONS | OWN_AUDIENCES | APPLICATION_SCOPED;
 
 /// The bit in [`ApiKey::scopes`] that limits an API key to the sessions of its own application.
 pub const OWN_SESSIONS: u32 = 1 << 30;
@@ -64,6 +67,10 @@ pub const NEW_KEY_AT_LOGIN: u32 = 1 << 29;
 /// [`OWN_SESSIONS`].
 pub const APPLICATION_SCOPED: u32 = 1 << 28;
 
+/// The bit in [`ApiKey::scopes`] that keeps a key with [`OWN_SESSIONS`] from requesting the audience of
+/// a registered application. Keys that were created before version 0.7.0 don't have it.
+pub const OWN_AUDIENCES: u32 = 1 << 27;
+
 /// The name of the root key in audit records. No API key may have this name.
 pub const ROOT_KEY_NAME: &str = "root";
 
@@ -75,6 +82,8 @@ pub enum ApiKeyStatus {
     Expired(Timestamp),
     /// The secret was rotated and stopped being valid at this time.
     Replaced(Timestamp),
+    /// The secret will be valid once an operator resumes the key.
+    Suspended,
 }
 
 impl ApiKey {
@@ -146,9 +155,13 @@ impl ApiKey {
         if let Some(at) = self.expires_at.filter(|at| now >= *at) {
             return ApiKeyStatus::Expired(at);
         }
+        let accepted = match self.is_suspended {
+            true => ApiKeyStatus::Suspended,
+            false => ApiKeyStatus::Valid,
+        };
         match self.previous_secrets().find(|secret| secret.hash == *hash) {
-            _ if *hash == self.hash => ApiKeyStatus::Valid,
-            Some(previous) if now < previous.until => ApiKeyStatus::Valid,
+            _ if *hash == self.hash => accepted,
+            Some(previous) if now < previous.until => accepted,
             Some(previous) => ApiKeyStatus::Replaced(previous.until),
             None => ApiKeyStatus::Replaced(self.rotated_at.unwrap_or(self.created_at)),
         }

@@ -121,6 +121,23 @@ const ANONYMOUS_SESSIONS_MAX: u64 = 1_000_000;
 const DATA_TOTAL_MAX_BYTES: u64 = 1 << 30;
 
 impl Policy {
+    /// Whether replacing `old` with this policy can end a login that already exists.
+    #[must_use]
+    pub fn can_end_logins_of(&self, old: &Self) -> bool {
+        let limits = |policy: &Self| {
+            let evicting = policy.sessions_per_user;
+            let evicting = evicting.filter(|limit| limit.mode == LimitMode::EvictOldest);
+            [
+                policy.session_max_age_ms,
+                Some(policy.session_ttl_max_ms),
+                policy.idle_timeout_max_ms,
+                evicting.map(|limit| limit.max),
+            ]
+        };
+        let mut pairs = limits(self).into_iter().zip(limits(old));
+        pairs.any(|(new, old)| new.is_some_and(|new| old.is_none_or(|old| new < old)))
+    }
+
     #[must_use]
     pub fn from_preset(preset: Preset) -> Self {
         let (session_ttl_ms, idle_timeout_ms) = match preset {

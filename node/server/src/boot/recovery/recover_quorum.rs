@@ -2,7 +2,8 @@
 //! new cluster.
 //!
 //! The node cannot know which writes the lost members had, so the same rule applies as for a
-//! restore: every session is revoked unless the operator decides otherwise.
+//! restore: every session is revoked, every API key is suspended, and the root API key is replaced,
+//! unless the operator decides otherwise.
 //!
 //! With `--before`, the new cluster starts just before an entry that no member could apply. A write
 //! is acknowledged only after it is applied, so the state contains every acknowledged write and the
@@ -11,8 +12,9 @@
 use super::restore::{Origin, RestoreSummary, RetainedState, ancestors, create_cluster_from_state};
 use crate::boot::BootError;
 use crate::boot::settings::store_settings;
-use crate::config::Config;
+use crate::config::{Config, ROOT_KEY_FILE, Secret, replace_secret_file};
 use curfew_consensus::raft::{self, RecoveryError, SalvagedState};
+use curfew_crypto::tokens::encode_api_key;
 use curfew_model::command::PeriodicTask;
 use curfew_model::domain::{ClusterId, LogIndex, NodeId, Timestamp};
 use curfew_platform::random;
@@ -202,9 +204,25 @@ pub fn recover_quorum(
             .chain(ancestors(&state).filter(|_| !state.is_drill()))
             .collect(),
     };
-    let node_secrets = config.secrets()?;
+    let mut node_secrets = config.secrets()?;
+    // The key that a node once generated is not a configured one, and may have been reset since.
+    let key_file = data_dir.join(ROOT_KEY_FILE);
+    let is_configured = std::env::var_os("CURFEW_ROOT_KEY").is_some()
+        || (config.cluster.root_key_file.as_ref()).is_some_and(|file| *file != key_file);
+    let new_root_key = (retained == RetainedState::Nothing && !is_configured)
+        .then(|| Secret::new(encode_api_key(random::token_bytes())));
+    node_secrets.root_key = new_root_key.clone().or(node_secrets.root_key);
     let old_store = ArchivedStore::create(data_dir)?;
     let summary =
         create_cluster_from_state(config, node_secrets, state, origin, retained, &|_| Ok(()))?;
-    Ok((summary, old_store.commit()))
+    let old_data_dir = old_store.commit();
+    if let Some(key) = new_root_key {
+        replace_secret_file(&key_file, &key).map_err(|error| {
+            BootError::Restore(format!(
+                "the cluster was recovered, but {} cannot be written: {error}. Start the node, and run `curfew api-keys reset-root`",
+                key_file.display()
+            ))
+        })?;
+    }
+    Ok((summary, old_data_dir))
 }

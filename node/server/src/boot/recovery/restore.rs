@@ -38,6 +38,8 @@ pub struct RestoreSummary {
     /// cluster secret.
     pub encrypted: Vec<EncryptedCount>,
     pub ca: RestoredCa,
+    /// The names of the API keys that are suspended.
+    pub suspended_keys: Vec<String>,
     /// The names of the restored webhooks, which start out paused.
     pub webhooks: Vec<String>,
     /// The number of non-session values retained, or `None` if the backup had none.
@@ -58,7 +60,7 @@ pub enum RestoredCa {
 /// The state that a restore retains in addition to the policy and API keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RetainedState {
-    /// Every session is revoked.
+    /// Every session is revoked, and every API key is suspended.
     Nothing,
     /// The sessions that had not ended by this time.
     Sessions(Timestamp),
@@ -162,15 +164,16 @@ pub(crate) fn create_cluster_from_state(
             [random::bytes(), random::bytes()],
         )
     };
+    let new_root_key = || root_key.hash_or_generate().map_err(BootError::Secret);
     let (now, restore_mode) = match retained {
-        RetainedState::Nothing => (now, SessionRestoreMode::RevokeAll(keyring())),
+        RetainedState::Nothing => (
+            now,
+            SessionRestoreMode::RevokeAll(keyring(), new_root_key()?),
+        ),
         // If this clock is slow, sessions that have expired must not become active again.
         RetainedState::Sessions(until) => (
             now.max(until),
-            SessionRestoreMode::Keep(
-                keyring(),
-                root_key.hash_or_generate().map_err(BootError::Secret)?,
-            ),
+            SessionRestoreMode::Keep(keyring(), new_root_key()?),
         ),
         RetainedState::Everything => (now, SessionRestoreMode::Resurrect),
         RetainedState::Applied(latest_time) => {
@@ -226,7 +229,10 @@ pub(crate) fn create_cluster_from_state(
         state.rows(),
     )?;
     let has_root_key = state.root_key().copied() == root_key.hash_if_known();
+    let keys = state.api_keys_after(None, usize::MAX);
+    let suspended = keys.iter().filter(|key| key.is_suspended);
     Ok(RestoreSummary {
+        suspended_keys: suspended.map(|key| key.name.clone()).collect(),
         non_session_values,
         cluster,
         sessions,
@@ -258,7 +264,9 @@ fn restore_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
 
 fn build_audit_record(origin: &Origin, retained: RetainedState, now: Timestamp) -> AuditRecord {
     let sessions = match retained {
-        RetainedState::Nothing => "every session has ended".to_owned(),
+        RetainedState::Nothing => {
+            "every session has ended, and every API key is suspended".to_owned()
+        }
         RetainedState::Sessions(until) => {
             format!("sessions stay, except those that ended until {until}")
         }

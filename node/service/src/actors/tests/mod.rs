@@ -316,7 +316,9 @@ fn block_actor_thread<'a>(
     };
     let mut blocked = fixture
         .actors
-        .patch(session, None, build_patch)
+        .update(session, None, move |session: &Session| {
+            build_patch(session).map(Command::Patch)
+        })
         .boxed_local();
     assert!(blocked.as_mut().now_or_never().is_none());
     blocked_rx.recv().unwrap();
@@ -510,7 +512,9 @@ async fn session_update_invalidates_cached_jwt() {
     let first = fixture.jwt(&session).await.unwrap();
     fixture
         .actors
-        .patch(&session, None, append_to_claim)
+        .update(&session, None, move |session: &Session| {
+            append_to_claim(session).map(Command::Patch)
+        })
         .await
         .unwrap();
     let updated = fixture.current_session(session.rev);
@@ -667,7 +671,9 @@ async fn idle_actors_are_evicted_at_the_limit() {
     fixture.jwt(&third).await.unwrap();
     fixture
         .actors
-        .patch(&third, None, append_to_claim)
+        .update(&third, None, move |session: &Session| {
+            append_to_claim(session).map(Command::Patch)
+        })
         .await
         .unwrap();
     let stats = fixture.actors.stats();
@@ -691,8 +697,14 @@ async fn idle_actors_are_evicted_at_the_limit() {
 async fn updates_to_one_session_are_serialized() {
     let fixture = Fixture::new();
     let session = fixture.start_session();
-    let results =
-        join_all((0..50).map(|_| fixture.actors.patch(&session, None, append_to_claim))).await;
+    let results = join_all((0..50).map(|_| {
+        fixture
+            .actors
+            .update(&session, None, move |session: &Session| {
+                append_to_claim(session).map(Command::Patch)
+            })
+    }))
+    .await;
     assert!(
         results
             .iter()
@@ -722,7 +734,9 @@ async fn conflicting_update_is_recomputed() {
         .push(Command::Patch(append_to_claim(&session).unwrap()));
     let applied = fixture
         .actors
-        .patch(&session, None, append_to_claim)
+        .update(&session, None, move |session: &Session| {
+            append_to_claim(session).map(Command::Patch)
+        })
         .await
         .unwrap();
     assert!(matches!(applied.outcome, Outcome::Session(_)));
@@ -742,7 +756,9 @@ async fn conflicting_update_is_recomputed() {
     };
     let result = fixture
         .actors
-        .patch(&session, None, patch_if_unchanged)
+        .update(&session, None, move |session: &Session| {
+            patch_if_unchanged(session).map(Command::Patch)
+        })
         .await;
     assert_eq!(
         result,
@@ -758,7 +774,15 @@ async fn updates_beyond_queue_limit_are_rejected() {
     // Start the actor first, because an update that has to start it may arrive out of order.
     fixture.jwt(&session).await.unwrap();
     let mut updates: Vec<_> = (0..66)
-        .map(|_| Box::pin(fixture.actors.patch(&session, None, append_to_claim)))
+        .map(|_| {
+            Box::pin(
+                fixture
+                    .actors
+                    .update(&session, None, move |session: &Session| {
+                        append_to_claim(session).map(Command::Patch)
+                    }),
+            )
+        })
         .collect();
     let last = join_all(updates.drain(65..)).boxed_local();
     let queued = join_all(updates).boxed_local();

@@ -128,7 +128,7 @@ impl State {
             let by = session.actor.as_ref().map(|actor| actor.session_id);
             let revoked = RevocationDetails {
                 by: by.map(|id| id.to_string()).unwrap_or_default(),
-                reason: reason(),
+                reason: Some(REVOCATION_REASON.into()),
             };
             self.mark_ended(
                 session,

@@ -90,6 +90,7 @@ impl State {
             code: Some("refresh_token_reused".to_owned()),
             count: 1,
         };
+        let reason = Some(REASON_TOKEN_REUSED.into());
         let result = self.revoke_one(entry, Some(session), RevocationDetails { by, reason })?;
         self.append_audit(vec![record]);
         Ok(result)

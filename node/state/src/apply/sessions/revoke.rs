@@ -8,12 +8,13 @@ use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::limits::{EMERGENCY_REVOCATIONS_MAX, REVOCATION_HEADROOM_PER_SESSION, REVOCATIONS_MAX};
 use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
+use curfew_model::codec::TYPED_REASONS_LEVEL;
 use curfew_model::command::{
     ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Revoke, Selector, SessionVersion, UserSelector,
 };
 use curfew_model::domain::{
-    AllScope, EndCause, LogIndex, Revocation, RevocationDetails, RevocationScope, Session,
-    SessionEnd, SessionId, SessionStatus, Timestamp, UserScope,
+    AllScope, EndCause, EndReason, LogIndex, Revocation, RevocationDetails, RevocationScope,
+    Session, SessionEnd, SessionId, SessionStatus, Timestamp, UserScope,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +32,10 @@ impl State {
         } = revoke;
         let revoked = RevocationDetails {
             by: revoked_by,
-            reason,
+            reason: reason.map(|text| match self.has_level(TYPED_REASONS_LEVEL) {
+                true => EndReason::Text(text),
+                false => EndReason::from_stored(text),
+            }),
         };
         match selector {
             Selector::SessionId(id) => self.revoke_one(entry, self.session(&id), revoked),
@@ -75,7 +79,7 @@ impl State {
         self.check_revocation_share(&session.client_id, Share::Logout)?;
         self.publish_revocations(
             entry,
-            session_revocation(&session, revoked.reason.clone())
+            session_revocation(&session, revoked.reason_text())
                 .into_iter()
                 .collect(),
         );
@@ -113,7 +117,7 @@ impl State {
             entry,
             active
                 .iter()
-                .filter_map(|session| session_revocation(session, revoked.reason.clone()))
+                .filter_map(|session| session_revocation(session, revoked.reason_text()))
                 .collect(),
         );
         for session in &active {
@@ -162,7 +166,7 @@ impl State {
             rev_below: entry.index,
             except_session_id,
         });
-        self.publish_revocations(entry, vec![Revocation::new(scope, revoked.reason.clone())]);
+        self.publish_revocations(entry, vec![Revocation::new(scope, revoked.reason_text())]);
         let scope = CutoffScope::User(UserCutoff {
             user_id: user.user_id,
             except,
@@ -191,7 +195,7 @@ impl State {
                 entry,
                 vec![Revocation::new(
                     RevocationScope::All(AllScope { rev_below }),
-                    revoked.reason.clone(),
+                    revoked.reason_text(),
                 )],
             );
             self.add_cutoff(entry, CutoffScope::All(rev_below), revoked, count);
@@ -215,7 +219,7 @@ impl State {
             let published = RevocationScope::Application(scope.clone());
             self.publish_revocations(
                 entry,
-                vec![Revocation::new(published, revoked.reason.clone())],
+                vec![Revocation::new(published, revoked.reason_text())],
             );
             self.add_cutoff(entry, CutoffScope::Application(scope), revoked, count);
             self.revoke_orphaned_impersonations(entry);

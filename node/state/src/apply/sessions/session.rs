@@ -7,15 +7,14 @@ use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
-use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::StoredOutcome;
 use crate::{FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
 use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
-    Blob, ChangeScope, EndCause, EvictionDetails, LogIndex, Revocation, RevocationDetails,
-    RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit, StoredSessionKey,
-    Timestamp,
+    Blob, ChangeScope, EndCause, EndReason, EvictionDetails, LogIndex, Revocation,
+    RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit,
+    StoredSessionKey, Timestamp,
 };
 use std::sync::Arc;
 
@@ -301,12 +300,12 @@ impl State {
             .iter()
             .filter_map(|session| session_revocation(session, None));
         let reason = |session: &Session| match is_previous_login(session, start) {
-            true => Some(REASON_NEW_LOGIN.to_owned()),
-            false => Some(REASON_REPLACED.to_owned()),
+            true => EndReason::NewLogin,
+            false => EndReason::Replaced,
         };
         let replacements = replaced
             .iter()
-            .filter_map(|session| session_revocation(session, reason(session)));
+            .filter_map(|session| session_revocation(session, Some(reason(session).to_string())));
         let revocations = revocations.chain(replacements).collect();
         self.publish_revocations(entry, revocations);
         for session in evicted {
@@ -334,17 +333,13 @@ impl State {
                     index: entry.index,
                     cause: EndCause::Revoked(RevocationDetails {
                         by: start.client_id.clone(),
-                        reason: reason(session),
+                        reason: Some(reason(session)),
                     }),
                 },
             );
         }
     }
 }
-
-/// The revocation reason for a replaced login. The SDKs before 0.6.0 recognize it and don't clear the
-/// cookie, because the browser may already have the new one.
-pub const REASON_NEW_LOGIN: &str = "new login in the same browser";
 
 fn is_previous_login(session: &Session, start: &Start) -> bool {
     start.browser.is_some() && start.browser == session.browser

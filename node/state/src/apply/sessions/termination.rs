@@ -152,7 +152,8 @@ impl State {
             && scope.name == session.client_id
         {
             let index = self.last_applied;
-            let revocation = Revocation::for_session(session, scope.users, cutoff.reason.clone());
+            let reason = cutoff.reason.as_deref().map(str::to_owned);
+            let revocation = Revocation::for_session(session, scope.users, reason);
             self.enqueue_for_webhooks(Entry { index, at: end.at }, revocation.as_slice());
         }
     }
@@ -308,7 +309,7 @@ impl State {
         if count > 0 {
             let revoked = RevocationDetails {
                 by: OPERATOR.to_owned(),
-                reason: Some(reason.to_owned()),
+                reason: Some(reason.into()),
             };
             self.add_cutoff(entry, CutoffScope::All(rev_below), revoked, count);
         }

@@ -7,14 +7,11 @@ use crate::apply::sessions::eviction::AddedData;
 use crate::limits::{
     ANONYMOUS_EVICTIONS_PER_ENTRY, ANONYMOUS_EVICTIONS_PER_START, TOMBSTONES_PER_KEY_MAX,
 };
-use crate::queries::late_saves::REASON_REPLACED;
 use crate::rows::SessionData;
 use crate::{Resource, State};
 use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, FAIR_CAPACITY_LEVEL};
-use curfew_model::command::{
-    DroppedItem, ENDED_WITHOUT_SAVING, Event, Outcome, Rejection, SWEEP_ENTRY_MAX,
-};
-use curfew_model::domain::{Blob, LogIndex, RevocationDetails, Session, StateLimit};
+use curfew_model::command::{DroppedItem, Event, Outcome, Rejection, SWEEP_ENTRY_MAX, SaveOutcome};
+use curfew_model::domain::{Blob, EndReason, LogIndex, RevocationDetails, Session, StateLimit};
 use std::sync::Arc;
 
 impl State {
@@ -25,7 +22,7 @@ impl State {
         entry: Entry,
         replaced: Option<Arc<Session>>,
         rejection: Rejection,
-    ) -> Result<u64, Rejection> {
+    ) -> Result<SaveOutcome, Rejection> {
         let lacks_room = matches!(
             rejection,
             Rejection::Overloaded(_) | Rejection::ShareExceeded(_) | Rejection::BadValue(_)
@@ -36,12 +33,12 @@ impl State {
             .ok_or(rejection)?;
         let details = RevocationDetails {
             by: login.client_id.clone(),
-            reason: Some(REASON_REPLACED.to_owned()),
+            reason: Some(EndReason::Replaced),
         };
         self.revoke_one(entry, Some(login), details)?;
         self.ledger
             .emit(Event::DroppedAtLogout(DroppedItem::SessionData));
-        Ok(ENDED_WITHOUT_SAVING)
+        Ok(SaveOutcome::EndedWithoutSaving)
     }
 
     /// Ends an anonymous session and deletes its record. The feed does not report this, because the

@@ -212,7 +212,10 @@ impl State {
         let end = SessionEnd {
             at: entry.at,
             index: entry.index,
-            cause: EndCause::Revoked(RevocationDetails { by, reason }),
+            cause: EndCause::Revoked(RevocationDetails {
+                by,
+                reason: Some(REASON_USER_ALREADY_REVOKED.into()),
+            }),
         };
         self.mark_ended(session, end);
         let ended = self

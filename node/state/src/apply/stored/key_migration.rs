@@ -10,13 +10,11 @@ use curfew_model::command::{
     SessionConversion, StoreSession, WriteMetadata,
 };
 use curfew_model::domain::{
-    EndCause, LogIndex, NonSessionContent, RevocationDetails, Session, SessionStatus,
+    EndCause, EndReason, LogIndex, NonSessionContent, RevocationDetails, Session, SessionStatus,
     SessionWriter, Timestamp, non_session_slot,
 };
 use curfew_model::paging::page_size;
 
-/// The revocation reason for a session that is converted to a non-session value.
-const REASON_CONVERTED: &str = "its key is a plain key now, and keeps the value";
 /// The revocation reason if the operator chose to discard logins instead of converting them.
 const REASON_DISCARDED: &str = "its key is a plain key now";
 
@@ -70,14 +68,10 @@ impl State {
         if has_user {
             let revoked = RevocationDetails {
                 by: OPERATOR.to_owned(),
-                reason: Some(
-                    if keeps_value {
-                        REASON_CONVERTED
-                    } else {
-                        REASON_DISCARDED
-                    }
-                    .to_owned(),
-                ),
+                reason: Some(match keeps_value {
+                    true => EndReason::Converted,
+                    false => REASON_DISCARDED.into(),
+                }),
             };
             self.revoke_one(entry, Some(session.clone()), revoked)?;
         } else {
@@ -118,7 +112,7 @@ impl State {
             SessionStatus::Active => false,
             SessionStatus::Expired(_) => true,
             SessionStatus::Ended(end) => {
-                !matches!(end.cause, EndCause::Revoked(revoked) if revoked.reason.as_deref() == Some(REASON_CONVERTED))
+                !matches!(end.cause, EndCause::Revoked(revoked) if revoked.reason == Some(EndReason::Converted))
             }
         };
         let would_restore_login = (self.sessions_for_key(&moved.token, application))

@@ -1,14 +1,13 @@
 //! Detects users who are logged in again after a revocation, through a remember-me cookie or under
 //! the revoked session's key. A reused key can mean that an in-flight request undid the revocation.
 
-use super::session::REASON_LOGOUT;
 use crate::State;
 use crate::apply::Entry;
-use crate::queries::late_saves::{REASON_REPLACED, key_record};
+use crate::queries::late_saves::key_record;
 use curfew_model::codec::{NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
-    AuditRecord, EndCause, LOGIN_RETURNED, Session, SessionEnd, SessionWriter,
+    AuditRecord, EndCause, EndReason, LOGIN_RETURNED, Session, SessionEnd, SessionWriter,
 };
 use std::sync::Arc;
 
@@ -64,7 +63,7 @@ impl State {
         user: &str,
         application: &str,
     ) -> Option<Arc<Session>> {
-        let is_revoked = |end: SessionEnd| matches!(end.cause, EndCause::Revoked(revoked) if !matches!(revoked.reason.as_deref(), Some(REASON_LOGOUT | REASON_REPLACED)));
+        let is_revoked = |end: SessionEnd| matches!(end.cause, EndCause::Revoked(revoked) if !matches!(revoked.reason, Some(EndReason::Logout | EndReason::Replaced)));
         self.list_user_sessions(user, false, entry.at, None, USER_SESSION_SCAN_MAX)
             .into_iter()
             .filter(|session| session.client_id == application)

@@ -16,21 +16,20 @@ use curfew_model::codec::{
 };
 use curfew_model::command::{
     CACHED_OUTCOMES_MAX, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
-    RemoveCondition, RenewStoredSession, RequestedLifetime, Start, StoreSession, ValueError,
+    RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start, StoreSession,
+    ValueError,
 };
 use curfew_model::domain::{
-    EndCause, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails, Session,
-    SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey, TokenHash,
+    EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails,
+    Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey, TokenHash,
 };
 use std::sync::Arc;
 
 /// The minimum interval between extensions of a tombstone's retention.
 const TOMBSTONE_REFRESH_INTERVAL_MS: u64 = 600_000;
-/// The revocation reason for a session that its application deleted.
-pub(super) const REASON_LOGOUT: &str = "logout";
 
 impl State {
-    /// Saves a session. The outcome is the new data version, or 0 if nothing was stored.
+    /// Saves a session.
     ///
     /// Without a sequence ID, retries are detected from the session's recent write IDs. Deleting
     /// the session loses those IDs, so the outcome is stored too. It is not stored once the outcome
@@ -47,7 +46,7 @@ impl State {
                 .and_then(|()| self.save_session(entry, put, true));
             return (
                 entry.index,
-                result.map_or_else(Outcome::Rejected, Outcome::Count),
+                result.map_or_else(Outcome::Rejected, Outcome::from),
             );
         }
         let stores_outcomes = self.has_level(APPLICATIONS_LEVEL);
@@ -56,19 +55,20 @@ impl State {
         }
         let is_too_old = entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS;
         let result = match self.find_applied_version(&put) {
-            Some(version) if !is_too_old || stores_outcomes => Ok(version),
+            Some(version) if !is_too_old || stores_outcomes => Ok(SaveOutcome::decode(version)),
             _ if is_too_old => Err(Rejection::CommandTooOld),
             _ => self.save_session(entry, put, true),
         };
-        if let Ok(version @ 1..) = result
+        if let Ok(outcome) = result
+            && outcome != SaveOutcome::NotSaved
             && stores_outcomes
             && self.tables.outcomes.len() < CACHED_OUTCOMES_MAX / 2
         {
-            self.store_outcome(entry, meta, StoredOutcome::Count(version));
+            self.store_outcome(entry, meta, StoredOutcome::Count(outcome.encode()));
         }
         (
             entry.index,
-            result.map_or_else(Outcome::Rejected, Outcome::Count),
+            result.map_or_else(Outcome::Rejected, Outcome::from),
         )
     }
 
@@ -82,13 +82,12 @@ impl State {
         Ok(())
     }
 
-    /// Returns the new data version, or 0 if nothing was stored.
     pub(crate) fn save_session(
         &mut self,
         entry: Entry,
         mut put: StoreSession,
         may_create: bool,
-    ) -> Result<u64, Rejection> {
+    ) -> Result<SaveOutcome, Rejection> {
         self.check_fields_version(&put.client_id, put.metadata.fields_version)?;
         let existing = self.find_active_or_finalize(entry, &put.token);
         if existing
@@ -98,7 +97,7 @@ impl State {
             return Err(Rejection::AlreadyInUse);
         }
         if !self.is_condition_met(existing.as_deref(), &put) {
-            return Ok(0);
+            return Ok(SaveOutcome::NotSaved);
         }
         self.inherit_user_if_unreadable(&mut put);
         if let Some(existing) = &existing
@@ -106,10 +105,10 @@ impl State {
         {
             self.check_revocation_capacity()?;
             self.assign_user(entry, existing, put.user_id);
-            return Ok(0);
+            return Ok(SaveOutcome::NotSaved);
         }
         if self.drop_if_late_save(entry, existing.as_deref(), &put)? {
-            return Ok(0);
+            return Ok(SaveOutcome::NotSaved);
         }
         let old_link = existing
             .as_ref()
@@ -124,7 +123,7 @@ impl State {
                 session.user_id != put.user_id || self.link(session.rev).is_some()
             };
             if existing.as_deref().is_some_and(is_different_login) {
-                return Ok(0);
+                return Ok(SaveOutcome::NotSaved);
             }
             self.check_revocation_capacity()?;
         }
@@ -135,7 +134,7 @@ impl State {
                 existing.rev,
                 self.update_stored_session(entry, &existing, put)?,
             ),
-            _ if !may_create => return Ok(0),
+            _ if !may_create => return Ok(SaveOutcome::NotSaved),
             existing => {
                 match self.create_stored_session(entry, existing.as_ref(), put, is_new_login) {
                     Ok(version) => (entry.index, version),
@@ -151,7 +150,7 @@ impl State {
         if is_saved_by_application {
             self.announce_closed_session(rev, false);
         }
-        Ok(version)
+        Ok(SaveOutcome::decode(version))
     }
 
     /// Returns the provider login of `existing` if it still applies after this write. It applies if
@@ -611,7 +610,7 @@ impl State {
         };
         let revoked = RevocationDetails {
             by: command.revoked_by,
-            reason: Some(REASON_LOGOUT.to_owned()),
+            reason: Some(EndReason::Logout),
         };
         self.observe_deletion(entry, &session);
         self.announce_closed_session(session.rev, true);

@@ -5,7 +5,7 @@ use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::rows::StoredOutcome;
 use curfew_model::codec::FAIR_CAPACITY_LEVEL;
-use curfew_model::command::{ENDED_WITHOUT_SAVING, Rejection, StoredWrite, Transaction};
+use curfew_model::command::{Rejection, SaveOutcome, StoredWrite, Transaction};
 
 impl State {
     /// Returns the number of writes applied. As in Redis, a failed write does not roll back earlier
@@ -53,7 +53,7 @@ impl State {
                     let is_login = put.user_id.is_some();
                     // An entry's index can identify just one new session. Only the last write gets it.
                     let result = self.save_session(entry, put, position + 1 == total);
-                    if is_login && result == Ok(ENDED_WITHOUT_SAVING) {
+                    if is_login && result == Ok(SaveOutcome::EndedWithoutSaving) {
                         return Ok(CommandResult::applied(StoredOutcome::Count(applied)));
                     }
                     result.map(drop)

@@ -7,7 +7,7 @@ use curfew_model::domain::{EndCause, RevocationDetails, RevocationScope, Session
 fn revoked_by_root() -> EndCause {
     EndCause::Revoked(RevocationDetails {
         by: "root".to_owned(),
-        reason: Some("logout".to_owned()),
+        reason: Some(curfew_model::domain::EndReason::Logout),
     })
 }
 

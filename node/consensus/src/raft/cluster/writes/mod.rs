@@ -120,7 +120,7 @@ impl Writes {
             let attempt = self.attempt(
                 body.clone(),
                 required_protocol,
-                is_revocation(&request.command),
+                request.command.rules().is_urgent,
             );
             let Ok(mut attempt) = timeout_at(deadline, attempt).await else {
                 return Err(ProposeError::Unknown);
@@ -182,7 +182,7 @@ impl Writes {
                     // Wait for this node to apply the entry. For a revocation, wait only a fraction
                     // of the lease, because the caller may still need time to collect the other
                     // nodes' acknowledgments before the last lease expires.
-                    let wait_ms = if is_revocation(&request.command) {
+                    let wait_ms = if request.command.rules().is_urgent {
                         lease_bound_ms / 4
                     } else {
                         APPLY_TIMEOUT_MS
@@ -399,8 +399,4 @@ impl Writes {
         }
         results
     }
-}
-
-fn is_revocation(command: &Command) -> bool {
-    matches!(command, Command::Revoke(_) | Command::WithdrawSigningKey(_))
 }

@@ -435,15 +435,7 @@ fn needs_disk_space(local: &LocalNode, body: &[u8], now: Timestamp) -> bool {
 /// Whether the request must wait until cluster time is confirmed. A timestamp from before an outage
 /// would make sessions and revocations expire too early. Repair commands are exempt.
 fn needs_cluster_time(body: &[u8]) -> bool {
-    codec::decode::<Request>(body).map_or(true, |Request { command, .. }| {
-        !matches!(
-            command,
-            Command::ResetRoot(_)
-                | Command::RecoverClock(_)
-                | Command::RetireNode(_)
-                | Command::Audit(_)
-        )
-    })
+    codec::decode::<Request>(body).map_or(true, |request| !request.command.rules().is_repair)
 }
 
 /// Whether members at the given format level can decode the request.

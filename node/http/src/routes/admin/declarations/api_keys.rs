@@ -2,20 +2,17 @@
 
 use super::plan::{Plan, require_unchanged};
 use super::types::{DeclaredApiKey, DeclaredApplication};
-use crate::routes::admin::api_keys::{NewKeyRequest, ValidatedApiKey, validate_overlap};
-use crate::routes::admin::applications::{
-    APPLICATION_SCOPES, ApplicationRequest, validate_application,
-};
+use crate::routes::admin::api_keys::{NewKeyRequest, validate_key, validate_overlap};
+use crate::routes::admin::applications::{ApplicationRequest, validate_application};
 use crate::routes::admin::fields::{ChangeFields, FieldsRequest};
 use curfew_crypto::tokens::{encode_api_key, hash_api_key};
-use curfew_model::codec::KEY_ROLLBACK_LEVEL;
-use curfew_model::command::{AddApplication, Command, CreateApiKey, Declare};
-use curfew_model::domain::{ApiKey, ApiKeyId, PREVIOUS_SECRETS_MAX, Timestamp};
+use curfew_model::command::{AddApplication, Declare};
+use curfew_model::domain::{ApiKey, ApiKeyId, PREVIOUS_SECRETS_MAX, SecretHash, Timestamp};
+use curfew_service::admin::api_keys::NewApiKey;
+use curfew_service::admin::applications::APPLICATION_SCOPES;
 use curfew_service::auth::{API_KEY_MAX_BYTES, API_KEY_MIN_BYTES, is_api_key};
-use curfew_service::caller::Caller;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::DateTime;
-use curfew_service::scope::ApiScopes;
 use curfew_state::API_KEY_OVERLAP_MAX_MS;
 use std::collections::BTreeSet;
 
@@ -31,7 +28,7 @@ pub(super) async fn add_application(
         audience: declared.audience.clone(),
         ..ApplicationRequest::default()
     })?;
-    let audience = request.audience.unwrap_or_default();
+    let audience = request.audience;
     let key = DeclaredApiKey {
         key: declared.key.clone(),
         overlap_seconds: declared.overlap_seconds,
@@ -65,12 +62,13 @@ pub(super) async fn add_application(
             add_api_key(plan, name, &key)?;
         }
     } else {
+        let (key, hash) = validate_declared_key(plan, name, &key, None)?;
         let add = AddApplication {
-            api_key: build_key(plan, name, &key, None)?,
+            api_key: key.for_application(plan.call.caller.name(), hash),
             audience,
             shares_users_with: declared.shares_users_with.clone(),
         };
-        plan.push(Command::Declare(Declare::Application(add)))?;
+        plan.draft.declare(Declare::Application(add))?;
     }
     add_fields(plan, name, declared.fields.clone().unwrap_or_default()).await
 }
@@ -111,7 +109,7 @@ async fn add_fields(
         || differs(new.keys.quarantine_ms, Some(old.quarantine_ms))
     {
         change.check(plan.call).await?;
-        plan.push(Command::SetFields(change.command))?;
+        plan.draft.set_fields(change.command)?;
     }
     Ok(())
 }
@@ -123,26 +121,22 @@ pub(super) fn add_api_key(
 ) -> Result<(), Problem> {
     let now = plan.call.service().now();
     let old = plan.draft.api_key_by_name(name).cloned();
-    let mut new = build_key(plan, name, declared, old.as_deref())?;
+    let (key, hash) = validate_declared_key(plan, name, declared, old.as_deref())?;
+    let new = plan.draft.resolve_api_key(key, hash, old.as_deref())?;
     let has_expired = |expires_at: Option<Timestamp>| expires_at.is_some_and(|at| at <= now);
     if has_expired(new.expires_at) && old.as_ref().is_none_or(|old| has_expired(old.expires_at)) {
         plan.warn("the key has expired; remove it, or declare a new secret and a later expires_at");
         return Ok(());
     }
     let Some(old) = old else {
-        return plan.push(Command::Declare(Declare::ApiKey(new)));
+        return plan.draft.declare(Declare::ApiKey(new));
     };
     require_unchanged("application", old.application == new.application)?;
-    new.id = old.id;
+    if old.is_suspended {
+        plan.warn("a restore has suspended the key; unless it had been revoked, run `curfew api-keys resume`");
+    }
     let update = |plan: &mut Plan<'_>, overlap_ms: u64| {
-        let caller = &plan.call.caller;
-        caller.require_scopes(ApiScopes::from_bits(old.scopes))?;
-        // Earlier releases keep one replaced secret, and can't limit its lifetime or permissions.
-        if overlap_ms > 0 && old.previous_secret_expiry(now).is_some() {
-            plan.require_level(KEY_ROLLBACK_LEVEL)?;
-        }
-        let command = Declare::ApiKeyUpdate((new.clone(), overlap_ms));
-        plan.push(Command::Declare(command))
+        (plan.draft).declare(Declare::ApiKeyUpdate((new.clone(), overlap_ms)))
     };
 
     let seconds = declared.overlap_seconds.unwrap_or(DEFAULT_OVERLAP_SECONDS);
@@ -195,13 +189,13 @@ pub(super) fn too_many_secrets(alternative: &str) -> Problem {
     Problem::new(Kind::Conflict, detail)
 }
 
-/// Validates a key. Whatever the declaration omits comes from `old`.
-fn build_key(
+/// Validates a key, and returns it with the hash of its secret. Whatever the declaration omits comes from `old`.
+fn validate_declared_key(
     plan: &mut Plan<'_>,
     name: &str,
     declared: &DeclaredApiKey,
     old: Option<&ApiKey>,
-) -> Result<CreateApiKey, Problem> {
+) -> Result<(NewApiKey, SecretHash), Problem> {
     if name.parse::<ApiKeyId>().is_ok() {
         return Err(Problem::invalid_field("use the key's name, not its ID"));
     }
@@ -225,12 +219,10 @@ fn build_key(
             .filter(|at| now < *at || hash == Some(old.hash))
     });
     let application = (declared.application.clone()).or(old.map(|old| old.application.clone()));
-    // A key that was declared before its application gets the same access as on a new cluster.
-    let registered = (plan.draft).application(application.as_deref().unwrap_or(name));
-    let is_scoped = registered.is_some() || old.is_some_and(ApiKey::is_application_scoped);
     let request = NewKeyRequest {
         name: name.to_owned(),
         application,
+        all_applications: declared.all_applications,
         scopes: declared.scopes.clone(),
         own_sessions: declared
             .own_sessions
@@ -244,20 +236,10 @@ fn build_key(
     // A file outlives the keys in it, so only a request that generates the secret needs an expiry
     // in the future.
     let is_generated = old.is_none() && declared.key.is_none();
-    let key = ValidatedApiKey::validate(request, if is_generated { now } else { Timestamp(0) })?;
+    let key = validate_key(request, if is_generated { now } else { Timestamp(0) })?;
     let hash = match hash {
         Some(hash) => hash,
         None => hash_api_key(&encode_api_key(plan.generate_secret("key", is_lacking)?)),
     };
-    // The plan checks the caller's scopes later, and only if the key changes.
-    let creator = Caller {
-        scopes: ApiScopes::ALL,
-        ..plan.call.caller.clone()
-    };
-    let key = key.into_command(&creator, hash, is_scoped)?;
-    Ok(if is_scoped {
-        key.for_application()
-    } else {
-        key
-    })
+    Ok((key, hash))
 }

@@ -2,9 +2,10 @@
 //! uses. The plan, the return to defaults, and the export all rely on these descriptions.
 
 use super::types::ExportedDeclaration;
-use crate::routes::admin::applications::APPLICATION_SCOPES;
 use crate::routes::admin::policy;
 use curfew_model::domain::{ApiKey, NON_SESSION_QUOTA_DEFAULT_BYTES, Provider, Webhook};
+use curfew_service::admin::api_keys::reaches_all_applications;
+use curfew_service::admin::applications::APPLICATION_SCOPES;
 use curfew_service::scope::{ApiScope, ApiScopes};
 use curfew_state::{ApplicationStore, State};
 use serde_json::{Map, Value, json};
@@ -237,6 +238,9 @@ pub(super) fn export(state: &State) -> ExportedDeclaration {
             .filter(|_| section == "api_keys");
         if key.is_some_and(|key| is_unrestricted(state, key)) {
             continue;
+        }
+        if key.is_some_and(|key| reaches_all_applications(key.scopes)) {
+            fields.insert("all_applications".to_owned(), true.into());
         }
         let values = description.values.into_iter();
         fields.extend(values.filter(|(field, _)| REQUIRED.contains(&field.as_str())));

@@ -7,21 +7,19 @@ use super::types::DeclaredWebhook;
 use crate::routes::admin::delivery_status::check_name;
 use crate::routes::admin::providers::AddProvider;
 use crate::routes::admin::webhook_messages::{encrypt_headers, validate_headers};
-use crate::routes::admin::webhooks::{SecretHashes, hash_secret, hashed_secrets};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_model::codec::KEY_ROLLBACK_LEVEL;
 use curfew_model::command::{
-    ChangeWebhook, Command, Declare, NewWebhook, Rejection, WebhookChange,
+    ChangeWebhook, Declare, NewWebhook, Permission, Rejection, WebhookChange,
 };
 use curfew_model::domain::{
     Owner, PREVIOUS_SECRETS_MAX, Provider, SealedSecret, Webhook, WebhookHeaders,
 };
 use curfew_platform::random;
+use curfew_service::admin::{SecretHashes, hash_webhook_secret};
 use curfew_service::error::{Problem, problems};
 use curfew_service::json::sanitize_name;
 use curfew_service::outbound::normalize_url;
-use curfew_service::scope::ApiScope;
 use std::collections::BTreeMap;
 
 pub(super) async fn add_provider(
@@ -47,7 +45,7 @@ pub(super) async fn add_provider(
             return Ok(());
         }
     }
-    plan.call.caller.require_scope(ApiScope::SessionsRevoke)?;
+    plan.call.service().authorize(Permission::ADD_PROVIDER)?;
     if plan.mode == Mode::Review {
         plan.warn("the provider was not contacted, because that requires admin:write");
     } else {
@@ -59,7 +57,7 @@ pub(super) async fn add_provider(
     if let Some(old) = &old {
         provider.created_by.clone_from(&old.created_by);
     }
-    plan.push(Command::AddProvider(Box::new(provider)))
+    plan.draft.add_provider(provider)
 }
 
 /// Copies what the provider's metadata decided earlier, such as whether an issuer ends with a slash.
@@ -88,7 +86,7 @@ pub(super) async fn add_webhook(
     let old = plan.draft.webhook(name).cloned();
     let url = normalize_url(&declared.url);
     if old.as_ref().is_none_or(|old| old.url != url) {
-        call.caller.require_scope(ApiScope::RevocationsRead)?;
+        call.service().authorize(Permission::RECEIVE_WEBHOOK)?;
         let checked = call.shared.outbound.check_url(&url).await;
         checked.map_err(|error| Problem::invalid_field(format!("url: {error}")))?;
     }
@@ -131,7 +129,7 @@ pub(super) async fn add_webhook(
     }
     // This follows the change, so that an interrupted request can be repeated.
     if let Some(secret) = &secret {
-        remember_secret(plan, hash_secret(name, secret))?;
+        remember_secret(plan, hash_webhook_secret(name, secret))?;
     }
     match declared.headers.clone() {
         Some(headers) => set_headers(plan, name, headers, old.as_deref()),
@@ -140,15 +138,14 @@ pub(super) async fn add_webhook(
 }
 
 fn change_webhook(plan: &mut Plan<'_>, name: &str, change: WebhookChange) -> Result<(), Problem> {
-    plan.call.caller.require_scope(ApiScope::RevocationsRead)?;
     let name = name.to_owned();
-    plan.push(Command::ChangeWebhook(ChangeWebhook { name, change }))
+    plan.draft.change_webhook(ChangeWebhook { name, change })
 }
 
 fn remember_secret(plan: &mut Plan<'_>, hashes: SecretHashes) -> Result<(), Problem> {
     for hash in hashes {
         if !plan.draft.is_secret_used(&hash) {
-            plan.push(Command::Declare(Declare::WebhookSecret(hash)))?;
+            plan.draft.declare(Declare::WebhookSecret(hash))?;
         }
     }
     Ok(())
@@ -161,11 +158,11 @@ fn encrypt(plan: &Plan<'_>, name: &str, secret: &[u8]) -> SealedSecret {
 
 /// Encrypts a secret, which must be new, or still valid for a different webhook.
 fn add_secret(plan: &Plan<'_>, name: &str, secret: &[u8]) -> Result<SealedSecret, Problem> {
-    let [own, any] = hash_secret(name, secret);
+    let [own, any] = hash_webhook_secret(name, secret);
     let now = plan.call.service().now();
     let is_shared = || {
-        let mut secrets =
-            (plan.draft.webhooks()).flat_map(|other| hashed_secrets(plan.call, other));
+        let mut secrets = (plan.draft.webhooks())
+            .flat_map(|other| plan.call.service().hashed_webhook_secrets(other));
         secrets.any(|(hashes, secret)| {
             hashes[1] == any && secret.until.is_none_or(|until| now < until)
         })
@@ -177,8 +174,8 @@ fn add_secret(plan: &Plan<'_>, name: &str, secret: &[u8]) -> Result<SealedSecret
 }
 
 fn replace_secret(plan: &mut Plan<'_>, old: &Webhook, secret: &[u8]) -> Result<(), Problem> {
-    let (name, hash) = (&old.name, hash_secret(&old.name, secret));
-    let known = hashed_secrets(plan.call, old);
+    let (name, hash) = (&old.name, hash_webhook_secret(&old.name, secret));
+    let known = plan.call.service().hashed_webhook_secrets(old);
     let active_count = old.active_secrets(plan.call.service().now()).count();
     let (change, description) = match known.iter().find(|(known, _)| *known == hash) {
         Some((_, current)) if current.until.is_none() => return Ok(()),
@@ -192,7 +189,6 @@ fn replace_secret(plan: &mut Plan<'_>, old: &Webhook, secret: &[u8]) -> Result<(
             "rotate to a new secret",
         ),
     };
-    plan.require_level(KEY_ROLLBACK_LEVEL)?;
     for (hash, _) in known {
         remember_secret(plan, hash)?;
     }

@@ -12,7 +12,6 @@ use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_crypto::tokens::encode_api_key;
-use curfew_model::codec::{DECLARATIONS_LEVEL, OWNERS_LEVEL};
 use curfew_model::domain::Timestamp;
 use curfew_service::caller::Caller;
 use curfew_service::error::Problem;
@@ -119,7 +118,6 @@ impl WriteRequest for ApplyDeclaration {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let owner = self.declaration["owner"].as_str();
         let mut plan = Plan::new(call, self.mode, owner);
-        plan.require_level(owner.map_or(DECLARATIONS_LEVEL, |_| OWNERS_LEVEL))?;
         let outcome = add_objects(&mut plan, &self.declaration).await;
         outcome.map_err(|problem| plan.locate(problem))?;
         self.result = plan.result.clone();

@@ -1,17 +1,16 @@
-//! Collects the commands that a declaration needs. Each is first applied to a draft of the state,
-//! so a mistake anywhere is found before anything is written. The plan that the caller sees is the
-//! difference between each object's description before and after its commands.
+//! Collects the changes that a declaration needs in a draft. The plan that the caller sees is the
+//! difference between each object's description before and after its changes.
 
 use super::describe::{Description, Fields, POLICY, insert_field, is_unrestricted, list_objects};
 use super::types::DeclarationResult;
 use crate::request::call::Call;
 use crate::routes::admin::policy::{self, PRESET_SETTINGS};
-use curfew_model::command::{Command, Declare, Outcome, OwnedFields, Request};
+use curfew_model::command::{Declare, OwnedFields};
 use curfew_platform::random;
-use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::admin::draft::ConfigurationDraft;
+use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{JsonObject, sanitize_name};
-use curfew_service::write::{AppliedWrite, partial_write_error};
-use curfew_state::State;
+use curfew_service::write::AppliedWrite;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -30,8 +29,7 @@ pub(super) enum Mode {
 pub(super) struct Plan<'a> {
     pub(super) call: &'a Call,
     pub(super) mode: Mode,
-    /// The configuration with the planned commands applied.
-    pub(super) draft: State,
+    pub(super) draft: ConfigurationDraft<'a>,
     pub(super) result: DeclarationResult,
     /// The fields that the declaration sets.
     pub(super) declared: OwnedFields,
@@ -44,7 +42,6 @@ pub(super) struct Plan<'a> {
     before: Option<Description>,
     /// The object's fields that return to their defaults.
     released: BTreeSet<String>,
-    commands: Vec<Command>,
     generated: Option<[u8; 32]>,
 }
 
@@ -53,7 +50,7 @@ impl<'a> Plan<'a> {
         Self {
             call,
             mode,
-            draft: call.service().state().configuration_draft(),
+            draft: ConfigurationDraft::new(call.service()),
             result: DeclarationResult::default(),
             declared: OwnedFields::new(),
             owner,
@@ -61,7 +58,6 @@ impl<'a> Plan<'a> {
             label: String::new(),
             before: None,
             released: BTreeSet::new(),
-            commands: Vec::new(),
             generated: None,
         }
     }
@@ -70,8 +66,7 @@ impl<'a> Plan<'a> {
         matches!(self.mode, Mode::DryRun | Mode::Review)
     }
 
-    /// Must come first. The draft has no policy, so only the first write can find out that the
-    /// cluster rejects it.
+    /// Must come first.
     pub(super) async fn add_policy(&mut self, declared: Fields) -> Result<(), Problem> {
         (self.object, self.label) = (POLICY.to_owned(), POLICY.to_owned());
         self.before = Description::find(&self.call.service().state(), POLICY);
@@ -82,7 +77,7 @@ impl<'a> Plan<'a> {
             description.values = planned.settings;
             self.result.sessions_shortened = planned.effects.sessions_shortened;
             (planned.effects.warnings.iter()).for_each(|warning| self.warn(warning));
-            self.commands.push(planned.command);
+            self.draft.set_settings(planned.change)?;
         }
         self.compare(description)
     }
@@ -214,32 +209,6 @@ impl<'a> Plan<'a> {
         problem.with_detail(detail)
     }
 
-    pub(super) fn require_level(&self, level: u32) -> Result<(), Problem> {
-        let detail = "a member runs an earlier release; retry when the upgrade is complete";
-        (self.draft.has_level(level).then_some(()))
-            .ok_or_else(|| Problem::new(Kind::Overloaded, detail))
-    }
-
-    pub(super) fn push(&mut self, command: Command) -> Result<(), Problem> {
-        let now = self.call.service().now();
-        self.call
-            .caller
-            .authorize_side_effects(&command, || &self.draft)?;
-        let request = Request {
-            id: random::command_id(),
-            created_at: now,
-            command: command.clone(),
-            idempotency: None,
-            sequence_id: None,
-        };
-        let index = self.draft.last_applied() + 1;
-        if let Outcome::Rejected(rejection) = self.draft.apply(index, now, request).outcome {
-            return Err(problems::from_rejection(rejection));
-        }
-        self.commands.push(command);
-        Ok(())
-    }
-
     /// Generates the secret of a new object, if the response can return it, or if the secret only
     /// stands in for one that a dry run lacks.
     pub(super) fn generate_secret(
@@ -274,7 +243,7 @@ impl<'a> Plan<'a> {
         self.result.undeclared = undeclared;
         "owner".clone_into(&mut self.label);
         match self.owner.filter(|_| new != old) {
-            Some(owner) => self.push(Command::Declare(Declare::Owner((owner.to_owned(), new)))),
+            Some(owner) => self.draft.declare(Declare::Owner((owner.to_owned(), new))),
             None => Ok(()),
         }
     }
@@ -291,39 +260,11 @@ impl<'a> Plan<'a> {
             lines.push("(no changes; recorded the declared fields and secrets)".to_owned());
         }
         lines.extend(self.owner.map(|owner| format!("owner: {}", json!(owner))));
-        (!self.commands.is_empty()).then_some(lines)
+        (!self.draft.is_empty()).then_some(lines)
     }
 
-    /// Only the last write has the caller's idempotency key, so that a retry resumes an interrupted
-    /// request instead of replaying it.
     pub(super) async fn commit(self) -> Result<AppliedWrite, Problem> {
-        let count = self.commands.len();
-        let mut write = AppliedWrite::at_index(0);
-        for (position, command) in self.commands.into_iter().enumerate() {
-            let service = match position + 1 == count {
-                true => self.call.service(),
-                false => self.call.service().without_idempotency(),
-            };
-            service.revalidate_caller()?;
-            let result = service.write(command, self.generated).await;
-            write = result.map_err(|problem| match problem.kind() {
-                _ if position > 0 => {
-                    partial_write_error("only some changes were applied", &problem)
-                }
-                Kind::Conflict
-                | Kind::VersionMismatch
-                | Kind::UnknownApiKey
-                | Kind::UnknownWebhook => {
-                    let detail = format!(
-                        "the configuration changed during the request ({}). Retry",
-                        problem.detail()
-                    );
-                    Problem::new(Kind::Overloaded, detail)
-                }
-                _ => problem,
-            })?;
-        }
-        Ok(write)
+        self.draft.commit(self.generated).await
     }
 }
 

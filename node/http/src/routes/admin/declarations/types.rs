@@ -75,8 +75,12 @@ pub(crate) struct DeclaredApiKey {
     /// How long the previous secret stays valid when `key` changes. Defaults to one day. If you set
     /// it, it also limits the overlaps that are in progress.
     pub(super) overlap_seconds: Option<u64>,
-    /// The `client_id` of the key's sessions. Defaults to the name, and cannot change later.
+    /// The key's application. It defaults to the name, and cannot change later. Any other value
+    /// must be an application that exists or is declared.
     pub(super) application: Option<String>,
+    /// Once the cluster has an application, this must be `true` to give the key a `sessions` scope
+    /// that applies to all applications.
+    pub(super) all_applications: Option<bool>,
     /// The key's scopes. A secret that has been replaced doesn't gain the ones that you add.
     pub(super) scopes: Vec<String>,
     /// Whether the key can access only sessions created by its own application.

@@ -6,7 +6,6 @@ use crate::routes::ca::no_ca_error;
 use actix_web::HttpResponse;
 use curfew_crypto::ca;
 use curfew_crypto::secret::hex;
-use curfew_model::command::Command;
 use curfew_model::domain::{Ca, CaChange, CaRing, SecondaryCa, Timestamp};
 use curfew_model::serde_string::AsText;
 use curfew_service::error::{Kind, Problem};
@@ -167,18 +166,7 @@ impl<Step: CaStep> WriteRequest for Step {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let ring = call.shared.cluster.view().read().ca_ring().cloned();
         let (change, name) = Step::prepare_change(call, &ring.ok_or_else(no_ca_error)?).await?;
-        call.set_audit_target(Some(name.clone()), None);
-        let step = change.variant();
-        let proposal = call.service().propose(Command::ChangeCa(change), None);
-        let written = AppliedWrite::from_applied(proposal.await?)?;
-        tracing::info!(
-            step,
-            ca = name,
-            index = written.index,
-            by = %call.caller.name(),
-            "the CAs were updated"
-        );
-        Ok(written)
+        Ok(call.service().change_ca(change, &name).await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {

@@ -14,7 +14,7 @@ use curfew_consensus::raft::MemberSecretIds;
 use curfew_crypto::secret::hex;
 use curfew_crypto::tokens::initial_keyring;
 use curfew_model::command::{
-    Command, ExposedSessionCounts, ExposedSessions, LISTED_SESSIONS_MAX, RevokeExposed,
+    ExposedSessionCounts, ExposedSessions, LISTED_SESSIONS_MAX, Permission, RevokeExposed,
 };
 use curfew_model::domain::{
     EncryptedKind, Keyring, LogIndex, SecretHash, SessionStatus, Timestamp, decode_exact,
@@ -23,7 +23,6 @@ use curfew_model::serde_string::AsText;
 use curfew_platform::random;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::rewrap;
-use curfew_service::scope::ApiScopes;
 use curfew_service::write::{AppliedWrite, require_for_replay};
 use curfew_state::{ExposedCredentials, State};
 use curfew_telemetry::names;
@@ -94,8 +93,6 @@ pub struct RevokedCounts {
     pub invitations: u64,
     /// The nodes create a new CA if none remains. If this is not 0, clients need the current
     /// `/ca.pem`.
-    #[serde(default)]
-    #[schemars(!default)]
     pub cas: u64,
 }
 
@@ -145,7 +142,7 @@ impl WriteRequest for ReplaceSecret {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let request: ReplaceSecretRequest = call.body().await?.deserialize()?;
         // The caller ends up holding the root API key. Check that first, even for a dry run.
-        call.caller.check_grant(ApiScopes::known().bits(), None)?;
+        call.service().authorize(Permission::ObtainRootKey)?;
         let is_dry_run = request.dry_run.unwrap_or(false);
         let invalid_hash = || {
             Problem::invalid_field(
@@ -209,10 +206,6 @@ impl WriteRequest for ReplaceSecret {
         let Some(root_key) = self.root_key.filter(|_| !is_replaced) else {
             return Err(self.build_response(call, is_replaced, None)?.into());
         };
-        let webhooks: Vec<_> = call.service().state().webhooks().cloned().collect();
-        for webhook in webhooks {
-            crate::routes::admin::webhooks::remember_secrets(call, &webhook).await;
-        }
         let keyring = generate_keyring(call).await?;
         let api_key_hash_seed = (!self.keep_api_keys).then(|| SecretHash(random::bytes()));
         let command = RevokeExposed {
@@ -223,17 +216,7 @@ impl WriteRequest for ReplaceSecret {
             api_key_hash_seed,
             exposed: exposed_sessions,
         };
-        let proposal = call
-            .service()
-            .propose(Command::RevokeExposed(command), None);
-        let written = AppliedWrite::from_applied(proposal.await.map_err(map_propose_error)?)?;
-        tracing::warn!(
-            secret = hex(&secret_id),
-            index = written.index,
-            by = %call.caller.name(),
-            "audit: replaced the leaked cluster secret, the signing keys and the root API key"
-        );
-        Ok(written)
+        Ok(call.service().revoke_exposed(command).await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -381,19 +364,6 @@ async fn find_exposed_sessions(call: &Call) -> Result<Option<ExposedSessions>, P
         })
     })
     .await
-}
-
-fn map_propose_error(problem: Problem) -> Problem {
-    // A proposal fails with a conflict only if a member runs an older release.
-    if problem.kind() != Kind::Conflict {
-        return problem;
-    }
-    Problem::new(
-        Kind::Conflict,
-        "the old secret exposes some sessions, and a member that runs an earlier release cannot \
-         revoke only those; no changes were made. Upgrade and start all nodes first, or do not \
-         keep the sessions",
-    )
 }
 
 fn api_keys_to_reissue(state: &State, is_replaced: bool, keep_api_keys: bool) -> Vec<String> {

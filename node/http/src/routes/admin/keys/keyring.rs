@@ -5,23 +5,18 @@ use crate::request::confirm::{self, ConfirmLevel};
 use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use crate::request::position;
 use actix_web::HttpResponse;
-use curfew_model::command::{Command, Outcome, Rejection, RotateSigningKey, WithdrawSigningKey};
 use curfew_model::domain::{
     Keyring, LogIndex, SigningKeyRecord, SigningKeyState, Timestamp, check_reason,
 };
 use curfew_model::serde_string::AsText;
-use curfew_service::actors::NextSigningKey;
-use curfew_service::error::{Problem, problems};
+use curfew_service::error::Problem;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
-use curfew_telemetry::names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const KID_MAX_BYTES: usize = 64;
-/// Maximum attempts at an update that conflicts with concurrent keyring updates.
-const ATTEMPTS_MAX: usize = 16;
 /// How long to wait for a write to be applied locally before responding.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -83,24 +78,11 @@ impl WriteRequest for RotateKey {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let update = update_keyring(call, |next_key| {
-            let already_rotated = signing_kid(&next_key.keyring) != self.expected_kid;
-            if already_rotated {
-                Err(problems::from_rejection(Rejection::KeyringChanged(
-                    next_key.keyring.generation,
-                )))
-            } else {
-                Ok(rotate_command(next_key, self.force))
-            }
-        });
-        let written = update.await?;
-        metrics::counter!(names::KEYS_ROTATED_TOTAL).increment(1);
-        tracing::info!(
-            index = written.index,
-            by = %call.caller.name(),
-            "the signing key was rotated"
-        );
-        Ok(written)
+        let expected_kid = self.expected_kid.as_deref();
+        Ok(call
+            .service()
+            .rotate_signing_key(expected_kid, self.force)
+            .await?)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
@@ -136,22 +118,10 @@ impl WriteRequest for WithdrawKey {
             .service()
             .acquire_confirm_permit(self.confirm.is_everywhere())
             .await?;
-        let mut was_valid = false;
-        // Withdrawal is idempotent, so it is safe to retry after a concurrent keyring update.
-        let update = update_keyring(call, |next_key| {
-            was_valid = next_key.keyring.can_verify(&self.kid);
-            Ok(withdraw_command(next_key, &self.kid, self.reason.as_ref()))
-        });
-        let written = update.await?;
-        if was_valid {
-            metrics::counter!(names::KEYS_WITHDRAWN_TOTAL).increment(1);
-            tracing::warn!(
-                index = written.index,
-                by = %call.caller.name(),
-                kid = self.kid,
-                "a signing key was withdrawn"
-            );
-        }
+        let written = call
+            .service()
+            .withdraw_signing_key(&self.kid, self.reason.as_deref())
+            .await?;
         Ok(written.with_confirm_permit(permit))
     }
 
@@ -170,55 +140,8 @@ impl WriteRequest for WithdrawKey {
     }
 }
 
-/// Generates a next key and proposes a keyring update with it, retrying on conflict.
-async fn update_keyring(
-    call: &Call,
-    mut build_command: impl FnMut(NextSigningKey) -> Result<Command, Problem>,
-) -> Result<AppliedWrite, EarlyReturn> {
-    let mut attempts = 1;
-    loop {
-        let next_key = call
-            .shared
-            .actors
-            .generate_next_key()
-            .await
-            .map_err(Problem::from)?;
-        let applied = call
-            .service()
-            .propose(build_command(next_key)?, None)
-            .await?;
-        if attempts == ATTEMPTS_MAX
-            || !matches!(
-                applied.outcome,
-                Outcome::Rejected(Rejection::KeyringChanged(_))
-            )
-        {
-            return Ok(AppliedWrite::from_applied(applied)?);
-        }
-        attempts += 1;
-        call.service().catch_up().await?;
-    }
-}
-
 fn signing_kid(keyring: &Keyring) -> Option<String> {
     keyring.signing().map(|signer| signer.kid.clone())
-}
-
-fn rotate_command(next_key: NextSigningKey, force: bool) -> Command {
-    Command::RotateSigningKey(RotateSigningKey {
-        generation: next_key.keyring.generation,
-        force,
-        next: next_key.key,
-    })
-}
-
-fn withdraw_command(next_key: NextSigningKey, kid: &str, reason: Option<&String>) -> Command {
-    Command::WithdrawSigningKey(WithdrawSigningKey {
-        generation: next_key.keyring.generation,
-        kid: kid.to_owned(),
-        next: next_key.key,
-        reason: reason.cloned(),
-    })
 }
 
 /// Parses the key ID in the path without checking that the key exists.

@@ -14,13 +14,10 @@ use crate::request::position;
 use crate::routes::sessions::update::PATCH_CONTENT_TYPES;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_model::command::{
-    Command, Outcome, Rejection, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
-};
+use curfew_model::command::{Permission, Rejection, SetPolicy, SetSettings};
 use curfew_model::domain::{ActivePolicy, JwtTyp, LogIndex, Policy, SigningKeyRecord, Timestamp};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::JsonObject;
-use curfew_service::scope::ApiScope;
 use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
@@ -69,7 +66,7 @@ pub(crate) async fn settings(_: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(SettingList::all()))
 }
 
-/// `PATCH /admin/v1/policy` (or `PUT`). Omitted settings are left unchanged.
+/// `PATCH /admin/v1/policy`. Omitted settings are left unchanged.
 pub(crate) struct ChangePolicy {
     change: PolicyChange,
     expected: ExpectedVersions,
@@ -135,28 +132,19 @@ impl WriteRequest for ChangePolicy {
                 &updated.active.policy,
             )
             .await?;
-            let applied = call
+            let settings = current.settings_change(&updated, next);
+            let write = call
                 .service()
-                .propose(current.build_command(&updated, next), None)
-                .await?;
-            match &applied.outcome {
-                // The keyring changed after the next key was generated. Retry with a new key.
-                Outcome::Rejected(Rejection::KeyringChanged(_)) => {}
-                // A concurrent update was applied first. The caller didn't require a version, so
-                // retry.
-                Outcome::Rejected(Rejection::PolicyChanged(_)) if !self.expected.is_specified() => {
-                }
-                _ => {
-                    let written = AppliedWrite::from_applied(applied)?;
-                    tracing::info!(
-                        by = call.caller.name(),
-                        index = written.index,
-                        changed = names,
-                        "the policy was changed"
-                    );
-                    self.changes = Some(changes);
-                    return Ok(written);
-                }
+                .set_settings(settings, self.expected.is_specified());
+            if let Some(written) = write.await? {
+                tracing::info!(
+                    by = call.caller.name(),
+                    index = written.index,
+                    changed = names,
+                    "the policy was changed"
+                );
+                self.changes = Some(changes);
+                return Ok(written);
             }
         }
         let detail = "other requests changed the policy at the same time, so this change was not applied. Retry";
@@ -183,7 +171,7 @@ pub(super) fn describe(state: &State) -> Result<[Map<String, Value>; 2], Problem
 
 /// A declared policy that differs from the current one.
 pub(super) struct PlannedPolicy {
-    pub(super) command: Command,
+    pub(super) change: SetSettings,
     pub(super) settings: Map<String, Value>,
     pub(super) effects: PolicyEffects,
 }
@@ -219,7 +207,7 @@ pub(super) async fn plan_change(
         false => generate_key_if_alg_changed(shared, old, new).await?,
     };
     Ok(Some(PlannedPolicy {
-        command: current.build_command(&updated, next),
+        change: current.settings_change(&updated, next),
         settings: updated.settings(),
         effects,
     }))
@@ -288,11 +276,8 @@ impl PolicySnapshot {
         if !expected.allows(*version) {
             return Err(problems::from_rejection(Rejection::PolicyChanged(*version)));
         }
-        let repair_settings = (policy.voters, policy.replace_after_ms);
         let policy = Arc::new(change.apply_to(policy, &call.shared.settings.timing)?);
-        if repair_settings != (policy.voters, policy.replace_after_ms) {
-            call.caller.require_scope(ApiScope::AdminMembers)?;
-        }
+        call.service().authorize(Permission::SetPolicy(&policy))?;
         Ok(Self {
             active: Arc::new(ActivePolicy {
                 policy,
@@ -341,46 +326,19 @@ impl PolicySnapshot {
         changes
     }
 
-    /// Builds the command for an update. A change to a single record uses a dedicated command,
-    /// because older releases cannot read `SetSettings`.
-    fn build_command(&self, updated: &Self, next: Option<SigningKeyRecord>) -> Command {
-        let expected_version = self.active.version;
-        let policy = SetPolicy {
-            expected_version,
-            policy: Policy::clone(&updated.active.policy),
-            next,
-        };
-        let issuer = (self.issuer != updated.issuer).then(|| updated.issuer.clone());
-        let jwt_typ = (self.jwt_typ != updated.jwt_typ).then_some(updated.jwt_typ);
-        let audit_entries_max = (self.audit.entries_max != updated.audit.entries_max)
-            .then_some(updated.audit.entries_max);
-        let retention = updated.audit.retention_seconds;
-        let audit_retention_seconds =
-            (self.audit.retention_seconds != retention).then(|| retention.unwrap_or(0));
-        let is_same_policy = self.active.policy == updated.active.policy;
-        match (issuer, jwt_typ, audit_entries_max, audit_retention_seconds) {
-            (None, None, None, None) => Command::SetPolicy(policy),
-            (Some(issuer), None, None, None) if is_same_policy => Command::SetIssuer(SetIssuer {
-                expected_version,
-                issuer,
-            }),
-            (None, Some(typ), None, None) if is_same_policy => Command::SetJwtTyp(SetJwtTyp {
-                expected_version,
-                typ,
-            }),
-            (None, None, Some(max), None) if is_same_policy => {
-                Command::SetAuditEntriesMax(SetAuditEntriesMax {
-                    expected_version,
-                    max,
-                })
-            }
-            (issuer, jwt_typ, ..) => Command::SetSettings(SetSettings {
-                policy,
-                issuer,
-                jwt_typ,
-                audit_entries_max,
-                audit_retention_seconds,
-            }),
+    fn settings_change(&self, updated: &Self, next: Option<SigningKeyRecord>) -> SetSettings {
+        let (old, new) = (self.audit, updated.audit);
+        SetSettings {
+            policy: SetPolicy {
+                expected_version: self.active.version,
+                policy: Policy::clone(&updated.active.policy),
+                next,
+            },
+            issuer: (self.issuer != updated.issuer).then(|| updated.issuer.clone()),
+            jwt_typ: (self.jwt_typ != updated.jwt_typ).then_some(updated.jwt_typ),
+            audit_entries_max: (old.entries_max != new.entries_max).then_some(new.entries_max),
+            audit_retention_seconds: (old.retention_seconds != new.retention_seconds)
+                .then(|| new.retention_seconds.unwrap_or(0)),
         }
     }
 

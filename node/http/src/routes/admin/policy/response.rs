@@ -182,10 +182,7 @@ impl JsonSchema for PolicyView<'_> {
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let mut properties = setting_schemas(generator);
         properties.append(&mut extra_schemas(generator));
-        let mut names: Vec<_> = properties.keys().cloned().collect();
-        // Nodes of earlier releases omit these settings.
-        let optional = ["session_max_age_seconds", "voters", "replace_after_seconds"];
-        names.retain(|name| !optional.contains(&name.as_str()));
+        let names: Vec<_> = properties.keys().cloned().collect();
         json_schema!({"type": "object", "properties": properties, "required": names})
     }
 }
