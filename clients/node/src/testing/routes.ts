@@ -154,6 +154,7 @@ function revoke(store: Store, request: RevokeRequest): object {
     "session_jwt",
     "user_id",
     "except_session_id",
+    "all_applications",
     "reason",
     "confirm",
     "browser_id",

@@ -163,6 +163,21 @@ impl Revoke {
         self
     }
 
+    /// Limits a user's revocation to this application, and to those that share its users. An
+    /// operator's API key needs this or [`all_applications`](Self::all_applications) if the user ID
+    /// has sessions in unrelated applications.
+    pub fn in_application(mut self, name: &str) -> Self {
+        self.0
+            .set_once("application", name.into(), "Revoke::in_application");
+        self
+    }
+
+    /// Revokes the user ID in every application that the API key reaches.
+    pub fn all_applications(mut self) -> Self {
+        self.0.fields["all_applications"] = true.into();
+        self
+    }
+
     /// Records the reason for the revocation.
     pub fn reason(mut self, reason: &str) -> Self {
         self.0.fields["reason"] = reason.into();

@@ -12,7 +12,7 @@ pub(super) const AUTHENTICATE_FIELDS: &str =
 pub(super) const DATA_FIELDS: &str = "session_token session_jwt browser_id expect clear remove set";
 pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm";
 pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt user_id except_session_id \
-    reason confirm dry_run browser_id";
+    all_applications reason confirm dry_run browser_id";
 /// Nodes accept these fields, but the fake ignores them.
 const IGNORED_FIELDS: &str =
     "actor rotation required_acr max_factor_age_seconds application issued_before session_token";

@@ -28,7 +28,8 @@ impl KeyHolder {
         let name = format!("key-of-{}", new_user());
         let body = match entry_point {
             EntryPoint::Console | EntryPoint::Import => {
-                json!({"name": name, "scopes": ([scopes, &["admin:read"]].concat())})
+                let scopes = [scopes, &["admin:read"]].concat();
+                json!({"name": name, "scopes": scopes, "all_applications": true})
             }
             _ => json!({"name": name, "scopes": scopes, "application": "shop"}),
         };

@@ -49,6 +49,7 @@ fn jwt_claims(jwt: &str) -> Value {
 #[test]
 fn key_is_shown_once_and_works_until_revoked() {
     let node = node();
+    node.create_api_key("billing", &["sessions:read"]);
     let body = json!({"name": "life-1", "application": "billing", "scopes": ["sessions:read", "sessions:write"], "expires_in_seconds": 3600});
     let response = node.post(KEYS_PATH, &body).expect(201, "");
     let id = response.json_string("/api_key/id");

@@ -84,7 +84,10 @@ fn key_that_was_declared_before_its_application_is_restricted_to_it() {
     let (node, _stop) = start_node("declared-key-first");
     let key = secret("worker");
     let worker = json!({"key": key, "application": "blog", "scopes": ["sessions:revoke"]});
+    let first = node.create_api_key("blog", &["sessions:read"]);
     put(node, "api-keys/worker", &worker).expect(200, "");
+    node.request("DELETE", &format!("/admin/v1/api-keys/{}", first.id), None)
+        .expect(200, "");
     put(node, "applications/blog", &json!({})).expect(200, "");
     let exported = node.post(APPLY, &node.get(APPLY).body).body;
     assert_eq!(exported["changes"], json!({}));

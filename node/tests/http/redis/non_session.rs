@@ -62,7 +62,7 @@ fn revocation_does_not_affect_non_session_keys() {
 
 #[test]
 fn flush_with_admin_scope_deletes_non_session_keys() {
-    let body = json!({"name": "flusher", "application": "flushed", "scopes": ["sessions:read", "sessions:write", "sessions:revoke", "admin:write"]});
+    let body = json!({"name": "flushed", "all_applications": true, "scopes": ["sessions:read", "sessions:write", "sessions:revoke", "admin:write"]});
     let key = node()
         .post("/admin/v1/api-keys", &body)
         .expect(201, "")

@@ -128,6 +128,7 @@ fn restore_invalidates_old_session_credentials() {
     let output = run_curfew(&restore, true);
     assert!(
         output.contains("must log in again")
+            && output.contains("revoked since: shop\n")
             && output.contains(&format!("curfew serve --data-dir {}", path_str(&new_dir))),
         "{output}"
     );
@@ -137,12 +138,23 @@ fn restore_invalidates_old_session_credentials() {
         .split_whitespace()
         .find(|word| word.starts_with("cfk_"))
         .expect("the new API key");
+    // The file can't know whether these keys were revoked after the backup.
+    let login = json!({"user_id": "ann"});
+    for old_key in [&*root.key, shop] {
+        let response = ApiClient::new(node.api, old_key).post("/v1/sessions", &login);
+        assert_eq!(response.status, 401);
+    }
+    let admin = format!("http://{}", node.admin);
+    let new_root = new_dir.join("root.key");
+    let target = ["--admin-url", &admin, "--key-file", path_str(&new_root)];
+    let run =
+        |args: &[&str], succeeds| run_curfew(&[&["api-keys"], args, &target].concat(), succeeds);
+    run(&["resume", "shop", "shpo"], false);
+    assert!(run(&["list"], true).contains("(suspended)"));
+    run(&["resume", "shop"], true);
     // Include the root key, which created the sessions, because introspection hides them from other
     // applications anyway.
-    for caller in [
-        ApiClient::new(node.api, &root.key),
-        ApiClient::new(node.api, shop),
-    ] {
+    for caller in [ApiClient::root(&node), ApiClient::new(node.api, shop)] {
         for credential in &credentials {
             assert_eq!(
                 caller.accepts(credential),
@@ -161,7 +173,6 @@ fn restore_invalidates_old_session_credentials() {
         )
         .contains("is valid now")
     );
-    let admin = format!("http://{}", node.admin);
     let policy = run_curfew(
         &[
             "policy",
