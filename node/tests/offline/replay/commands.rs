@@ -45,7 +45,8 @@ commands! {
         NoteProvider 1, ChangeWebhook 5, NoteDelivery 3, WritePlain 10, MoveKeys 5,
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
-        Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3, SetMemory 1, NoteClosedKey 1;
+        Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3, SetMemory 1, NoteClosedKey 1,
+        ResumeApiKey 1;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -122,6 +123,9 @@ impl<'a> Generator<'a> {
                 rev: state.last_applied(),
                 is_deleted: self.one_in(2),
             }),
+            Kind::ResumeApiKey => {
+                Command::ResumeApiKey(self.pick(state.api_keys_after(None, usize::MAX))?.id)
+            }
             Kind::ShareAuditLog => Command::ShareAuditLog,
             Kind::BeginTimeline => Command::BeginTimeline(self.random_below(4)),
             Kind::Revoke => Command::Revoke(Revoke {
