@@ -7,6 +7,7 @@
 
 pub mod codec;
 pub mod command;
+pub mod command_rules;
 pub mod digest;
 pub mod domain;
 pub mod hash;

@@ -8,9 +8,8 @@ use crate::actors::PatchError;
 use crate::error::{Kind, Problem, problems};
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
-use curfew_model::command::{
-    Command, Deadline, Outcome, ReplayedWrite, Revoke, SaveOutcome, Selector,
-};
+use curfew_model::command::{Command, Outcome, ReplayedWrite, Revoke, SaveOutcome, Selector};
+use curfew_model::command_rules::Deadline;
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Session, SessionStatus, Timestamp};
 use curfew_platform::random;
 use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};

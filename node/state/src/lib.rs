@@ -39,7 +39,7 @@ pub use capacity::Resource;
 pub use capacity::memory::{SESSION_MIN_BYTES, required_node_memory, state_memory_max};
 pub use capacity::report::{CAPACITY_WARNING_PERCENT, Capacity, Consumer};
 pub use changes::{ChangeSet, ChangeTracker};
-pub use curfew_model::command::DiskUse;
+pub use curfew_model::command_rules::DiskUse;
 pub use index::session_totals::SessionTotals;
 pub use ledger::Row;
 pub use limits::{

@@ -544,7 +544,7 @@ fn commands_match_golden_bytes() {
         .chain(level_26_commands());
     assert_covers_all_variants::<Command>(
         "command",
-        all_commands.map(|command| command.tag()).chain([42]),
+        all_commands.map(|command| command.tag()).chain([42, 68]),
     );
     assert_covers_all_variants::<Selector>(
         "selector",

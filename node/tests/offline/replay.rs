@@ -8,7 +8,7 @@ mod keyring;
 pub(crate) mod log;
 mod model;
 
-use curfew_model::command::{Command, Event, Selector, UserSelector};
+use curfew_model::command::{Command, Event, Outcome, Selector, UserSelector};
 use curfew_model::digest::Digest;
 use curfew_model::domain::{
     EndCause, LogIndex, RevocationEntry, SecretHash, Session, SessionStatus, Timestamp,
@@ -463,9 +463,13 @@ fn every_command_is_generated_and_takes_effect() {
             let (Some(applied), Some(request)) = (apply(&mut state, &entry), &entry.request) else {
                 continue;
             };
-            // This command changes no rows. It only tells each node about a key.
-            let mut has_effect =
-                matches!(request.command, Command::NoteClosedKey(_)) && !applied.events.is_empty();
+            let mut has_effect = match request.command {
+                // This command changes no rows. It only tells each node about a key.
+                Command::NoteClosedKey(_) => !applied.events.is_empty(),
+                // Only a restore suspends a key, and a log contains none.
+                Command::ResumeApiKey(_) => applied.outcome == Outcome::Done,
+                _ => false,
+            };
             for row in applied.rows {
                 let tag = row.key[0];
                 let value = row.value.map(|value| value.to_vec());

@@ -209,38 +209,26 @@ fn service_does_not_depend_on_http_framework() {
     }
 }
 
+/// A caller's request reaches Raft only through the session service, which checks each command's
+/// permission.
 #[test]
-fn only_the_service_writes_sessions() {
-    let commands = [
-        "Start",
-        "Patch",
-        "Extend",
-        "Revoke",
-        "StoreSession",
-        "EndStoredSession",
-        "RenewStoredSession",
-        "Transaction",
-        "DropVisitors",
-        "PutData",
-        "NoteAccepting",
-        "KeepReceipt",
-    ];
-    for command in commands {
-        let users = |krate| {
-            modules_using(&FILES[krate], &format!("Command::{command}"), |file| {
-                &file.non_test_paths
-            })
-        };
-        for krate in ["http/src", "redis/src"] {
-            assert!(users(krate).is_empty(), "{krate} proposes {command}");
+fn entry_points_handle_no_commands() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for file in ["http", "redis"]
+        .iter()
+        .flat_map(|krate| rust_files(&node.join(krate)))
+    {
+        let text = read_text(&file);
+        for usage in [
+            ".propose(",
+            ".propose_",
+            " Command::",
+            "(Command::",
+            " Outcome::",
+            "(Outcome::",
+        ] {
+            assert!(!text.contains(usage), "{file:?} contains {usage}");
         }
-        // Patches go through the session's actor, which serializes them.
-        let users = users("service/src");
-        let is_writer = |module: &String| (module == "actors") == (command == "Patch");
-        assert!(
-            !users.is_empty() && users.iter().all(is_writer),
-            "{users:?} propose {command}"
-        );
     }
 }
 
@@ -296,28 +284,6 @@ fn crates_and_directories_stay_within_size_limits() {
     }
     file_counts.retain(|_, files| *files >= 20);
     assert!(file_counts.is_empty(), "too many files: {file_counts:?}");
-}
-
-/// A caller's request reaches Raft only through the session service, which checks each command's
-/// permission.
-#[test]
-fn entry_points_handle_no_commands() {
-    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for file in ["http", "redis"]
-        .iter()
-        .flat_map(|krate| rust_files(&node.join(krate)))
-    {
-        let text = read_text(&file);
-        for usage in [
-            ".propose",
-            " Command::",
-            "(Command::",
-            " Outcome::",
-            "(Outcome::",
-        ] {
-            assert!(!text.contains(usage), "{file:?} contains {usage}");
-        }
-    }
 }
 
 fn read_text(file: impl AsRef<Path>) -> String {

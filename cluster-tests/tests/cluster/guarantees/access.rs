@@ -381,7 +381,7 @@ pub(super) fn check_audit_log(cells: &Cells) {
         );
         let target = match entry_point {
             EntryPoint::Import => "application shop".to_owned(),
-            _ => format!("session_id {}", login.id),
+            _ => format!("session_id {} user_id {}", login.id, login.user),
         };
         assert!(entry["target"] == target && entry["count"] == 1, "{entry}");
     });

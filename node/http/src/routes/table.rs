@@ -737,7 +737,7 @@ routes! {
         /// Repeating the request changes nothing, and a secret that is no longer valid returns
         /// 409. Your key must also have the key's current and new scopes.
         "Declare an API key": PUT "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<ApplyDeclaration>, takes DeclaredApiKey, returns 200 DeclarationResult;
+            => write::<ApplyDeclaration>, takes DeclaredApiKey, returns 200 DeclarationResult, or [UnknownApplication];
 
         /// Returns an API key by ID or name, without its secret.
         "Get an API key": GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]

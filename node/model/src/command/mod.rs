@@ -8,7 +8,6 @@ mod float;
 mod hash;
 mod lifetime;
 mod non_session;
-mod rules;
 mod stored_session;
 mod task;
 mod webhook;
@@ -18,7 +17,6 @@ pub use float::Float;
 pub use hash::*;
 pub use lifetime::*;
 pub use non_session::*;
-pub use rules::*;
 pub use stored_session::*;
 pub use task::*;
 pub use webhook::*;
@@ -819,6 +817,12 @@ tagged! {
         4 => Rejected(Rejection),
         /// A write with the same `Idempotency-Key` was already applied.
         5 => Replayed(ReplayedWrite),
+    }
+}
+
+impl From<SaveOutcome> for Outcome {
+    fn from(outcome: SaveOutcome) -> Self {
+        Self::Count(outcome.encode())
     }
 }
 

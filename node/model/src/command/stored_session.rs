@@ -45,12 +45,6 @@ impl SaveOutcome {
     }
 }
 
-impl From<SaveOutcome> for super::Outcome {
-    fn from(outcome: SaveOutcome) -> Self {
-        Self::Count(outcome.encode())
-    }
-}
-
 /// Writes a stored session's data, starting a session if the key has none. If the data belongs to a
 /// different user, the existing session ends and a new one starts.
 ///

@@ -6,9 +6,8 @@ use crate::error::{Kind, Problem, problems};
 use crate::scope::{ApiScope, ApiScopes};
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens;
-use curfew_model::command::{
-    Command, CreateApiKey, Permission, Rejection, RevokeApiKey, RotateApiKey,
-};
+use curfew_model::command::{Command, CreateApiKey, Rejection, RevokeApiKey, RotateApiKey};
+use curfew_model::command_rules::Permission;
 use curfew_model::domain::{
     ApiKey, ApiKeyId, NEW_KEY_AT_LOGIN, OWN_AUDIENCES, OWN_SESSIONS, SecretHash, Timestamp,
 };
@@ -112,20 +111,16 @@ impl ServiceCall<'_> {
             || known_applications.contains(&key.application);
         if !is_known {
             let remedy = "To add it, run `curfew applications add`";
-            return Err(unknown_application_error(
-                &key.application,
-                known_applications,
-                remedy,
-            ));
+            return Err(unknown_application_error(known_applications, remedy));
         }
         if is_scoped && key.scopes.has_admin() {
             return Err(Problem::invalid_field(
                 "the API key of a registered application cannot have admin scopes; specify a different application",
             ));
         }
-        if key.all_applications && (is_scoped || key.own_sessions) {
+        if key.all_applications && is_scoped {
             return Err(Problem::invalid_field(
-                "all_applications cannot be combined with own_sessions or with a registered application, which defaults to the key's name",
+                "all_applications cannot be combined with a registered application, which defaults to the key's name",
             ));
         }
         let all_applications = key.all_applications;

@@ -3,7 +3,6 @@
 use super::api_keys::{NewApiKey, generate_secret};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
-use crate::json::sanitize_name;
 use crate::scope::{ApiScope, ApiScopes};
 use crate::write::AppliedWrite;
 use curfew_model::command::{AddApplication, Command, Rejection, Selector, SetFields};
@@ -95,11 +94,7 @@ impl ServiceCall<'_> {
         if name == self.caller.application() || known.iter().any(|known| known == name) {
             return Ok(());
         }
-        Err(unknown_application_error(
-            name,
-            &known,
-            "No changes were made",
-        ))
+        Err(unknown_application_error(&known, "No changes were made"))
     }
 
     pub(super) fn known_applications(self) -> Vec<String> {
@@ -113,13 +108,12 @@ impl ServiceCall<'_> {
     }
 }
 
-pub(super) fn unknown_application_error(name: &str, known: &[String], remedy: &str) -> Problem {
+pub(super) fn unknown_application_error(known: &[String], remedy: &str) -> Problem {
     let known = match known {
         [] => "the cluster has no applications yet".to_owned(),
         _ => format!("the known ones are {}", problems::list_names(known)),
     };
-    let name = sanitize_name(name);
-    let detail = format!("there is no application {name:?}; {known}. {remedy}");
+    let detail = format!("there is no application with this name; {known}. {remedy}");
     Problem::new(Kind::UnknownApplication, detail)
 }
 

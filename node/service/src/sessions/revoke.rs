@@ -16,9 +16,9 @@ use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
 use curfew_model::command::{
-    BrowserLogout, LISTED_SESSIONS_MAX, Permission, Rejection, Selector, SessionVersion,
-    UserSelector,
+    BrowserLogout, LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
 };
+use curfew_model::command_rules::Permission;
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
 use curfew_state::State;
 use std::sync::Arc;

@@ -10,9 +10,10 @@ use crate::rows::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 use crate::{Resource, State};
 use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, Deduplication, DroppedItem, Event, Outcome,
-    Rejection, ReplayedWrite,
+    CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, DroppedItem, Event, Outcome, Rejection,
+    ReplayedWrite,
 };
+use curfew_model::command_rules::Deduplication;
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
 
 /// A command's ID and its creation time on the proposer's clock.

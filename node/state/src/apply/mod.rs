@@ -27,9 +27,8 @@ pub use restore::{INDEX_GAP, NewCluster, SessionRestoreMode};
 use super::limits::{IDEMPOTENT_WRITES_PRUNED_PER_ENTRY, OUTCOMES_PRUNED_PER_ENTRY};
 use super::rows::{ClusterTime, StoredOutcome};
 use super::{ApplyResult, State};
-use curfew_model::command::{
-    COMMAND_ID_TTL_MS, Command, Deduplication, Outcome, Rejection, Request,
-};
+use curfew_model::command::{COMMAND_ID_TTL_MS, Command, Outcome, Rejection, Request};
+use curfew_model::command_rules::Deduplication;
 use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_model::paging::page_size;
 use deduplication::{CommandMeta, CommandResult};

@@ -6,9 +6,10 @@
 
 use crate::State;
 use curfew_model::command::{
-    Command, DiskRule, DiskUse, HashUpdate, NonSessionChange, NonSessionWrite, Refresh,
-    RenewStoredSession, StoreSession, StoredWrite,
+    Command, HashUpdate, NonSessionChange, NonSessionWrite, Refresh, RenewStoredSession,
+    StoreSession, StoredWrite,
 };
+use curfew_model::command_rules::{DiskRule, DiskUse};
 use curfew_model::domain::{RefreshAction, Timestamp, non_session_slot};
 
 /// Clients round TTLs to seconds, so a smaller difference does not count as shortening a TTL.

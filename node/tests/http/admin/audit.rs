@@ -61,7 +61,7 @@ fn replacing_a_session_requires_revoke_scope_and_is_audited() {
     let id = [("X-Request-Id", "req-replace")];
     node.request_with_headers("POST", "/v1/sessions", &id, Some(&body))
         .expect(201, "");
-    let target = format!("session_id {}", old_session.id);
+    let target = format!("session_id {} user_id audit-2", old_session.id);
     let expected = json!({"path": "/v1/sessions", "target": target, "reason": "replaced by a login", "status": 201});
     assert_fields(&wait_for_entry(node, "req-replace"), &expected);
     assert_eq!(stopper.stop(), Ok(()));
@@ -94,7 +94,7 @@ fn changes_revocations_and_rejections_are_audited() {
         body.as_bytes(),
     )
     .expect(200, "");
-    let target = format!("session_id {}", session.id);
+    let target = format!("session_id {} user_id audit-1", session.id);
     let expected = json!({"key_name": "auditor", "key_id": key.id, "path": "/v1/sessions/revoke", "target": target, "reason": "stolen", "status": 200});
     assert_fields(&wait_for_entry(node, "req-revoke"), &expected);
     let body = json!({"user_id": "audit-1", "dry_run": true}).to_string();
@@ -322,7 +322,10 @@ fn revocation_is_audited_even_if_the_client_disconnects() {
     for (id, session) in requests {
         let entry = wait_for_entry(node, &id);
         assert!(entry["status"] == 499 || entry["status"] == 200, "{entry}");
-        assert_eq!(entry["target"], format!("session_id {}", session.id));
+        assert_eq!(
+            entry["target"],
+            format!("session_id {} user_id audit-3", session.id)
+        );
     }
     assert_eq!(stopper.stop(), Ok(()));
 }

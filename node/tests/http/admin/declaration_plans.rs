@@ -16,7 +16,7 @@ fn base(url: &str) -> Value {
     json!({
         "owner": "git",
         "applications": {"shop": {"key": secret("shop")}},
-        "api_keys": {"edge": {"key": secret("edge"), "scopes": ["sessions:read"]}},
+        "api_keys": {"edge": {"key": secret("edge"), "scopes": ["sessions:read"], "all_applications": true}},
         "providers": {"sso": {"issuer": url, "client_id": "shop", "keys_url": format!("{url}/.well-known/jwks.json")}},
         "webhooks": {"crm": {"url": url, "secret": secret("crm")}},
     })

@@ -124,7 +124,6 @@ fn caller_cannot_gain_scopes() {
             "api-keys/stronger",
             json!({"scopes": ["admin:read"], "key": secret("takeover")}),
         ),
-        ("policy", json!({"voters": 1})),
         ("applications/unearned", json!({})),
         ("webhooks/unearned", json!({"url": "http://127.0.0.1:1"})),
     ] {
@@ -136,6 +135,9 @@ fn caller_cannot_gain_scopes() {
         )
         .expect(403, "insufficient_scope");
     }
+    let voters = json!({"voters": 1});
+    node.request_as(&caller.key, "PATCH", "/admin/v1/policy", Some(&voters))
+        .expect(403, "insufficient_scope");
     let mut wider = json!({"scopes": ["sessions:read"], "key": secret("wider")});
     put(node, "api-keys/declaring", &wider).expect(200, "");
     assert_eq!(
@@ -304,7 +306,7 @@ fn omitted_options_keep_their_values() {
         [[true, true, false], [true; 3]]
     );
 
-    let cleared = json!({"scopes": scopes, "own_sessions": false, "new_key_at_login": false, "expires_at": null});
+    let cleared = json!({"scopes": scopes, "own_sessions": false, "all_applications": true, "new_key_at_login": false, "expires_at": null});
     put(node, "api-keys/video", &cleared).expect(200, "");
     assert_eq!(options("video"), [false; 3]);
 }

@@ -246,7 +246,7 @@ fn save_that_removes_the_user_is_audited_as_logout() {
     app.set_fields(&json!({"user": ["uid"]}));
     app.assert_replies(&[(&format!(r#"SET {key} {{"uid":"ann"}} EX 600"#), OK)]);
     let target = format!(
-        "session_id {}",
+        "session_id {} user_id ann",
         app.explain(&key)["session_id"].as_str().unwrap()
     );
     app.assert_replies(&[(&format!(r#"SET {key} {{"cart":1}} EX 600"#), OK)]);

@@ -188,8 +188,8 @@ fn audit_log_records_the_calling_session() {
         .iter()
         .map(|entry| entry["target"].as_str().expect("a target"));
     let expected = [
-        format!("session_id {}", other.id),
-        "the other sessions of user_id devices-7".to_owned(),
+        format!("session_id {} user_id devices-7", other.id),
+        format!("user_id devices-7 except {}", current.id),
     ];
     assert_eq!(targets.collect::<Vec<_>>(), expected);
     assert_eq!(audit_entries[0]["key_id"], Value::Null);

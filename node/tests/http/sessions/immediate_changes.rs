@@ -176,11 +176,12 @@ fn verifier_rejects_outdated_jwt_after_confirmation() {
 }
 
 #[test]
-fn confirm_requires_apply_now() {
+fn confirm_cannot_wait_for_the_next_jwt() {
     let node = node();
     let session = node.create_session("change-confirm");
     let change = |body: Value| node.request("PATCH", &path(&session), Some(&body));
-    change(json!({"claims": {"a": 1}, "confirm": "everywhere"})).expect(400, "invalid_field");
+    change(json!({"claims": {"a": 1}, "apply": "next_jwt", "confirm": "everywhere"}))
+        .expect(400, "invalid_field");
     change(json!({"claims": {"a": 1}, "apply": "soon"})).expect(400, "invalid_field");
     let response = change(json!({"claims": {"a": 1}, "apply": "next_jwt"})).expect(200, "");
     assert!(response.body.get("older_verifiers").is_none());

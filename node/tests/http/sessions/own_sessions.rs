@@ -219,7 +219,7 @@ fn revoking_by_application_revokes_all_its_sessions() {
         .expect(200, "");
     node.post(
         "/v1/sessions/revoke",
-        &json!({"application": "own leaked", "user_id": "x"}),
+        &json!({"application": "own leakd", "user_id": "x"}),
     )
     .expect(400, "invalid_field");
 }

@@ -151,7 +151,7 @@ fn callers_reason_is_only_text() {
     body["reason"] = reason.into();
     revoke(node, ROOT_KEY, &body).expect(200, "");
     let rejection = node.authenticate(&token).expect(401, "session_revoked");
-    assert_eq!(rejection.body["replaced"], Value::Null, "{rejection:?}");
+    assert_eq!(rejection.body["replaced"], false, "{rejection:?}");
     let ended = node.get("/v1/users/7/sessions?status=all");
     assert_eq!(ended.json_string("/sessions/0/revoked/reason"), reason);
 }

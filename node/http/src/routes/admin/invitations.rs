@@ -9,7 +9,8 @@ use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use curfew_consensus::raft::InvitationCode;
-use curfew_model::command::{self, Permission};
+use curfew_model::command;
+use curfew_model::command_rules::Permission;
 use curfew_model::domain::{
     Invitation, InvitationId, InvitationRejection, LogIndex, StoreUuid, Timestamp,
 };

@@ -9,7 +9,7 @@ use crate::request::position::WritePosition;
 use crate::routes::sessions::validation::validate_lifetime;
 use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
-use curfew_model::command::Permission;
+use curfew_model::command_rules::Permission;
 use curfew_model::domain::{Provider, ProviderUrls, ROOT_KEY_NAME, SignalStream, check_issuer};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;

@@ -9,9 +9,8 @@ use crate::routes::admin::providers::AddProvider;
 use crate::routes::admin::webhook_messages::{encrypt_headers, validate_headers};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use curfew_model::command::{
-    ChangeWebhook, Declare, NewWebhook, Permission, Rejection, WebhookChange,
-};
+use curfew_model::command::{ChangeWebhook, Declare, NewWebhook, Rejection, WebhookChange};
+use curfew_model::command_rules::Permission;
 use curfew_model::domain::{
     Owner, PREVIOUS_SECRETS_MAX, Provider, SealedSecret, Webhook, WebhookHeaders,
 };

@@ -14,8 +14,9 @@ use curfew_consensus::raft::MemberSecretIds;
 use curfew_crypto::secret::hex;
 use curfew_crypto::tokens::initial_keyring;
 use curfew_model::command::{
-    ExposedSessionCounts, ExposedSessions, LISTED_SESSIONS_MAX, Permission, RevokeExposed,
+    ExposedSessionCounts, ExposedSessions, LISTED_SESSIONS_MAX, RevokeExposed,
 };
+use curfew_model::command_rules::Permission;
 use curfew_model::domain::{
     EncryptedKind, Keyring, LogIndex, SecretHash, SessionStatus, Timestamp, decode_exact,
 };

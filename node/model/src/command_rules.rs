@@ -4,7 +4,7 @@
 //! reads the disk use, the deduplication, and `may_skip_record`, so those can't change for a
 //! released command (G9).
 
-use super::{
+use crate::command::{
     Command, CreateApiKey, Declare, EndStoredSession, NonSessionChange, NonSessionWrite,
     PeriodicTask, PutCondition, Refresh, RemoveCondition, RenewStoredSession, Selector, Start,
     StoreSession, StoredWrite, WebhookChange,
@@ -140,6 +140,9 @@ const GROWTH: DiskRule<'_> = DiskRule::Fixed(DiskUse::Growth);
 const READ: Permission<'_> = Permission::AllOf(&[SessionsRead]);
 const WRITE: Permission<'_> = Permission::AllOf(&[SessionsWrite]);
 const REVOKE: Permission<'_> = Permission::AllOf(&[SessionsRevoke]);
+/// Any use of a stored key first brings that key up to date with its application's settings.
+const USE_KEY: Permission<'_> =
+    Permission::AnyOf(&[SessionsRead, SessionsWrite, SessionsRevoke, AdminWrite]);
 const ADMIN: Permission<'_> = Permission::AllOf(&[AdminWrite]);
 const KEYS: Permission<'_> = Permission::AllOf(&[AdminKeys]);
 
@@ -173,6 +176,7 @@ impl Command {
             Self::NoteSessionRead(_) | Self::NoteApplicationRead(_) => row(READ, StoredKey, MINIMAL, Repeatable),
             Self::NoteClosedKey(_) => row(AnyOf(&[SessionsWrite, SessionsRevoke]), FromProposal, REWRITE, Repeatable),
             Self::DropVisitors(_) => row(REVOKE, FromProposal, MINIMAL, Repeatable),
+            Self::Reread(_) | Self::MoveKeys(_) => row(USE_KEY, FromProposal, MINIMAL, Repeatable).tasks(&[Task::Reindex]),
             Self::OpenImport(_) => row(ADMIN, FromProposal, REWRITE, Once),
 
             // Configuration. A full disk doesn't block what an operator may need to resolve it.
@@ -212,7 +216,6 @@ impl Command {
             Self::FinalizeEndings(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::FinalizeEndings]),
             Self::DeleteExpired(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::DeleteExpired, Task::RecordTime]),
             Self::ContinueLogout => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::ContinueLogouts]),
-            Self::Reread(_) | Self::MoveKeys(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::Reindex]),
             Self::NoteDelivery(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::SendWebhooks]),
             Self::RetireSigningKeys(_) => row(Node, FromProposal, MINIMAL, Once).tasks(&[Task::RetireSigningKeys]),
             Self::RaiseLevel(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::RaiseLevel]),
