@@ -12,6 +12,7 @@ import http.client
 import itertools
 import json
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -218,9 +219,12 @@ class Workload:
 def record_backup(cluster: Cluster, work: Workload) -> dict[str, object]:
     admin = f"http://{cluster.address(cluster.leader, 'admin')}"
     command = [str(cluster.binary), "backup", "--out", "manual.backup", "--admin-url", admin, "--key-file", "root.key"]
-    digest = cluster.digest()[1]
-    subprocess.run(command, cwd=cluster.directory, env={}, check=True)
-    return {"digest": digest, "sessions": dict(work.sessions)}
+    while True:
+        index, digest = cluster.digest()
+        output = subprocess.check_output([*command, "--force"], cwd=cluster.directory, env={}, text=True)
+        # Otherwise, the cluster wrote an entry of its own after it reported the digest.
+        if re.search(rf"position +\w+\.{index}\b", output):
+            return {"digest": digest, "sessions": dict(work.sessions)}
 
 
 def record_destination(cluster: Cluster, work: Workload, at_backup: Sessions) -> Sessions:

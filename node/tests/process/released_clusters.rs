@@ -35,12 +35,24 @@ macro_rules! samples {
             fn replay_reaches_the_old_digest() {
                 super::assert_replay_reaches_digest($name);
             }
+
+            #[test]
+            fn backups_are_restored_whole() {
+                super::assert_backups_are_restored($name);
+            }
         })*
     };
 }
 
 samples! {
     level_0: "level-0",
+    level_13: "level-13",
+    level_13_to_26: "level-13-to-26",
+    level_20: "level-20",
+    level_21: "level-21",
+    level_22: "level-22",
+    level_23: "level-23",
+    level_24: "level-24",
     level_25: "level-25",
     level_26: "level-26",
 }
@@ -49,35 +61,6 @@ samples! {
 fn every_sample_is_tested() {
     let samples = fs::read_dir(SAMPLES).expect("list the samples");
     assert_eq!(samples.count(), NAMES.len());
-}
-
-#[test]
-fn backups_are_restored_whole() {
-    // The first release could not make backups.
-    for name in NAMES.iter().filter(|name| **name != "level-0") {
-        let sample = Sample::unpack(name);
-        let backup = sample.manifest.backup.as_ref().expect("a backup");
-        let [file, secret] = ["manual.backup", "cluster.secret"].map(|name| sample.dir.path(name));
-        let check = ["backup", "check", path_str(&file), "--json"];
-        let output = run_curfew(
-            &[&check[..], &["--secret-file", path_str(&secret)]].concat(),
-            true,
-        );
-        assert!(output.contains(&backup.digest), "{name}: {output}");
-
-        let node = sample.restore("manual.backup", &["--accept-resurrection"]);
-        assert_eq!(node.differences(&backup.sessions), [], "{name}");
-    }
-}
-
-#[test]
-fn archives_and_revocation_logs_are_restored_whole() {
-    for name in NAMES.iter().filter(|name| **name >= "level-22") {
-        let sample = Sample::unpack(name);
-        let sessions = sample.manifest.destination.as_ref().expect("a destination");
-        let node = sample.restore("backups", &[]);
-        assert_eq!(node.differences(sessions), [], "{name}");
-    }
 }
 
 /// The backup is older than the kill, so it stands in for a cluster that lost writes.
@@ -163,6 +146,32 @@ fn assert_replay_reaches_digest(name: &str) {
     assert_eq!(lagging_node, Some(sample.manifest.lagging_node));
 }
 
+fn assert_backups_are_restored(name: &str) {
+    let sample = Sample::unpack(name);
+    // Backups began with level 13, and revocation logs with level 22.
+    assert_eq!(sample.manifest.backup.is_some(), name >= "level-13");
+    assert_eq!(sample.manifest.destination.is_some(), name >= "level-22");
+    if let Some(backup) = &sample.manifest.backup {
+        let [file, secret] = ["manual.backup", "cluster.secret"].map(|name| sample.dir.path(name));
+        let check = [
+            "backup",
+            "check",
+            path_str(&file),
+            "--json",
+            "--secret-file",
+            path_str(&secret),
+        ];
+        let output = run_curfew(&check, true);
+        assert!(output.contains(&backup.digest), "{output}");
+        let node = sample.restore("manual.backup", &["--accept-resurrection"]);
+        assert_eq!(node.differences(&backup.sessions), [], "the backup file");
+    }
+    if let Some(sessions) = &sample.manifest.destination {
+        let node = sample.restore("backups", &[]);
+        assert_eq!(node.differences(sessions), [], "the backup destination");
+    }
+}
+
 /// Maps a session token or a Redis key to text that its session contains, or to `None` after a
 /// logout.
 type Sessions = BTreeMap<String, Option<String>>;
@@ -230,7 +239,7 @@ impl Sample {
 
     fn restore(&self, source: &str, flags: &[&str]) -> Node {
         let [source, data_dir, secret] =
-            [source, "restored", "cluster.secret"].map(|name| self.dir.path(name));
+            [source, &format!("from-{source}"), "cluster.secret"].map(|name| self.dir.path(name));
         let restore = ["restore", path_str(&source), "--yes"];
         let files = [
             "--data-dir",
@@ -259,10 +268,13 @@ impl Sample {
             )
             .env("CURFEW__STORE__BALLAST_BYTES", "0")
             .args(["serve", "--data-dir", path_str(data_dir)]);
+        // A restore may replace the root API key.
+        let root_key = fs::read_to_string(data_dir.join("root.key"))
+            .or_else(|_| fs::read_to_string(self.dir.path("root.key")));
         Node {
             process: Process::spawn(&mut command),
             addresses,
-            root_key: fs::read_to_string(self.dir.path("root.key")).expect("read the root key"),
+            root_key: root_key.expect("read the root key").trim().to_owned(),
         }
     }
 }
