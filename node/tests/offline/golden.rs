@@ -1716,7 +1716,7 @@ fn level_27_matches_golden_bytes() {
 }
 
 /// Level 19 has no test here, because it changes only the directory layout, which
-/// `released/format-4` covers.
+/// `released/level-20` covers.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
