@@ -36,7 +36,7 @@ pub(crate) fn values(input: &[u8]) -> bool {
         assert_eq!(inspection.status, ParseStatus::Parsed);
         assert!((1..=255).contains(&user.len()) && !user.contains(char::is_control));
     }
-    if let Some(quick) = inspect_quickly(u32::MAX, b"session", input, &paths) {
+    if let Some(quick) = inspect_quickly(b"session", input, &paths) {
         assert_eq!(quick, inspection);
     }
     let mut survey = Survey::default();

@@ -2,11 +2,13 @@
 //! the order of the rows doesn't matter, and a changed row costs two hashes however large the state
 //! is. The digest is not designed to resist an attacker.
 
-use crate::codec::FAST_DIGEST_LEVEL;
 use crate::domain::ClusterId;
 use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use twox_hash::{XxHash3_64, XxHash3_128};
+
+/// From this format level on, the digest uses XXH3 instead of SHA-256.
+const FAST_DIGEST_LEVEL: u32 = 23;
 
 /// The function that hashes each row.
 #[derive(
@@ -26,7 +28,7 @@ type Lanes = [u64; 4];
 
 /// The digest of a set of rows.
 ///
-/// Below [`FAST_DIGEST_LEVEL`], this maintains the sums for both algorithms. Every node can
+/// Below `FAST_DIGEST_LEVEL`, this maintains the sums for both algorithms. Every node can
 /// therefore switch at the entry that raises the level, without reading any rows.
 #[derive(Clone, Copy)]
 pub struct Digest {

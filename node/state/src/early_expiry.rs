@@ -8,7 +8,6 @@
 use super::State;
 use super::table::Record;
 use crate::apply::Entry;
-use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::domain::{EndCause, LogIndex, Session, SessionEnd, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -96,7 +95,7 @@ impl State {
         (old, old_ttl_ms): (&Session, Option<u64>),
         (new, new_ttl_ms): (&mut Session, Option<u64>),
     ) {
-        if new.expires_at >= old.expires_at || !self.has_level(SEQUENCE_IDS_LEVEL) {
+        if new.expires_at >= old.expires_at || !self.records_early_expiries() {
             return;
         }
         let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
@@ -126,7 +125,7 @@ impl State {
     }
 
     fn record_early_expiry(&mut self, session_id: SessionId, expires_at: Timestamp) {
-        if !self.has_level(SEQUENCE_IDS_LEVEL) {
+        if !self.records_early_expiries() {
             return;
         }
         let table = &mut self.tables.early_expiries;

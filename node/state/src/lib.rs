@@ -19,6 +19,7 @@ mod limits;
 mod lineage;
 mod load;
 mod non_session;
+mod old_rules;
 mod outbox;
 mod parallel;
 mod proposers;

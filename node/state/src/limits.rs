@@ -2,7 +2,6 @@
 //! noted otherwise, a command that would exceed a limit is rejected.
 
 use super::{Resource, State};
-use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::COMMAND_ID_TTL_MS;
 use curfew_model::domain::{ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS};
 
@@ -194,9 +193,9 @@ impl State {
     }
 
     /// Whether an application's live sessions would still be at their size limit after freeing
-    /// `freed` bytes. From [`FAIR_CAPACITY_LEVEL`] on, [`Self::ensure_share`] applies instead.
+    /// `freed` bytes. With [`Self::shares_capacity`], [`Self::ensure_share`] applies instead.
     pub(crate) fn is_at_application_byte_limit(&self, application: &str, freed: u64) -> bool {
-        if self.has_level(FAIR_CAPACITY_LEVEL) {
+        if self.shares_capacity() {
             return false;
         }
         let bytes = self

@@ -3,6 +3,7 @@
 //!
 //! The checks search the source code without parsing it, and ignore comments.
 
+use curfew_model::codec::OLDEST_SERVED_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -87,6 +88,15 @@ const DIRS_WITH_ALLOWED_CYCLES: &[&str] = &[
     "telemetry/src/",
     "crypto/src/tokens/",
     "state/src/",
+];
+
+/// The files and directories that may ask about a format level up to the previous release's.
+const OLD_LEVEL_MODULES: &[&str] = &[
+    "model/src/codec/",
+    "model/src/digest.rs",
+    "state/src/old_rules.rs",
+    "consensus/src/raft/engine/level_gate.rs",
+    "consensus/src/raft/peers/wire/mod.rs",
 ];
 
 const TEST_MODULES: &[&str] = &["tests", "wycheproof"];
@@ -229,6 +239,60 @@ fn entry_points_handle_no_commands() {
         ] {
             assert!(!text.contains(usage), "{file:?} contains {usage}");
         }
+    }
+}
+
+/// A node serves nothing below the previous release's level, so other code needs no such check.
+#[test]
+fn old_format_levels_are_checked_only_in_allowed_modules() {
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let levels = read_text(node.join("model/src/codec/level.rs"));
+    let mut violations = Vec::new();
+    for path in CRATES.iter().flat_map(|name| rust_files(&node.join(name))) {
+        let relative = path.strip_prefix(node).expect("the file is in a crate");
+        if !(OLD_LEVEL_MODULES.iter()).any(|allowed| relative.starts_with(allowed)) {
+            let text = read_text(&path);
+            let lines = text.lines().take(count_product_lines(relative, &text));
+            let checks = lines.filter(|line| checks_old_level(line, &levels));
+            violations.extend(checks.map(|line| format!("{}: {line}", relative.display())));
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+/// Whether the line compares a level with a number, or names an old constant from `levels`.
+fn checks_old_level(line: &str, levels: &str) -> bool {
+    let code = line.split("//").next().unwrap_or_default();
+    let is_old_constant = |word: &str| {
+        let (_, rest) = levels.split_once(&format!("const {word}: u32 = "))?;
+        Some(rest.split_once(';')?.0.parse::<u32>().ok()? <= OLDEST_SERVED_LEVEL)
+    };
+    let is_followed_by_number = |name| {
+        let mut rests = code.split(name).skip(1);
+        rests.any(|rest| {
+            let operand = rest.trim_start_matches(['(', ' ', '<', '>', '=']);
+            operand.starts_with(|c: char| c.is_ascii_digit())
+        })
+    };
+    let mut words = code.split(|c| !is_identifier_char(c));
+    words.any(|word| is_old_constant(word) == Some(true))
+        || ["has_level", "format_level"]
+            .into_iter()
+            .any(is_followed_by_number)
+}
+
+#[test]
+fn old_level_lint_detects_violations() {
+    let levels = "const OLD_LEVEL: u32 = 26;\nconst NEW_LEVEL: u32 = 255;";
+    for (line, is_violation) in [
+        ("state.has_level(codec::OLD_LEVEL)", true),
+        ("state.has_level(24)", true),
+        ("call.require_format_level(24, field)", true),
+        ("cluster.format_level >= 24", true),
+        ("state.has_level(NEW_LEVEL) // OLD_LEVEL", false),
+        ("format_level: 1,", false),
+    ] {
+        assert_eq!(checks_old_level(line, levels), is_violation, "{line}");
     }
 }
 

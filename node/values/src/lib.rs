@@ -87,27 +87,16 @@ pub enum Writer {
 ///
 /// A path can descend into a serialized field: `vars.user_id`, `sessionAttr:user.id`.
 /// `currentUser if loginOk` applies only if `loginOk` is present and truthy.
+///
+/// During an upgrade, all nodes must find the same user, because a save that changes the user ends
+/// the login. A new way to find a user must therefore wait for a new format level.
 pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspection {
     inspect_with_scan(value, &Scan::new(key, paths))
 }
 
-/// Like [`inspect`], but follows the rules of the given format level. During an upgrade, all nodes
-/// must find the same user, because a save that changes the user ends the login.
-pub fn inspect_at_level(level: u32, key: &[u8], value: &[u8], paths: &[String]) -> Inspection {
+/// Like [`inspect`], but returns `None` if that would take more than a few milliseconds.
+pub fn inspect_quickly(key: &[u8], value: &[u8], paths: &[String]) -> Option<Inspection> {
     let mut scan = Scan::new(key, paths);
-    scan.level = level;
-    inspect_with_scan(value, &scan)
-}
-
-/// Like [`inspect_at_level`], but returns `None` if that would take more than a few milliseconds.
-pub fn inspect_quickly(
-    level: u32,
-    key: &[u8],
-    value: &[u8],
-    paths: &[String],
-) -> Option<Inspection> {
-    let mut scan = Scan::new(key, paths);
-    scan.level = level;
     scan.limits = scan::QUICK_LIMITS;
     Some(inspect_with_scan(value, &scan))
         .filter(|inspection| inspection.status != ParseStatus::TooLarge)

@@ -2,8 +2,6 @@
 
 use std::cell::Cell;
 
-use curfew_model::codec::{NESTED_VALUES_LEVEL, NEWEST_LEVEL, WRAPPED_VALUES_LEVEL};
-
 use crate::field_names::{is_framework_name, is_in_path};
 use crate::paths;
 
@@ -30,8 +28,6 @@ pub(crate) const QUICK_LIMITS: Limits = Limits {
 
 pub(crate) struct Scan<'n> {
     pub(crate) limits: Limits,
-    /// The format level whose rules apply.
-    pub(crate) level: u32,
     pub(crate) key: &'n [u8],
     /// The configured paths that apply to the key.
     pub(crate) paths: Vec<&'n str>,
@@ -61,7 +57,6 @@ impl<'n> Scan<'n> {
             guessed_paths: 0,
             key,
             limits: DEFAULT_LIMITS,
-            level: NEWEST_LEVEL,
             nested_bytes: Cell::new(0),
             is_too_large: Cell::new(false),
             wrappers: Cell::new(0),
@@ -79,7 +74,6 @@ impl<'n> Scan<'n> {
     pub(crate) fn with_all_fields<T>(&self, read: impl FnOnce(&Scan) -> T) -> T {
         let full_scan = Self {
             limits: self.limits,
-            level: self.level,
             nested_bytes: self.nested_bytes.clone(),
             is_too_large: self.is_too_large.clone(),
             wrappers: self.wrappers.clone(),
@@ -99,14 +93,6 @@ impl<'n> Scan<'n> {
             return self.reject_too_large();
         }
         Some(())
-    }
-
-    pub(crate) fn has_nested_values_level(&self) -> bool {
-        self.level >= NESTED_VALUES_LEVEL
-    }
-
-    pub(crate) fn has_wrapped_values_level(&self) -> bool {
-        self.level >= WRAPPED_VALUES_LEVEL
     }
 
     pub(crate) fn is_relevant(&self, name: &[u8]) -> bool {

@@ -241,7 +241,7 @@ fn quick_inspection_skips_large_values() {
         let paths = ["id".to_owned()];
         let full = inspect(b"", &value, &paths);
         assert_eq!(full.user.as_deref(), Some("7"));
-        let quick = crate::inspect_quickly(curfew_model::codec::NEWEST_LEVEL, b"", &value, &paths);
+        let quick = crate::inspect_quickly(b"", &value, &paths);
         assert_eq!(quick, is_quick.then_some(full));
     }
 }

@@ -106,10 +106,6 @@ impl<'a, 'n> Tree<'a, 'n> {
         self.fields.count_element()
     }
 
-    pub(crate) fn scan(&self) -> &'n Scan<'n> {
-        self.fields.scan()
-    }
-
     pub(crate) fn depth(&self) -> usize {
         self.open.len()
     }

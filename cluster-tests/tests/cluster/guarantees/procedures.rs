@@ -3,7 +3,7 @@
 
 use super::cells::{Cases, Cells};
 use super::entry_points::{EntryPoint, Login, Origin, Outcome};
-use super::fixture::{Fixture, add_application, admin_request, sign_in, wait_for_verifier_result};
+use super::fixture::{Fixture, add_application, sign_in, wait_for_verifier_result};
 use cluster_tests::binary;
 use cluster_tests::cluster::MAX_STALENESS_MS;
 use cluster_tests::cluster::{INITIAL_SECRET, TestCluster};

@@ -2,7 +2,6 @@
 
 use crate::RestoreError;
 use crate::format::{ExistingApiKey, ExportError, ExportPart, ExportReader, ExportedPolicy};
-use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::domain::{AllScope, Fingerprint, LogIndex, Position, RevocationScope, Timestamp};
 use curfew_state::State;
 use std::fs::File;
@@ -91,7 +90,7 @@ impl<'a> Replay<'a> {
         let active_before = state.count_active_at(now);
         let limits = StrictestLimits::from_state(state);
         Self {
-            missing_expirations_reason: (!state.has_level(SEQUENCE_IDS_LEVEL))
+            missing_expirations_reason: (!state.records_early_expiries())
                 .then_some("the backup was made while a node ran an earlier release"),
             state,
             backup_index,

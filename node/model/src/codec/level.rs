@@ -36,38 +36,38 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     (16, "attached session data, stored sessions"),
     (17, "session updates that revoke older JWTs"),
     (18, "impersonation"),
-    (FORMAT_4_LEVEL, "data directory format 4"),
-    (RECEIPTS_LEVEL, "receipts of confirmed revocations"),
+    (19, "data directory format 4"),
+    (20, "receipts of confirmed revocations"),
     (
-        APPLICATIONS_LEVEL,
+        21,
         "applications and their fields, transactions, re-encryption with a new cluster secret, \
          logins that replace a session, the CA, providers, webhooks",
     ),
     (
-        SEQUENCE_IDS_LEVEL,
+        22,
         "write sequence IDs, disk usage forecasts, no eviction on rejected writes, \
          non-session keys, hashes, returned logins, provider URLs, webhook headers, \
          audit log retention, production readiness, early expiry of stored sessions",
     ),
     (
-        LINEAGE_LEVEL,
+        23,
         "the ancestors of a restored cluster, restore drills, the quarantine of ended keys, observed \
          application behavior, atomic hash updates, provider lifetime caps, refresh token rotation, \
          the XXH3 state digest",
     ),
     (
-        DIGEST_VOTE_LEVEL,
+        24,
         "digest comparisons between voters, progress reports and conflict hints in replication, \
          floating-point counters, Rust sessions, compressed fields, times of returned logins, \
          timelines, history that a restore discarded, application cutoffs, replaced tokens",
     ),
     (
-        FAIR_CAPACITY_LEVEL,
+        25,
         "application shares of the capacity limits, logouts at those limits, maximum session age, \
          declarations, session limits for one login",
     ),
     (
-        MEMORY_LEVEL,
+        26,
         "the memory limit, eviction across applications, the permissions of a login, closed keys, \
          browser IDs, the owners of declarations, several replaced secrets",
     ),
@@ -80,88 +80,6 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
 /// The newest format level that predates level tracking. Only higher levels are written to the
 /// cluster state and to record headers.
 pub const LAST_UNRECORDED_LEVEL: u32 = 14;
-/// From this level on, members cannot be downgraded to a release that reads only data format 3.
-pub const FORMAT_4_LEVEL: u32 = 19;
-/// From this level on, the cluster stores revocation receipts.
-pub const RECEIPTS_LEVEL: u32 = 20;
-/// From this level on, applications are isolated from each other.
-pub const APPLICATIONS_LEVEL: u32 = 21;
-/// From this level on, each write has a sequence ID.
-pub const SEQUENCE_IDS_LEVEL: u32 = 22;
-/// From this level on, an application can have non-session keys and hashes.
-pub const NON_SESSION_KEYS_LEVEL: u32 = 22;
-/// From this level on, the cluster monitors whether identity provider logouts succeed.
-pub const LOGOUT_MONITORING_LEVEL: u32 = 22;
-/// From this level on, a restored cluster records the clusters that it replaces.
-pub const LINEAGE_LEVEL: u32 = 23;
-/// From this level on, ended keys can be quarantined, and the cluster records how applications and
-/// identity providers behave.
-pub const QUARANTINE_LEVEL: u32 = 23;
-/// From this level on, `apply` updates non-session hashes and restarts rate limit windows.
-pub const ATOMIC_UPDATES_LEVEL: u32 = 23;
-/// From this level on, a session can have a rotating refresh token.
-pub const ROTATION_LEVEL: u32 = 23;
-/// From this level on, each member reports whether services connect directly to its address.
-pub const DIRECT_USE_LEVEL: u32 = 23;
-/// From this level on, the state digest uses XXH3 instead of SHA-256.
-pub const FAST_DIGEST_LEVEL: u32 = 23;
-/// From this level on, the state records the timeline IDs used to detect a cluster rollback, and a
-/// node that must stop serving sends the reason to its peers.
-pub const TIMELINE_LEVEL: u32 = 24;
-/// From this level on, any member can ask a voter for its state digest.
-pub const DIGEST_VOTE_LEVEL: u32 = 24;
-/// From this level on, replication uses progress reports and conflict hints.
-pub const PROGRESS_LEVEL: u32 = 24;
-/// From this level on, the audit record for a reused refresh token identifies the user.
-pub const REUSE_AUDIT_LEVEL: u32 = 24;
-/// From this level on, nodes find the user in the sessions of Rust frameworks and in compressed
-/// fields, and treat an opaque field on the user's path as unreadable.
-pub const NESTED_VALUES_LEVEL: u32 = 24;
-/// From this level on, non-session keys can be floating-point counters.
-pub const FLOAT_COUNTERS_LEVEL: u32 = 24;
-/// From this level on, the cluster remembers when a login last returned, and members report
-/// abandoned session locks and clients without a password.
-pub const STORE_EVIDENCE_LEVEL: u32 = 24;
-/// From this level on, each member reports the configured settings that have no effect.
-pub const IGNORED_SETTINGS_LEVEL: u32 = 24;
-/// From this level on, one entry revokes an application, the limit on revocations counts records
-/// instead of entries, and a replaced token can revoke its session.
-pub const APPLICATION_CUTOFF_LEVEL: u32 = 24;
-/// From this level on, applications share the capacity limits fairly, and logouts succeed at them.
-pub const FAIR_CAPACITY_LEVEL: u32 = 25;
-/// From this level on, a session can have a maximum age.
-pub const MAX_AGE_LEVEL: u32 = 25;
-/// Handshakes identify the process, so that members can refuse a copy of a running node.
-pub const COPY_CHECK_LEVEL: u32 = 25;
-/// From this level on, callers can supply secrets, and the cluster remembers which have been used.
-pub const DECLARATIONS_LEVEL: u32 = 25;
-/// From this level on, a login can lower the per-user session limit.
-pub const LOGIN_LIMIT_LEVEL: u32 = 25;
-/// From this level on, a login can inherit the data of the login that it replaces, and can end an
-/// anonymous session too.
-pub const INHERITED_DATA_LEVEL: u32 = 25;
-/// From this level on, each member reports the peers whose handshakes were rejected.
-pub const REJECTED_PEERS_LEVEL: u32 = 25;
-/// From this level on, members report their memory, and the smallest voter's limits the state.
-pub const MEMORY_LEVEL: u32 = 26;
-/// From this level on, the unmodified anonymous sessions of all applications are evicted first.
-pub const EVICTION_CLASSES_LEVEL: u32 = 26;
-/// From this level on, a login evicts only the sessions that its caller could revoke.
-pub const LOGIN_PERMISSIONS_LEVEL: u32 = 26;
-/// From this level on, the log also records closed keys that did not change.
-pub const CLOSED_KEYS_LEVEL: u32 = 26;
-/// Members report their zone and health, and a voter that is replaced becomes a spare.
-pub const SPARES_LEVEL: u32 = 26;
-/// Peers reject each other with codes.
-pub const REJECTION_CODES_LEVEL: u32 = 26;
-/// From this level on, sessions can belong to a browser.
-pub const BROWSERS_LEVEL: u32 = 26;
-/// A declaration can return to a key's previous secret, and can shorten its overlap.
-pub const KEY_ROLLBACK_LEVEL: u32 = 26;
-/// A session can be wrapped in a string of any format, and a field can contain any format.
-pub const WRAPPED_VALUES_LEVEL: u32 = 26;
-/// A declaration can name an owner.
-pub const OWNERS_LEVEL: u32 = 26;
 /// From this level on, a restore can suspend API keys.
 pub const SUSPENDED_KEYS_LEVEL: u32 = 27;
 /// From this level on, a caller's reason is never mistaken for one of Curfew's own.
@@ -205,8 +123,9 @@ pub fn require_level(level: u32) {
 #[must_use]
 pub fn likely_request_level(has_idempotency_key: bool) -> u32 {
     match has_idempotency_key {
-        true => FAIR_CAPACITY_LEVEL,
-        false => SEQUENCE_IDS_LEVEL,
+        true => 25,
+        // Write sequence IDs.
+        false => 22,
     }
 }
 

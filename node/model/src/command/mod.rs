@@ -45,7 +45,7 @@ pub struct Request {
     pub command: Command,
     /// Set if the caller sent an `Idempotency-Key`.
     pub idempotency: Option<Idempotency>,
-    /// Stays the same across retries. `None` below [`crate::codec::SEQUENCE_IDS_LEVEL`].
+    /// Stays the same across retries. `None` in `Init` and in old entries.
     #[serde(with = "Since::<22>")]
     pub sequence_id: Option<WriteSequenceId>,
 }

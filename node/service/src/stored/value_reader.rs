@@ -9,7 +9,7 @@ use curfew_model::domain::{
     LogIndex, Provider, ProviderLink, Session, SessionFields, Timestamp, check_user_id,
 };
 use curfew_state::{ApplicationStore, SessionData, State};
-use curfew_values::{Inspection, ParseStatus, extract_text, inspect_at_level, inspect_quickly};
+use curfew_values::{Inspection, ParseStatus, extract_text, inspect, inspect_quickly};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -24,7 +24,6 @@ static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
 #[derive(Clone)]
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
-    format_level: u32,
     default_user_paths: Arc<[String]>,
     /// The application's identity providers, if any, and the current time.
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
@@ -41,7 +40,6 @@ impl Service {
     pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
         ValueReader {
             store: state.application_store(application).cloned(),
-            format_level: state.cluster().map_or(0, |cluster| cluster.format_level),
             default_user_paths: self.user_fields.clone(),
             providers: state
                 .application_providers(application)
@@ -100,7 +98,7 @@ impl ValueReader {
     }
 
     fn parse(&self, key: &[u8], value: &[u8]) -> Inspection {
-        inspect_at_level(self.format_level, key, value, self.user_paths())
+        inspect(key, value, self.user_paths())
     }
 
     /// Identifies the user and the framework. Fails if the value is too large to parse.
@@ -112,8 +110,7 @@ impl ValueReader {
     /// Like [`Self::inspect`], but also extracts the device and provider link. Large values are
     /// parsed on a blocking thread to avoid stalling other clients.
     pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ParsedValue, Problem> {
-        if let Some(inspection) = inspect_quickly(self.format_level, key, value, self.user_paths())
-        {
+        if let Some(inspection) = inspect_quickly(key, value, self.user_paths()) {
             return self.finish_parsing(key, value, inspection);
         }
         let permit = LARGE_VALUE_PERMITS.acquire().await;

@@ -4,8 +4,7 @@ use super::Entry;
 use super::deduplication::CommandResult;
 use super::signing_keys::init_keyring;
 use crate::rows::{ClusterMetadata, RetiredNode, RootKey, SessionByteLimit, StoredOutcome};
-use crate::{RETIRED_NODES_MAX, State};
-use curfew_model::codec::{APPLICATIONS_LEVEL, MAX_AGE_LEVEL, NESTED_VALUES_LEVEL};
+use crate::{RETIRED_NODES_MAX, State, old_rules};
 use curfew_model::command::{Event, Init, Outcome, Rejection, ResetRoot, RetireNode};
 use curfew_model::domain::{ActivePolicy, StateLimit};
 
@@ -80,9 +79,7 @@ impl State {
         let current = self.tables.cluster.singleton().cloned();
         if let Some(cluster) = current.filter(|cluster| cluster.format_level < level) {
             let added = cluster.format_level + 1..=level;
-            if added.contains(&APPLICATIONS_LEVEL) || added.contains(&NESTED_VALUES_LEVEL) {
-                // Parse the stored sessions again, because these levels recognize user IDs that
-                // older releases missed.
+            if old_rules::finds_more_users(&added) {
                 self.begin_reindex();
             }
             let cluster = ClusterMetadata {
@@ -91,7 +88,7 @@ impl State {
             };
             self.tables.cluster.put(cluster, &mut self.ledger);
             self.ledger.digest.raise_level(level);
-            if added.contains(&MAX_AGE_LEVEL) {
+            if old_rules::adds_max_age(&added) {
                 self.adopt_preset_max_age();
             }
         }

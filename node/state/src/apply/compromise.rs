@@ -13,7 +13,6 @@ use super::sessions::session::session_revocation;
 use super::sessions::termination::OPERATOR;
 use crate::State;
 use crate::rows::{CompromiseRecovery, IdempotentWrite, RootKey, StoredOutcome, Watermarks};
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
     Event, ExposedSessions, LISTED_SESSIONS_MAX, Rejection, RevokeExposed, RotateApiKey,
 };
@@ -176,7 +175,7 @@ impl State {
     /// Records that this session's token was in a cached response that is now deleted. Logs and
     /// backups may still expose the token. Older releases do not track this.
     pub(super) fn record_pruned_token(&mut self, rev: LogIndex) {
-        if self.has_level(APPLICATIONS_LEVEL) && rev >= self.pruned_tokens_below() {
+        if self.tracks_pruned_tokens() && rev >= self.pruned_tokens_below() {
             let floor = Watermarks {
                 pruned_tokens_below: rev + 1,
                 ..self.watermarks()

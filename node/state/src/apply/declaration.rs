@@ -5,7 +5,7 @@ use super::deduplication::CommandResult;
 use crate::limits::{OWNERS_MAX, USED_SECRETS_MAX};
 use crate::rows::{DeclarationOwner, StoredOutcome, UsedSecret};
 use crate::{API_KEY_OVERLAP_MAX_MS, State};
-use curfew_model::codec::{DECLARATIONS_LEVEL, KEY_ROLLBACK_LEVEL};
+use curfew_model::codec::NEWEST_LEVEL;
 use curfew_model::command::{CreateApiKey, Declare, Event, OwnedFields, Rejection, RotateApiKey};
 use curfew_model::domain::{
     ApiKey, ApiKeyStatus, PreviousApiKey, SecretHash, StateLimit, limit_scopes,
@@ -69,7 +69,7 @@ impl State {
                 let old = self.require_api_key(key.id)?;
                 let status = old.status(&key.hash, entry.at);
                 let is_valid = matches!(status, ApiKeyStatus::Valid | ApiKeyStatus::Suspended)
-                    && (old.hash == key.hash || self.has_level(KEY_ROLLBACK_LEVEL));
+                    && (old.hash == key.hash || self.allows_key_rollback());
                 self.use_secret(key.hash, is_valid, |state| {
                     state.update_api_key(entry, &key, overlap_ms)
                 })
@@ -151,7 +151,7 @@ impl State {
         };
         let mut secrets: Vec<PreviousApiKey> = new.previous_secrets().cloned().collect();
         secrets.retain(|_| overlap_ms > 0);
-        if self.has_level(KEY_ROLLBACK_LEVEL) {
+        if self.allows_key_rollback() {
             for secret in &mut secrets {
                 secret.until = secret.until.min(entry.at.plus_ms(overlap_ms));
             }
@@ -165,7 +165,7 @@ impl State {
             secret.until = old
                 .expires_at
                 .map_or(secret.until, |at| at.min(secret.until));
-            if self.has_level(KEY_ROLLBACK_LEVEL) {
+            if self.allows_key_rollback() {
                 let limit = secret.scopes.unwrap_or(old.scopes);
                 secret.scopes = Some(limit_scopes(key.scopes, limit));
             } else if old.is_widened_by(key.scopes) && entry.at < secret.until {
@@ -183,9 +183,7 @@ impl State {
     /// Remembers a secret that is being revoked or replaced. Even if it was never declared, it may
     /// have been saved to a file that a declaration refers to.
     pub(super) fn retire_secret(&mut self, hash: &SecretHash) {
-        if self.has_level(DECLARATIONS_LEVEL)
-            && self.tables.used_secrets.len() < USED_SECRETS_MAX / 2
-        {
+        if self.remembers_used_secrets() && self.tables.used_secrets.len() < USED_SECRETS_MAX / 2 {
             self.tables
                 .used_secrets
                 .put(UsedSecret::from(hash), &mut self.ledger);
@@ -205,7 +203,7 @@ impl State {
     }
 
     pub(super) fn restore_used_secret(&mut self, secret: UsedSecret) {
-        self.raise_format_level(DECLARATIONS_LEVEL);
+        self.raise_format_level(NEWEST_LEVEL);
         self.tables.used_secrets.put(secret, &mut self.ledger);
         self.ledger.take();
     }

@@ -8,7 +8,6 @@ use crate::limits::{
 };
 use crate::rows::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 use crate::{Resource, State};
-use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{
     CACHED_OUTCOMES_MAX, COMMAND_ID_TTL_MS, Command, DroppedItem, Event, Outcome, Rejection,
     ReplayedWrite,
@@ -188,7 +187,7 @@ impl State {
     fn may_skip_idempotency_record(&self, entry: Entry, command: &Command) -> bool {
         command.rules().may_skip_record
             && self.may_use_reserve(command, entry.at)
-            && self.has_level(FAIR_CAPACITY_LEVEL)
+            && self.reserves_capacity()
     }
 
     fn replay_write(
@@ -256,7 +255,7 @@ impl State {
         if !self.has_memory_for_idempotency_record() && !is_remedy() {
             return Err(Rejection::Overloaded(StateLimit::Memory));
         }
-        let has_room = if self.has_level(FAIR_CAPACITY_LEVEL) {
+        let has_room = if self.shares_capacity() {
             let reserve =
                 self.limit(Resource::IdempotencyRecords) * IDEMPOTENCY_RESERVE_PERCENT / 100;
             let fits = |reserve| self.has_idempotency_capacity(&idempotency.application, reserve);
@@ -404,7 +403,7 @@ impl State {
         let threshold =
             (self.limit(Resource::IdempotencyRecords) / 4 * 3).min(IDEMPOTENT_WRITES_MAX as u64);
         let is_large = self.idempotent_write_count() > threshold || self.is_memory_above(75);
-        let retention_ms = if is_large && self.has_level(FAIR_CAPACITY_LEVEL) {
+        let retention_ms = if is_large && self.prunes_idempotency_early() {
             IDEMPOTENCY_RETENTION_MIN_MS
         } else {
             self.idempotency_retention_ms()

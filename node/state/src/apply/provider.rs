@@ -9,7 +9,6 @@ use crate::index::live_sessions::UserHash;
 use crate::limits::{PROVIDER_LOGOUTS_MAX, PROVIDERS_MAX};
 use crate::providers::{LinkedSession, LogoutRecord, ProviderRecord};
 use crate::rows::StoredOutcome;
-use curfew_model::codec::{LOGOUT_MONITORING_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{
     Event, ExclusionTarget, LISTED_SESSIONS_MAX, NoteProvider, Outcome, Rejection,
 };
@@ -61,7 +60,7 @@ impl State {
             created_at: old.map_or(entry.at, |old| old.created_at),
             provider: Arc::new(provider),
             attempts: old.map_or_else(AttemptHistory::default, |old| old.attempts.clone()),
-            is_untested: is_untested && self.has_level(LOGOUT_MONITORING_LEVEL),
+            is_untested: is_untested && self.monitors_provider_logouts(),
             unmatched_logout_at: None,
             stream: StreamStatus::default(),
             logout_at: None,
@@ -191,8 +190,8 @@ impl State {
             resume_from: Some(0),
         };
         let revoked_count = self.revoke_next_batch(entry, logout_record);
-        let at = self.has_level(LOGOUT_MONITORING_LEVEL).then_some(entry.at);
-        let received_at = at.filter(|_| self.has_level(QUARANTINE_LEVEL));
+        let at = self.monitors_provider_logouts().then_some(entry.at);
+        let received_at = at.filter(|_| self.records_logout_arrivals());
         self.update_provider(provider, |record| {
             record.attempts.record(entry.at, None);
             record.received_at = received_at;

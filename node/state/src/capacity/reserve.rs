@@ -3,7 +3,6 @@
 use super::Resource;
 use crate::limits::{CONSOLE_SESSIONS_RESERVED, LOCKS_RESERVED};
 use crate::{DiskUse, State};
-use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{Command, NonSessionChange, Start, StoreSession, StoredWrite};
 use curfew_model::domain::{CONSOLE_CLIENT_ID, StoredSessionKey, Timestamp};
 
@@ -66,6 +65,6 @@ impl State {
         key.is_some_and(|key| key.metadata.is_login_lock)
             || start.client_id == CONSOLE_CLIENT_ID
                 && console_sessions().all() < CONSOLE_SESSIONS_RESERVED
-                && self.has_level(FAIR_CAPACITY_LEVEL)
+                && self.reserves_capacity()
     }
 }

@@ -8,7 +8,6 @@ use super::Resource;
 use crate::apply::Entry;
 use crate::limits::TOMBSTONE_EVICTIONS_MAX;
 use crate::{State, TOMBSTONE_RETENTION_MIN_MS};
-use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::Rejection;
 use curfew_model::domain::{CONSOLE_CLIENT_ID, StateLimit};
 
@@ -31,7 +30,7 @@ impl State {
         free: u64,
     ) -> bool {
         own > free.saturating_mul(share as u64)
-            && self.has_level(FAIR_CAPACITY_LEVEL)
+            && self.shares_capacity()
             && self.has_other_applications(application)
     }
 

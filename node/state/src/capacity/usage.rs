@@ -93,7 +93,7 @@ impl Usage {
         })
     }
 
-    /// The order below [`curfew_model::codec::EVICTION_CLASSES_LEVEL`]: one application at a time.
+    /// The order without `State::has_eviction_classes`: one application at a time.
     pub(crate) fn eviction_order_legacy(
         &self,
         resource: Resource,

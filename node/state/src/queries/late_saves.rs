@@ -5,7 +5,6 @@
 //! therefore have a *quarantine*, a period after a session ends during which reads don't count.
 
 use crate::{REQUEST_DURATION_MAX_MS, State};
-use curfew_model::codec::{APPLICATIONS_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
     DropReason, EndCause, EndReason, KeyMetadata, LogIndex, Session, SessionEnd, SessionStatus,
@@ -55,7 +54,7 @@ impl State {
         let key = key_record(tombstone);
         let is_php = put.writer == SessionWriter::ReadsBeforeWrite;
         // A PHP connection serves one request, so its last read shows what that request saw.
-        let has_read = is_php && (put.last_read > 0 || !self.has_level(APPLICATIONS_LEVEL));
+        let has_read = is_php && (put.last_read > 0 || !self.tracks_last_reads());
         let expects_new_key = put.metadata.has_new_key_at_login && !key.metadata.was_deleted;
         if has_read && put.last_read <= tombstone.rev && !expects_new_key {
             return Some(DropReason::StaleRead);
@@ -111,7 +110,7 @@ impl State {
         put.condition == PutCondition::IfAbsent
             && put.metadata.is_unreadable
             && put.user_id.is_none()
-            && self.has_level(NON_SESSION_KEYS_LEVEL)
+            && self.recognizes_locks()
     }
 
     /// Returns whether a read of this key must be recorded before responding, because the read
@@ -145,7 +144,7 @@ impl State {
             SessionWriter::NewKeyAtLogin => {
                 let store = self.application_store(&tombstone.client_id);
                 store.is_some_and(|store| store.new_key_at_login == Some(false))
-                    && self.has_level(QUARANTINE_LEVEL)
+                    && self.can_unlock_browsers()
             }
             SessionWriter::NewKeyIfEmpty => !is_empty,
             SessionWriter::Unknown => true,

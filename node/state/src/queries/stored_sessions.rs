@@ -3,7 +3,6 @@
 use super::late_saves::was_deleted;
 use crate::rows::SessionData;
 use crate::{Resource, State};
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::StoredVersion;
 use curfew_model::domain::{
     LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash,
@@ -87,7 +86,7 @@ impl State {
     /// Computes a stored session's lifetime from the requested TTL and the policy.
     #[must_use]
     pub fn stored_lifetime(&self, requested_ms: Option<u64>, has_user: bool) -> StoredLifetime {
-        if self.has_level(APPLICATIONS_LEVEL) {
+        if self.has_exact_lifetimes() {
             StoredLifetime::new(self.policy(), requested_ms, has_user)
         } else {
             StoredLifetime::with_full_margin(self.policy(), requested_ms, has_user)

@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::{LoadError, Loader};
-use curfew_model::codec::{self, FAST_DIGEST_LEVEL};
+use curfew_model::codec;
 use curfew_model::digest::{Digest, DigestAlgorithm};
+
+const FAST_DIGEST_LEVEL: u32 = 23;
 
 fn populated_cluster() -> TestEnv {
     let mut env = TestEnv::new();

@@ -4,9 +4,7 @@
 pub(crate) use super::commands::user_id;
 use super::commands::{Generator, Kind, kinds};
 use super::keyring::{initial_keyring, new_key};
-use curfew_model::codec::{
-    LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, SEQUENCE_IDS_LEVEL, required_level,
-};
+use curfew_model::codec::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, required_level};
 use curfew_model::command::{
     Command, CreateApiKey, CreateInvitation, DeleteExpired, Expire, Extend, FinalizeEndings,
     ImpersonationRequest, Init, NoteAccepting, NoteApiKeys, Patch, Request, ResetRoot, RetireNode,
@@ -24,6 +22,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use std::sync::Arc;
+
+const SEQUENCE_IDS_LEVEL: u32 = 22;
 
 /// A log entry. `request` is `None` for a blank Raft entry.
 #[derive(Clone, Debug)]

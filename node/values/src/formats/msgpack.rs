@@ -42,10 +42,7 @@ fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<
         0xc0 | 0xc2 => Value::Null,
         // True.
         0xc3 => Value::Other,
-        byte @ 0xc4..=0xc6 => match reader.take_prefixed(1 << (byte - 0xc4))? {
-            bytes if tree.scan().has_wrapped_values_level() => Value::Bytes(bytes),
-            _ => Value::Other,
-        },
+        byte @ 0xc4..=0xc6 => Value::Bytes(reader.take_prefixed(1 << (byte - 0xc4))?),
         // An extension: length, type, and data.
         byte @ 0xc7..=0xc9 => {
             let length = reader.read_uint_be(1 << (byte - 0xc7))?;

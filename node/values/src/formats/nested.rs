@@ -32,8 +32,7 @@ pub(crate) fn read<T>(
     visit: impl FnOnce(Value, &Fields) -> T,
 ) -> Result<T, NestedError> {
     let text = field.bytes().ok_or(NestedError::NotSerialized)?;
-    let has_level = scan.has_nested_values_level();
-    let compressed = text.strip_prefix(ZLIB_PREFIX).filter(|_| has_level);
+    let compressed = text.strip_prefix(ZLIB_PREFIX);
     let decoded = match compressed {
         Some(stream) => {
             Some(compression::nested_zlib(stream, scan).ok_or(NestedError::Unreadable)?)
@@ -41,7 +40,7 @@ pub(crate) fn read<T>(
         None => decode_base64(&text),
     };
     let text = decoded.as_deref().unwrap_or(&text);
-    let unknown = match has_level && !is_placeholder(text) {
+    let unknown = match !is_placeholder(text) {
         true => NestedError::Unreadable,
         false => NestedError::NotSerialized,
     };
@@ -55,7 +54,6 @@ pub(crate) fn read<T>(
         [0x80, 2..=5, ..] | [b'(', b'd', b'p', ..] => (read_pickle, NestedError::Unreadable),
         [b'a' | b'O', b':', b'0'..=b'9', ..] => (php::read_serialized, NestedError::Unreadable),
         _ if php::starts_with_variable(text) => (php::read_variables, NestedError::Unreadable),
-        _ if !scan.has_wrapped_values_level() => return Err(unknown),
         _ if wrapper::read(text, scan).is_some() => (read_string, unknown),
         [0, 0, 0, 1 | 2, ..] => (igbinary::read, NestedError::Unreadable),
         [4, 8, ..] => (marshal::read_root, NestedError::Unreadable),

@@ -9,7 +9,6 @@ use crate::scan::Scan;
 /// each pattern rules them out by their first bytes.
 pub(crate) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Value<'a>> {
     let root = match value {
-        _ if !scan.has_wrapped_values_level() => return None,
         [0x80, 2..=5, 0x95, _, _, _, _, _, _, _, _, kind, ..] | [0x80, 2..=5, kind, ..] => {
             let is_string = b"BCTUX\x8c\x8d\x8e".contains(kind);
             is_string.then(|| pickle::read(value, scan))??.0

@@ -84,8 +84,6 @@ pub(super) fn open(format: Format, fields: &mut Fields) -> Option<&'static str> 
             .iter()
             .filter(|name| fields.has(ROOT, name));
         envelope.formats.contains(&format)
-            && (!matches!(envelope.session, ACTIX | TOWER)
-                || fields.scan().has_nested_values_level())
             && fields.get(ROOT, marker).is_some_and(is_valid)
             && fields.root_count() == 2 + optional.count()
     })?;

@@ -8,7 +8,7 @@ const ACTIX_LOGIN: &str = "actix_identity.user_id";
 const AXUM_LOGIN: &str = "axum-login.data";
 
 pub(super) fn is_actix(fields: &Fields) -> bool {
-    fields.has(fields.top(), ACTIX_LOGIN) && fields.scan().has_nested_values_level()
+    fields.has(fields.top(), ACTIX_LOGIN)
 }
 
 pub(super) fn actix_user(fields: &Fields) -> Lookup {

@@ -1,6 +1,6 @@
 //! Sessions and fields that are serialized again, compressed, or opaque.
 
-use curfew_values::{ParseStatus, StoredHash, inspect_at_level};
+use curfew_values::{ParseStatus, StoredHash, inspect};
 use miniz_oxide::deflate::compress_to_vec_zlib;
 use proptest::prelude::*;
 
@@ -23,11 +23,9 @@ fn status(data: &[u8]) -> ParseStatus {
 }
 
 #[test]
-fn compressed_field_is_read_from_level_24() {
+fn compressed_field_is_read() {
     let value = session(&compress(LOGIN));
     assert_eq!(find_user(&value, &[PATH]).unwrap(), "7");
-    let old = inspect_at_level(23, b"", &value, &[PATH.to_owned()]);
-    assert_eq!((old.user, old.status), (None, ParseStatus::Parsed));
 }
 
 #[test]
@@ -97,17 +95,13 @@ fn session_is_read_inside_a_string_of_any_format() {
 }
 
 #[test]
-fn wrappers_need_level_26_and_share_the_depth_limit() {
+fn wrappers_share_the_depth_limit() {
     let mut value = Encoder::Flask.encode(&[], Some("ada"), 0);
     for is_read in [true, true, true, false] {
         value = Encoder::Django.wrap(&value);
         assert_eq!(find_user(&value, &[]).is_some(), is_read);
-        assert_eq!(inspect_at_level(25, b"session", &value, &[]).user, None);
     }
-    assert_ne!(
-        inspect_at_level(26, b"session", &value, &[]).status,
-        ParseStatus::Parsed
-    );
+    assert_ne!(inspect(b"session", &value, &[]).status, ParseStatus::Parsed);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Sessions from actix-identity and axum-login.
 
-use curfew_values::{ParseStatus, Writer, inspect_at_level};
+use curfew_values::{ParseStatus, Writer};
 use proptest::prelude::*;
 
 use super::{find_user, inspect_with_paths};
@@ -69,18 +69,5 @@ fn damaged_or_ambiguous_actix_login_is_unreadable() {
     ] {
         let status = inspect_with_paths(value.as_bytes(), &[]).status;
         assert_eq!(status, ParseStatus::Unreadable, "{value}");
-    }
-}
-
-#[test]
-fn users_do_not_change_until_the_upgrade_is_complete() {
-    let [old, new] = actix("ada");
-    let paths = ["actix_identity.user_id".to_owned()];
-    assert_eq!(
-        inspect_at_level(23, b"", &old, &paths).user.unwrap(),
-        "\"ada\""
-    );
-    for value in [old, new, axum(b"\x07")] {
-        assert_eq!(inspect_at_level(23, b"", &value, &[]).user, None);
     }
 }

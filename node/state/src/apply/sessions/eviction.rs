@@ -1,8 +1,8 @@
 //! Selects anonymous sessions to evict. Eviction happens only if the write passes every limit
 //! check.
 //!
-//! Below [`EVICTION_PLAN_LEVEL`], sessions are evicted one at a time, even for a write that is then
-//! rejected. Old logs and members on older releases depend on that behavior (G9).
+//! Without [`State::plans_evictions`], sessions are evicted one at a time, even for a write that is
+//! then rejected. Old logs depend on that behavior (G9).
 
 use crate::apply::Entry;
 use crate::capacity::memory::SESSION_OVERHEAD_BYTES;
@@ -12,15 +12,11 @@ use crate::limits::{
     TOMBSTONE_EVICTIONS_MAX, TOMBSTONE_EVICTIONS_PER_START, TOMBSTONE_RETENTION_MIN_MS,
 };
 use crate::{Resource, State};
-use curfew_model::codec::{EVICTION_CLASSES_LEVEL, FAIR_CAPACITY_LEVEL, SEQUENCE_IDS_LEVEL};
 use curfew_model::command::{Rejection, Start};
 use curfew_model::domain::{LogIndex, Session, StateLimit};
 use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Starting at this format level, rejected writes never evict sessions.
-pub(crate) const EVICTION_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
 
 /// The memory to free for a new session and its idempotency record, excluding its attributes,
 /// claims, and data.
@@ -133,7 +129,7 @@ impl State {
         application: &str,
         data: AddedData,
     ) -> Result<(), Rejection> {
-        if !self.has_level(EVICTION_PLAN_LEVEL) {
+        if !self.plans_evictions() {
             return self.ensure_data_capacity_legacy(entry, data);
         }
         self.ensure_share(entry, application, Resource::DataBytes, data.bytes as u64)?;
@@ -163,9 +159,9 @@ impl State {
         &self,
         resource: Resource,
     ) -> Box<dyn Iterator<Item = LogIndex> + '_> {
-        if self.has_level(EVICTION_CLASSES_LEVEL) {
+        if self.has_eviction_classes() {
             Box::new(self.indexes.usage.eviction_order(resource))
-        } else if self.has_level(FAIR_CAPACITY_LEVEL) {
+        } else if self.shares_capacity() {
             Box::new(self.indexes.usage.eviction_order_legacy(resource))
         } else {
             Box::new(self.indexes.anonymous.revs())

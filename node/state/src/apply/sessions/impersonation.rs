@@ -5,7 +5,6 @@ use super::session::{cap_idle_timeout, session_revocation};
 use crate::State;
 use crate::apply::Entry;
 use crate::limits::IMPERSONATION_SESSIONS_MAX;
-use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{Rejection, Start};
 use curfew_model::domain::{
     Actor, EndCause, IMPERSONATION_TTL_MAX_MS, LogIndex, RevocationDetails, Session, SessionEnd,
@@ -35,7 +34,7 @@ impl State {
         if self.indexes.impersonations.len() >= IMPERSONATION_SESSIONS_MAX {
             return Err(Rejection::Overloaded(StateLimit::ImpersonationSessions));
         }
-        if self.has_level(APPLICATION_CUTOFF_LEVEL) {
+        if self.limits_revocation_records() {
             // When the actor's session ends, this one is revoked regardless of the limit.
             self.check_revocation_capacity()?;
         }

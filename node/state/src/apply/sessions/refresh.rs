@@ -4,7 +4,6 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::rows::StoredOutcome;
-use curfew_model::codec::REUSE_AUDIT_LEVEL;
 use curfew_model::command::{Refresh, Rejection};
 use curfew_model::domain::{
     AuditRecord, RefreshAction, RevocationDetails, Rotation, Session, TokenHash,
@@ -74,7 +73,7 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let reason = Some(REASON_TOKEN_REUSED.to_owned());
         let user = (session.user_id.as_deref())
-            .filter(|_| self.has_level(REUSE_AUDIT_LEVEL))
+            .filter(|_| self.audits_user_of_reused_token())
             .map_or_else(String::new, |user| format!(" user_id {user}"));
         let record = AuditRecord {
             at: entry.at,

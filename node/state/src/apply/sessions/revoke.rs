@@ -8,7 +8,6 @@ use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::limits::{EMERGENCY_REVOCATIONS_MAX, REVOCATION_HEADROOM_PER_SESSION, REVOCATIONS_MAX};
 use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
-use curfew_model::codec::TYPED_REASONS_LEVEL;
 use curfew_model::command::{
     ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Revoke, Selector, SessionVersion, UserSelector,
 };
@@ -32,7 +31,7 @@ impl State {
         } = revoke;
         let revoked = RevocationDetails {
             by: revoked_by,
-            reason: reason.map(|text| match self.has_level(TYPED_REASONS_LEVEL) {
+            reason: reason.map(|text| match self.has_typed_reasons() {
                 true => EndReason::Text(text),
                 false => EndReason::from_stored(text),
             }),

@@ -2,14 +2,13 @@
 //! time of active sessions.
 
 use super::browser::may_inherit;
-use super::eviction::{AddedData, EVICTION_PLAN_LEVEL};
+use super::eviction::AddedData;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
 use crate::rows::StoredOutcome;
 use crate::{FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
-use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, APPLICATIONS_LEVEL, INHERITED_DATA_LEVEL};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
     Blob, ChangeScope, EndCause, EndReason, EvictionDetails, LogIndex, Revocation,
@@ -33,7 +32,7 @@ impl State {
         }
         let anonymous = self.find_replaced_anonymous_session(entry, &start)?;
         self.check_lifetimes(&start)?;
-        let ends_both = self.has_level(INHERITED_DATA_LEVEL);
+        let ends_both = self.ends_both_replaced_sessions();
         let previous = ends_both
             .then(|| self.find_previous_login(entry, &start))
             .flatten();
@@ -49,16 +48,14 @@ impl State {
             bytes: data.as_ref().map_or(0, |data| data.0.len()),
             owner: anonymous.as_ref().map(|anonymous| anonymous.rev),
         };
-        if !self.has_level(EVICTION_PLAN_LEVEL) {
+        if !self.plans_evictions() {
             self.ensure_data_capacity_legacy(entry, added)?;
         }
         // A stored anonymous session's key is in the log, where a stolen cluster secret decrypts
         // it. If the login keeps that key, a compromise recovery must revoke the login too.
         let stored_key = anonymous
             .as_ref()
-            .filter(|anonymous| {
-                anonymous.token == start.token && self.has_level(APPLICATIONS_LEVEL)
-            })
+            .filter(|anonymous| anonymous.token == start.token && self.inherits_stored_keys())
             .and_then(|anonymous| anonymous.stored_key);
         let also_ended = anonymous.clone().filter(|_| previous.is_some());
         replaced.extend(
@@ -135,7 +132,7 @@ impl State {
             };
             self.check_revocation_share(&start.client_id, share)?;
         }
-        match self.has_level(EVICTION_PLAN_LEVEL) {
+        match self.plans_evictions() {
             _ if self.is_exempt_from_limits(&start, stored_key) => {}
             true => self.ensure_session_capacity(entry, &start, data)?,
             false => self.ensure_session_capacity_legacy(entry, &start)?,
@@ -251,7 +248,7 @@ impl State {
 
     /// If the state is full, evicts the oldest tombstones, falling back to anonymous sessions.
     /// Fails if it is still full or the application exceeds its share. Used only below
-    /// [`EVICTION_PLAN_LEVEL`].
+    /// the level of [`Self::plans_evictions`].
     fn ensure_session_capacity_legacy(
         &mut self,
         entry: Entry,
@@ -425,7 +422,7 @@ impl State {
         if new.factors != old.factors {
             self.restart_max_age(entry, &mut new);
         }
-        if new.token != old.token && self.has_level(APPLICATION_CUTOFF_LEVEL) {
+        if new.token != old.token && self.remembers_replaced_tokens() {
             new.replaced_tokens.insert(0, old.token);
             new.replaced_tokens.truncate(REPLACED_TOKENS_MAX);
         }

@@ -6,7 +6,6 @@ use crate::apply::signing_keys::{as_withdrawn, init_keyring};
 use crate::index::live_sessions::UserHash;
 use crate::rows::CutoffScope;
 use crate::{REVOCATIONS_MAX, Resource, State};
-use curfew_model::codec::APPLICATION_CUTOFF_LEVEL;
 use curfew_model::command::{Event, LISTED_SESSIONS_MAX, Rejection};
 use curfew_model::domain::{
     AllScope, EndCause, ExpiryDetails, Keyring, LogIndex, Revocation, RevocationDetails,
@@ -163,7 +162,7 @@ impl State {
     }
 
     pub(crate) fn check_revocation_limit(&self, limit: usize) -> Result<(), Rejection> {
-        let has_room = if self.has_level(APPLICATION_CUTOFF_LEVEL) {
+        let has_room = if self.limits_revocation_records() {
             self.indexes.usage.total(Resource::Revocations).live < limit as u64
         } else {
             self.tables.revocations.len() < REVOCATIONS_MAX

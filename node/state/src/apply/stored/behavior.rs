@@ -7,7 +7,6 @@ use crate::apply::Entry;
 use crate::limits::APPLICATIONS_MAX;
 use crate::queries::late_saves::key_record;
 use crate::rows::{DroppedSaves, ObservedBehavior};
-use curfew_model::codec::{QUARANTINE_LEVEL, STORE_EVIDENCE_LEVEL};
 use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
 
 /// [`ObservedBehavior::login_ended_at`] is rounded down to a multiple of this, so that its row is
@@ -23,7 +22,7 @@ impl State {
         replaced: Option<&Session>,
         revoked: Option<&Session>,
     ) {
-        let now = Some(new.started_at).filter(|_| self.has_level(STORE_EVIDENCE_LEVEL));
+        let now = Some(new.started_at).filter(|_| self.dates_returned_logins());
         self.update_behavior(&new.client_id, |behavior| {
             behavior.has_stored_session = true;
             if key_record(new).metadata.is_remembered {
@@ -116,7 +115,7 @@ impl State {
             .map(|store| store.behavior);
         let mut new = old.unwrap_or_default();
         update(&mut new);
-        if Some(new) == old || !self.has_level(QUARANTINE_LEVEL) {
+        if Some(new) == old || !self.observes_applications() {
             return;
         }
         let entry = Entry {

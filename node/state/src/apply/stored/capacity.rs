@@ -9,7 +9,6 @@ use crate::limits::{
 };
 use crate::rows::SessionData;
 use crate::{Resource, State};
-use curfew_model::codec::{APPLICATION_CUTOFF_LEVEL, FAIR_CAPACITY_LEVEL};
 use curfew_model::command::{DroppedItem, Event, Outcome, Rejection, SWEEP_ENTRY_MAX, SaveOutcome};
 use curfew_model::domain::{Blob, EndReason, LogIndex, RevocationDetails, Session, StateLimit};
 use std::sync::Arc;
@@ -29,7 +28,7 @@ impl State {
         );
         let login = replaced
             .filter(|session| session.user_id.is_some())
-            .filter(|_| lacks_room && self.has_level(FAIR_CAPACITY_LEVEL))
+            .filter(|_| lacks_room && self.reserves_capacity())
             .ok_or(rejection)?;
         let details = RevocationDetails {
             by: login.client_id.clone(),
@@ -47,7 +46,7 @@ impl State {
         assert!(session.user_id.is_none(), "the session must be anonymous");
         // A revoked stored session needs its tombstone, which blocks late saves.
         let needs_tombstone = session.stored_key.is_some()
-            && self.has_level(APPLICATION_CUTOFF_LEVEL)
+            && self.keeps_tombstones_on_eviction()
             && self.pending_revocation(session).is_some();
         if !(needs_tombstone && self.finalize_session(entry, session.rev)) {
             self.mark_ended(session, eviction_record(entry));
@@ -105,7 +104,7 @@ impl State {
         revs.filter(move |rev| ![owner, actor].contains(&Some(*rev)))
     }
 
-    /// Evicts anonymous sessions until the data fits. Used only below `EVICTION_PLAN_LEVEL`.
+    /// Evicts anonymous sessions until the data fits. Used only without `plans_evictions`.
     pub(crate) fn ensure_data_capacity_legacy(
         &mut self,
         entry: Entry,

@@ -11,7 +11,6 @@ use crate::queries::late_saves::key_record;
 use crate::rows::{
     ApplicationStore, KeyMigration, ObservedBehavior, Reindex, StoredOutcome, Watermarks,
 };
-use curfew_model::codec::WRAPPED_VALUES_LEVEL;
 use curfew_model::command::{
     Event, LISTED_SESSIONS_MAX, Outcome, ReindexedSession, Rejection, Reread, SetFields,
 };
@@ -29,7 +28,7 @@ impl State {
         entry: Entry,
         set: SetFields,
     ) -> Result<CommandResult, Rejection> {
-        let index = Some(entry.index).filter(|_| self.has_level(WRAPPED_VALUES_LEVEL));
+        let index = Some(entry.index).filter(|_| self.versions_fields());
         self.update_store(entry, &set.application, |store| {
             if set
                 .user

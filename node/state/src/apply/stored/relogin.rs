@@ -4,7 +4,6 @@
 use crate::State;
 use crate::apply::Entry;
 use crate::queries::late_saves::key_record;
-use curfew_model::codec::{NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
     AuditRecord, EndCause, EndReason, LOGIN_RETURNED, Session, SessionEnd, SessionWriter,
@@ -24,7 +23,7 @@ impl State {
     /// TTL. Also, none of the application's recent sessions may have had a readable user ID.
     pub(super) fn may_be_encrypted_login(&self, application: &str, ttl_ms: Option<u64>) -> bool {
         ttl_ms.is_some_and(|ms| ms >= LOGIN_TTL_MIN_MS)
-            && self.has_level(NON_SESSION_KEYS_LEVEL)
+            && self.detects_returned_logins()
             && !self.has_visible_users(application)
     }
 
@@ -50,7 +49,7 @@ impl State {
                 && put.writer == SessionWriter::Unknown
                 && self.may_be_encrypted_login(&put.client_id, put.lifetime.ms());
         let is_login = may_be_login && put.condition != PutCondition::Moved;
-        (is_login && self.has_level(NON_SESSION_KEYS_LEVEL)).then_some(())?;
+        (is_login && self.detects_returned_logins()).then_some(())?;
         self.sessions_for_key(&put.token, &put.client_id)
             .find(|session| session.user_id == put.user_id && is_revoked(session))
     }
@@ -76,17 +75,17 @@ impl State {
     /// Whether a write is a login under a key that the browser did not have before. Recorded
     /// only for frameworks that may reuse keys.
     pub(super) fn is_login_with_new_key(&self, entry: Entry, put: &StoreSession) -> bool {
-        let has_level = self.has_level(QUARANTINE_LEVEL);
+        let knows_writers = self.knows_key_reusing_writers();
         let is_unknown = put.writer == SessionWriter::Unknown;
         let is_from_earlier_request = |session: Arc<Session>| {
             session.user_id.is_some()
                 || entry.at.ms_since(session.started_at) > SAME_REQUEST_MAX_MS
-                || has_level && (session.version > 1 || !is_unknown)
+                || knows_writers && (session.version > 1 || !is_unknown)
         };
         put.user_id.is_some()
-            && (is_unknown || has_level && put.writer.may_reuse_keys())
+            && (is_unknown || knows_writers && put.writer.may_reuse_keys())
             && put.condition != PutCondition::Import
-            && self.has_level(NON_SESSION_KEYS_LEVEL)
+            && self.detects_returned_logins()
             && !self
                 .sessions_for_key(&put.token, &put.client_id)
                 .any(is_from_earlier_request)

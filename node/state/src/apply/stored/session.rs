@@ -6,14 +6,11 @@
 
 use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
-use crate::apply::sessions::eviction::{AddedData, EVICTION_PLAN_LEVEL};
+use crate::apply::sessions::eviction::AddedData;
 use crate::limits::RECENT_WRITE_IDS_MAX;
 use crate::queries::late_saves::key_record;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
-use curfew_model::codec::{
-    APPLICATIONS_LEVEL, FAIR_CAPACITY_LEVEL, NON_SESSION_KEYS_LEVEL, QUARANTINE_LEVEL,
-};
 use curfew_model::command::{
     CACHED_OUTCOMES_MAX, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
     RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start, StoreSession,
@@ -49,7 +46,7 @@ impl State {
                 result.map_or_else(Outcome::Rejected, Outcome::from),
             );
         }
-        let stores_outcomes = self.has_level(APPLICATIONS_LEVEL);
+        let stores_outcomes = self.stores_save_outcomes();
         if let Some(original) = self.find_outcome(meta).filter(|_| stores_outcomes) {
             return original;
         }
@@ -72,11 +69,9 @@ impl State {
         )
     }
 
-    /// Rejects a write whose client may have timed out. Below [`APPLICATIONS_LEVEL`], only saves
-    /// have an age limit (G9).
+    /// Rejects a write whose client may have timed out (G9).
     pub(crate) fn check_write_age(&self, entry: Entry, meta: CommandMeta) -> Result<(), Rejection> {
-        if entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS && self.has_level(APPLICATIONS_LEVEL)
-        {
+        if entry.at.ms_since(meta.created_at) > PUT_AGE_MAX_MS && self.limits_age_of_all_writes() {
             return Err(Rejection::CommandTooOld);
         }
         Ok(())
@@ -272,11 +267,11 @@ impl State {
         let Some((tombstone, reason)) = self.blocking_tombstone(existing, put) else {
             return Ok(false);
         };
-        if self.has_level(APPLICATIONS_LEVEL) {
+        if self.counts_dropped_saves() {
             let mut key = key_record(&tombstone);
             key.rejected_at = Some(entry.at);
             key.metadata.dropped_writes = key.metadata.dropped_writes.saturating_add(1);
-            key.metadata.drop_reason = self.has_level(QUARANTINE_LEVEL).then_some(reason);
+            key.metadata.drop_reason = self.observes_applications().then_some(reason);
             self.update_stored_key(&tombstone, key);
             self.observe_dropped_save(entry, &tombstone, reason);
         } else {
@@ -323,14 +318,14 @@ impl State {
         self.check_value_size(&put)?;
         // A logout frees the data of its login.
         let freed_bytes = replaced
-            .filter(|session| session.user_id.is_some() && self.has_level(FAIR_CAPACITY_LEVEL))
+            .filter(|session| session.user_id.is_some() && self.reserves_capacity())
             .and_then(|session| self.session_data(session.rev))
             .map_or(0, |old| old.data.0.len());
         let added = AddedData {
             bytes: put.data.0.len().saturating_sub(freed_bytes),
             owner: replaced.map(|session| session.rev),
         };
-        if !self.has_level(EVICTION_PLAN_LEVEL) {
+        if !self.plans_evictions() {
             self.ensure_data_capacity_legacy(entry, added)?;
         }
         let revoked = self.find_revoked_login(entry, &put);
@@ -433,17 +428,14 @@ impl State {
     fn check_value_size(&self, put: &StoreSession) -> Result<(), Rejection> {
         let bytes = put.data.0.len() as u64;
         let max = self.policy().session_data_max_bytes;
-        if bytes > max
-            && put.condition != PutCondition::Moved
-            && self.has_level(FAIR_CAPACITY_LEVEL)
-        {
+        if bytes > max && put.condition != PutCondition::Moved && self.checks_value_sizes() {
             return Err(Rejection::BadValue(ValueError::TooLarge((bytes, max))));
         }
         Ok(())
     }
 
     fn is_missing_ttl(&self, requested_ms: Option<u64>) -> bool {
-        requested_ms.is_none() && self.has_level(NON_SESSION_KEYS_LEVEL)
+        requested_ms.is_none() && self.detects_missing_ttls()
     }
 
     fn update_stored_session(
@@ -524,9 +516,7 @@ impl State {
     ) -> (Session, Option<u64>) {
         let lifetime = self.stored_lifetime(requested_ms, session.user_id.is_some());
         let mut new = session.clone();
-        if self.has_level(APPLICATIONS_LEVEL)
-            || !lifetime.can_skip_renewal(new.expires_at, entry.at)
-        {
+        if self.has_exact_lifetimes() || !lifetime.can_skip_renewal(new.expires_at, entry.at) {
             new.expires_at = entry.at.plus_ms(lifetime.stored_ms);
         }
         new.expires_at = new.expires_at.min(self.latest_expiry(session));
@@ -641,7 +631,7 @@ impl State {
         let needs_tombstone = is_known_writer
             || key.metadata.is_unreadable
                 && self.may_be_encrypted_login(&session.client_id, ttl_ms());
-        if !needs_tombstone || !self.has_level(APPLICATIONS_LEVEL) {
+        if !needs_tombstone || !self.keeps_anonymous_tombstones() {
             self.exclude_key(session);
             return self.remove_anonymous_session(entry, session);
         }

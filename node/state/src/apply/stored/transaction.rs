@@ -4,7 +4,6 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::rows::StoredOutcome;
-use curfew_model::codec::FAIR_CAPACITY_LEVEL;
 use curfew_model::command::{Rejection, SaveOutcome, StoredWrite, Transaction};
 
 impl State {
@@ -43,8 +42,7 @@ impl State {
         let mut applied = 0;
         let mut failure = None;
         for (position, write) in writes.into_iter().enumerate() {
-            if failure.is_some()
-                && !(self.has_level(FAIR_CAPACITY_LEVEL) && self.is_logout(&write, entry.at))
+            if failure.is_some() && !(self.reserves_capacity() && self.is_logout(&write, entry.at))
             {
                 continue;
             }

@@ -6,11 +6,12 @@ use crate::EncryptedValue;
 use crate::tests::sessions::impersonation::impersonate;
 use crate::tests::stored::sessions::LastRead;
 use crate::tests::*;
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
     ExposedSessionCounts, ExposedSessions, Reseal, ResealedValue, RevokeExposed, StoreSession,
 };
 use curfew_model::domain::{EncryptedKind, EndCause, RevocationScope, SealedSecret, SessionWriter};
+
+const APPLICATIONS_LEVEL: u32 = 21;
 
 const SESSION_KEY: EncryptedKind = EncryptedKind::SessionKey;
 const SHOWN_SECRET: EncryptedKind = EncryptedKind::ShownSecret;

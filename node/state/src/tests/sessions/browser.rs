@@ -8,6 +8,8 @@ use curfew_model::command::{
 use curfew_model::domain::{Blob, BrowserHash, Factor};
 use curfew_model::paging::page_size;
 
+const BROWSERS_LEVEL: u32 = 26;
+
 const BROWSER: BrowserHash = BrowserHash([1; 16]);
 const OTHER_BROWSER: BrowserHash = BrowserHash([2; 16]);
 
@@ -283,7 +285,7 @@ fn browser_has_one_anonymous_session_and_none_right_after_a_login() {
 fn anonymous_session_lasts_while_it_is_used() {
     let ttl_ms = HOUR;
     let mut env = TestEnv::with_policy(|policy| policy.visitor_ttl_ms = ttl_ms);
-    env.run(Command::RaiseLevel(curfew_model::codec::BROWSERS_LEVEL));
+    env.run(Command::RaiseLevel(BROWSERS_LEVEL));
     env.enter(visit(1)).unwrap();
     for _ in 0..3 {
         env.advance(ttl_ms - SECOND);

@@ -2,10 +2,11 @@
 
 use crate::tests::stored::sessions::{EXPRESS, GORILLA, LastRead, PHP};
 use crate::tests::*;
-use curfew_model::codec::MAX_AGE_LEVEL;
 use curfew_model::command::{Extend, RenewStoredSession, SetPolicy};
 use curfew_model::domain::{Factor, Preset};
 use std::collections::BTreeSet;
+
+const MAX_AGE_LEVEL: u32 = 25;
 
 impl TestEnv {
     fn with_max_age(age_ms: u64) -> Self {

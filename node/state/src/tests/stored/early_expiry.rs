@@ -7,6 +7,8 @@ use curfew_model::command::{
     EndStoredSession, RemoveCondition, RenewStoredSession, RequestedLifetime,
 };
 
+const APPLICATIONS_LEVEL: u32 = 21;
+
 impl TestEnv {
     fn save_with_ttl(&mut self, key: u8, user: &str, lifetime: RequestedLifetime) -> Arc<Session> {
         let mut put = self.build_put(GORILLA, LastRead::default(), key, user, "value");
@@ -167,7 +169,7 @@ fn detects_evicted_early_expiry_records() {
 #[test]
 fn early_expiry_is_not_recorded_at_older_format_level() {
     let mut env = TestEnv::new();
-    env.run(Command::RaiseLevel(curfew_model::codec::APPLICATIONS_LEVEL));
+    env.run(Command::RaiseLevel(APPLICATIONS_LEVEL));
     let session = env.save_with_ttl(1, "ada", ONE_DAY);
     env.expire_in(&session, SECOND);
     assert_eq!(env.early_expiries(), []);

@@ -2,9 +2,10 @@
 
 use super::sessions::{EXPRESS, LastRead};
 use crate::tests::*;
-use curfew_model::codec::SEQUENCE_IDS_LEVEL;
 use curfew_model::command::SetPolicy;
 use curfew_model::domain::{Blob, LimitMode, SessionLimit};
+
+const SEQUENCE_IDS_LEVEL: u32 = 22;
 
 fn cluster_at_level(level: u32, configure: impl FnOnce(&mut Policy)) -> TestEnv {
     let mut env = TestEnv::with_policy(configure);

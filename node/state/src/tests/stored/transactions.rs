@@ -3,12 +3,13 @@
 use super::sessions::LastRead;
 use crate::PUT_AGE_MAX_MS;
 use crate::tests::*;
-use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::{
     EndStoredSession, PutData, RemoveCondition, RenewStoredSession, StoredVersion, StoredWrite,
     Transaction,
 };
 use curfew_model::domain::{Blob, LimitMode, SessionLimit, SessionWriter};
+
+const APPLICATIONS_LEVEL: u32 = 21;
 
 impl TestEnv {
     pub(crate) fn build_write(&self, key: u8, user: &str) -> StoredWrite {
