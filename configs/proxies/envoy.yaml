@@ -10,7 +10,6 @@ static_resources:
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: web
-                common_http_protocol_options: { headers_with_underscores_action: DROP_HEADER }
                 local_reply_config:
                   mappers:
                     - filter: { status_code_filter: { comparison: { value: { default_value: 503, runtime_key: unavailable } } } }
@@ -21,16 +20,32 @@ static_resources:
                       domains: ["*"]
                       request_headers_to_remove: [curfew-api-key]
                       routes:
+                        # These requests need no session.
                         - match: { prefix: "/", headers: [{ name: ":method", string_match: { exact: OPTIONS } }] }
                           route: { cluster: application }
-                          request_headers_to_remove: [x-session-user, x-session-id]
-                          typed_per_filter_config:
+                          typed_per_filter_config: &public
                             envoy.filters.http.ext_authz:
                               "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthzPerRoute
                               disabled: true
+                        - match: { path: "/login" }
+                          route: { cluster: application }
+                          typed_per_filter_config: *public
                         - match: { prefix: "/" }
                           route: { cluster: application }
                 http_filters:
+                  # Applications may read other punctuation in a header's name as a hyphen, as in X_Session_User.
+                  - name: envoy.filters.http.lua
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+                      default_source_code:
+                        inline_string: |
+                          function envoy_on_request(request)
+                            local forged = {}
+                            for name in pairs(request:headers()) do
+                              if name:find("^x%Wsession%W") then table.insert(forged, name) end
+                            end
+                            for _, name in ipairs(forged) do request:headers():remove(name) end
+                          end
                   - name: envoy.filters.http.ext_authz
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz
@@ -43,7 +58,8 @@ static_resources:
                         authorization_request:
                           headers_to_add:
                             - { key: curfew-api-key, value: cfk_... }
-                            - { key: curfew-cookie, value: session }
+                            - { key: curfew-cookie, value: __Host-session }
+                            - { key: x-forwarded-host, value: "%REQ(:authority)%" }
                             - { key: curfew-unavailable-status, value: "503" }
                         authorization_response:
                           allowed_upstream_headers: { patterns: [{ prefix: x-session- }] }

@@ -3,7 +3,7 @@
 local key = os.getenv("CURFEW_PROXY_KEY")
 
 core.register_action("curfew", { "http-req" }, function(txn)
-    local headers = { ["curfew-api-key"] = { key }, ["curfew-cookie"] = { "session" } }
+    local headers = { ["curfew-api-key"] = { key }, ["curfew-cookie"] = { "__Host-session" } }
     local sent = txn.http:req_get_headers()
     for _, name in ipairs({ "authorization", "cookie" }) do
         for at, value in pairs(sent[name] or {}) do
@@ -11,6 +11,7 @@ core.register_action("curfew", { "http-req" }, function(txn)
             headers[name][at + 1] = value
         end
     end
+    headers["x-forwarded-host"] = sent.host and { sent.host[0] }
     local url = "http://127.0.0.1:7400/v1/forward-auth"
     local answer = core.httpclient():get({ url = url, dst = "abns@curfew", headers = headers, timeout = 3000 })
     local status = answer and answer.status or 0

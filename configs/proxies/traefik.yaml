@@ -8,10 +8,11 @@ http:
   routers:
     application:
       rule: PathPrefix(`/`)
-      middlewares: [with-key, session, without-key]
+      middlewares: [without-session, with-key, session, without-key]
       service: application
-    preflight:
-      rule: Method(`OPTIONS`)
+    # These requests need no session.
+    public:
+      rule: Method(`OPTIONS`) || Path(`/login`)
       priority: 1000
       middlewares: [without-session]
       service: application
@@ -19,13 +20,16 @@ http:
     without-session:
       headers:
         customRequestHeaders:
-          X-Session-User: ""
-          X-Session-Id: ""
+          # Applications may read other punctuation in a header's name as a hyphen, as in X_Session_User.
+          # {{ $marks := splitList "" "-_.!#$%&'*+^`|~" }}{{ range $first := $marks }}{{ range $second := $marks }}
+          "X{{ $first }}Session{{ $second }}User": ""
+          "X{{ $first }}Session{{ $second }}Id": ""
+          # {{ end }}{{ end }}
     with-key:
       headers:
         customRequestHeaders:
           Curfew-Api-Key: '{{ env "CURFEW_PROXY_KEY" }}'
-          Curfew-Cookie: session
+          Curfew-Cookie: __Host-session
           Curfew-Unavailable-Status: "503"
     session:
       forwardAuth:

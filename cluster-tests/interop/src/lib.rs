@@ -8,6 +8,7 @@ mod faults;
 mod load_balancers;
 mod manual;
 mod proxies;
+mod proxy_identity;
 mod sidecar;
 
 use cluster_tests::cluster::TestCluster;

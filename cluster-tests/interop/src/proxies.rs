@@ -2,6 +2,9 @@
 
 use super::faults::NodeFault;
 use super::manual::read_example;
+use super::proxy_identity::{
+    PUNCTUATION, check_cookie_names, check_forgeries, identity, start_backend,
+};
 use super::{
     ChildGuard, ExampleFn, ExampleResult, create_scoped_key, find_or_install_program, find_program,
     nginx_config, write_file,
@@ -10,8 +13,7 @@ use cluster_tests::clock;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::conditions::wait_until;
 use cluster_tests::http::{HttpResponse, http_client, read_response};
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -32,6 +34,9 @@ const SCOPES: &[&str] = &["sessions:read"];
 /// `mod_oauth2` times out after 15 s, and Traefik after 30 s.
 const APACHE_LATENCY_MAX: Duration = Duration::from_secs(17);
 const TRAEFIK_LATENCY_MAX: Duration = Duration::from_secs(32);
+
+/// Apache can remove headers only by their exact names.
+const APACHE_PUNCTUATION: &str = "-_.";
 
 /// A proxy's expected response while the node is unavailable.
 struct OutageResponse {
@@ -73,35 +78,6 @@ fn render_config(
     })
 }
 
-/// Starts a server that echoes the `X-Session-User` header. The path `/fails` returns status 500.
-pub(crate) fn start_backend() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let address = listener.local_addr().expect("the listener is bound");
-    std::thread::spawn(move || {
-        for mut socket in listener.incoming().flatten() {
-            let mut user = "nobody".to_owned();
-            let mut status = "200 OK";
-            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
-            for line in lines.take_while(|line| !line.is_empty()) {
-                if line.contains(" /fails ") {
-                    status = "500 Internal Server Error";
-                }
-                if let Some((name, value)) = line.split_once(": ")
-                    && name.eq_ignore_ascii_case("x-session-user")
-                {
-                    value.clone_into(&mut user);
-                }
-            }
-            let _ = write!(
-                socket,
-                "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{user}",
-                user.len()
-            );
-        }
-    });
-    address
-}
-
 fn check_nginx(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
     let program = find_program("nginx")?;
     let listen = free_address();
@@ -115,9 +91,11 @@ fn check_nginx(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
     );
     let server = render_config(cluster, "nginx.conf", listen, start_backend())
         .replace("/etc/nginx/curfew-key.conf", &key.to_string_lossy());
-    let config = write_file(dir, "nginx.conf", &nginx_config(dir, &server));
+    // The example must stay safe on a server that allows underscores for another site.
+    let section = format!("underscores_in_headers on;\n{server}");
+    let config = write_file(dir, "nginx.conf", &nginx_config(dir, &section));
     let _proxy = start_proxy(Command::new(program).arg("-c").arg(config))?;
-    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE)
+    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE, PUNCTUATION)
 }
 
 fn check_caddy(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
@@ -136,7 +114,7 @@ fn check_caddy(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
             create_scoped_key(cluster, "caddy", "caddy", SCOPES),
         );
     let _proxy = start_proxy(&mut command)?;
-    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE)
+    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE, PUNCTUATION)
 }
 
 fn check_apache(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
@@ -176,7 +154,7 @@ fn check_apache(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> 
     let mut command = Command::new(program);
     command.arg("-DFOREGROUND").arg("-f").arg(config).env(
         "CURFEW_PROXY_KEY",
-        create_scoped_key(cluster, "apache", "curfew", SCOPES),
+        create_scoped_key(cluster, "proxy", "curfew", SCOPES),
     );
     let _proxy = start_proxy(&mut command)?;
     check_proxy(
@@ -187,6 +165,7 @@ fn check_apache(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> 
             retry_after: None,
             latency_max: APACHE_LATENCY_MAX,
         },
+        APACHE_PUNCTUATION,
     )
 }
 
@@ -207,7 +186,7 @@ fn check_haproxy(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult>
         create_scoped_key(cluster, "haproxy", "haproxy", SCOPES),
     );
     let _proxy = start_proxy(&mut command)?;
-    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE)
+    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE, PUNCTUATION)
 }
 
 fn check_envoy(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
@@ -223,7 +202,7 @@ fn check_envoy(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
             .args(["--base-id", &listen.port().to_string(), "-c"])
             .arg(config),
     )?;
-    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE)
+    check_proxy(cluster, listen, DEFAULT_OUTAGE_RESPONSE, PUNCTUATION)
 }
 
 fn check_traefik(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
@@ -250,6 +229,7 @@ fn check_traefik(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult>
             retry_after: None,
             latency_max: TRAEFIK_LATENCY_MAX,
         },
+        PUNCTUATION,
     )
 }
 
@@ -271,18 +251,19 @@ fn send(
         .header("Host", "shop.example.com")
         .header("X-Session-User", "root");
     if let Some(cookie) = cookie {
-        request = request.header("Cookie", format!("session={cookie}"));
+        request = request.header("Cookie", format!("__Host-session={cookie}"));
     }
     read_response(agent.run(request.body(()).expect("a well-formed request")))
         .map_err(|error| error.to_string())
 }
 
-/// Checks that the proxy forwards a request only with an active session. A preflight request needs
-/// no session, but the proxy must remove a forged user name from it.
+/// Checks that the proxy forwards a request only with an active session, unless it needs none. See
+/// [`check_forgeries`] for `punctuation`.
 fn check_proxy(
     cluster: &TestCluster,
     address: SocketAddr,
     outage: OutageResponse,
+    punctuation: &str,
 ) -> Result<(), ExampleResult> {
     let client = cluster.client("interop");
     let session = client.start_with_retry(1, "ada");
@@ -306,6 +287,7 @@ fn check_proxy(
             "it listens on more addresses than the page says".to_owned(),
         ));
     }
+    let ada = identity("ada", &session.id);
     let expect = |case: &str, method, path, cookie, status, text: Option<&str>| match send(
         address, method, path, cookie,
     ) {
@@ -322,7 +304,7 @@ fn check_proxy(
         "/app",
         Some(&session.token),
         200,
-        Some("ada"),
+        Some(ada.as_str()),
     )?;
     expect(
         "an application error",
@@ -330,18 +312,14 @@ fn check_proxy(
         "/fails",
         Some(&session.token),
         500,
-        Some("ada"),
+        Some(ada.as_str()),
     )?;
     expect("no session", "GET", "/app", None, 401, None)?;
     expect("a made-up session", "GET", "/app", Some("cft_x"), 401, None)?;
-    expect(
-        "a preflight with a forged user",
-        "OPTIONS",
-        "/app",
-        None,
-        200,
-        Some("nobody"),
-    )?;
+    let cookie = format!("Cookie: __Host-session={}", session.token);
+    check_forgeries(address, &cookie, &ada, punctuation)?;
+    let other = client.start_with_retry(1, "bob");
+    check_cookie_names(address, [&session.token, &other.token], &ada)?;
 
     for fault in NodeFault::ALL {
         // Use a new session, because Apache caches results for a second.

@@ -2,7 +2,7 @@
 
 use super::client_examples::{ExampleEnv, USER, prepare_env};
 use super::manual::read_example;
-use super::proxies::start_backend;
+use super::proxy_identity::{PUNCTUATION, check_forgeries, identity, start_backend};
 use super::{
     ChildGuard, ExampleFn, ExampleResult, create_scoped_key, find_or_install_program, find_program,
     nginx_config, write_file,
@@ -28,7 +28,7 @@ fn check_nginx(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
     let listen = free_address();
     let verifier = free_address();
     let server = format!(
-        "server {{\nlisten {listen};\n{}}}",
+        "server {{\nlisten {listen};\nunderscores_in_headers on;\n{}}}",
         render_snippet("verifier-nginx.conf", verifier)
     );
     let config = write_file(dir, "nginx.conf", &nginx_config(dir, &server));
@@ -75,7 +75,9 @@ fn check_proxy(
     verifier: SocketAddr,
     proxy: &mut Command,
 ) -> Result<(), ExampleResult> {
-    let ExampleEnv { issuer, jwt } = prepare_env(cluster, "");
+    let ExampleEnv { issuer, .. } = prepare_env(cluster, "");
+    let session = cluster.client("interop").start_with_retry(1, USER);
+    let (jwt, user) = (session.jwt, identity(USER, &session.id));
     let mut command = Command::new(binary::with_faults());
     command.args([
         "verifier",
@@ -108,7 +110,13 @@ fn check_proxy(
             other => Err(format!("{other:?}")),
         });
     };
-    wait_for_response("a valid JWT passes", &jwt, (200, Some(USER)));
+    wait_for_response("a valid JWT passes", &jwt, (200, Some(&user)));
+    check_forgeries(
+        address,
+        &format!("Authorization: Bearer {jwt}"),
+        &user,
+        PUNCTUATION,
+    )?;
     wait_for_response("a made-up JWT is rejected", "eyJ", (401, None));
     cluster
         .client("interop")
@@ -127,7 +135,7 @@ fn check_proxy(
     Ok(())
 }
 
-/// Sends a JWT with a forged user header. Returns the status and the user that the application saw.
+/// Sends a JWT with a forged user header. Returns the status and the application's response.
 fn get(address: SocketAddr, jwt: &str) -> Result<(u16, String), String> {
     let agent = http_client(DEADLINE);
     let request = agent

@@ -192,3 +192,46 @@ fn status_distinguishes_user_errors_from_proxy_errors() {
         .expect(200, "");
     assert_rejected(&[key(&proxy.key), user], 401, "session_revoked");
 }
+
+#[test]
+fn development_cookies_are_accepted_only_for_localhost() {
+    let node = node();
+    let proxy = node.create_api_key("forward proxy for localhost", &["sessions:read"]);
+    let ann = node.create_session("localhost-ann").token;
+    let bob = node.create_session("localhost-bob").token;
+    let user = |host: Option<&str>, cookies: &str| {
+        let mut headers = vec![
+            ("Curfew-Api-Key", proxy.key.as_str()),
+            ("Curfew-Cookie", "__Host-session"),
+            ("Cookie", cookies),
+        ];
+        headers.extend(host.map(|host| ("X-Forwarded-Host", host)));
+        let response = request(node, "GET", "/v1/forward-auth", &headers);
+        response.header("x-session-user").map(str::to_owned)
+    };
+    for cookies in [
+        format!("session={ann}"),
+        format!("{FLASK_COOKIE}; curfew_session={ann}"),
+    ] {
+        for host in [
+            "localhost",
+            "localhost:8000",
+            "127.0.0.1:8000",
+            "[::1]:8000",
+        ] {
+            assert_eq!(user(Some(host), &cookies).as_deref(), Some("localhost-ann"));
+        }
+        for host in [
+            "shop.example",
+            "localhost.example",
+            "localhost:1, shop.example",
+        ] {
+            assert_eq!(user(Some(host), &cookies), None, "{host}");
+        }
+        assert_eq!(user(None, &cookies), None);
+    }
+    for host in ["localhost", "shop.example"] {
+        let cookies = format!("session={bob}; __Host-session={ann}");
+        assert_eq!(user(Some(host), &cookies).as_deref(), Some("localhost-ann"));
+    }
+}

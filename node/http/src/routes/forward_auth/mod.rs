@@ -3,6 +3,7 @@
 //! `Authorization` and `Cookie` belong to the user's request, so the proxy sends its own API key in
 //! `Curfew-Api-Key`. Nothing else in the user's request is trusted.
 
+mod cookie_names;
 mod framework_cookies;
 
 use crate::format::header::single_header;
@@ -11,6 +12,7 @@ use crate::request::call::{Call, HandlerResult, set_debug_log_subject};
 use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
 use actix_web::http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
+use cookie_names::cookie_names;
 use curfew_crypto::tokens::unverified_session_id;
 use curfew_model::domain::{Session, SessionStatus};
 use curfew_service::caller::Access;
@@ -21,8 +23,6 @@ use curfew_verifier::middleware::{Carrier, Malformed, one_user};
 use framework_cookies::extract_custom_tokens;
 use std::sync::Arc;
 
-/// The name of the cookie that may hold the credential. Without this header, cookies are ignored.
-static COOKIE_NAME: HeaderName = HeaderName::from_static("curfew-cookie");
 /// The prefix of the key under which the application stores a session. The cookie contains the rest
 /// of the key.
 static KEY_PREFIX: HeaderName = HeaderName::from_static("curfew-key-prefix");
@@ -52,9 +52,21 @@ pub(crate) async fn authorize(call: Call) -> HandlerResult {
     Ok(response)
 }
 
-/// Extracts the candidate tokens from a request, with Curfew-issued tokens first.
+/// Extracts the candidate tokens from a request.
 fn extract_tokens(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
-    let (carrier, custom_tokens) = match single_header(headers, &COOKIE_NAME)? {
+    let names = cookie_names(headers)?;
+    let mut tokens = extract_with_cookie(headers, names.first().copied())?;
+    for name in names.into_iter().skip(1) {
+        let mut more = extract_with_cookie(headers, Some(name))?;
+        more.retain(|token| !tokens.contains(token));
+        tokens.extend(more);
+    }
+    Ok(tokens)
+}
+
+/// Extracts the tokens in `Authorization` and in one cookie, with Curfew-issued tokens first.
+fn extract_with_cookie(headers: &HeaderMap, name: Option<&str>) -> Result<Vec<String>, Problem> {
+    let (carrier, custom_tokens) = match name {
         Some(name) => {
             let carrier = Carrier::bearer_or_cookie(name)
                 .map_err(|error| Problem::invalid_field(format!("Curfew-Cookie: {error}")))?;
