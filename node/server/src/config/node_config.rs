@@ -107,7 +107,8 @@ impl Config {
     }
 
     /// Binds `api` and `admin` to all interfaces if `node.advertise` is not loopback and their
-    /// traffic is encrypted. Explicit listen addresses are left unchanged.
+    /// traffic is encrypted. A TLS proxy is not enough for `admin`, because the listener itself would
+    /// accept plain HTTP. Explicit listen addresses are left unchanged.
     pub(super) fn expose_listeners(&mut self, is_default: impl Fn(&str) -> bool) {
         let Some(advertise) = self
             .node
@@ -124,9 +125,7 @@ impl Config {
                 .with_port(self.api.listen.0.port())
                 .to_listen_address();
         }
-        if (self.admin.behind_tls_proxy || self.admin.certificate_file.is_some())
-            && is_default("admin.listen")
-        {
+        if self.admin.certificate_file.is_some() && is_default("admin.listen") {
             self.admin.listen = advertise
                 .with_port(self.admin.listen.0.port())
                 .to_listen_address();

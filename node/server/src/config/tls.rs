@@ -126,6 +126,19 @@ mod tests {
     }
 
     #[test]
+    fn admin_behind_proxy_stays_on_loopback() {
+        for has_ca in [false, true] {
+            let config = tls_config(|config| {
+                config.node.tls = has_ca;
+                config.api.behind_tls_proxy = true;
+                config.admin.behind_tls_proxy = true;
+            });
+            assert_eq!(config.api.listen.to_string(), "0.0.0.0:7400");
+            assert_eq!(config.admin.listen, ListenAddress::loopback(7401));
+        }
+    }
+
+    #[test]
     fn api_stays_on_loopback_without_advertised_address() {
         let config = tls_config(|config| config.node.advertise = None);
         assert!(config.api.listen.is_loopback() && config.uses_ca());
