@@ -130,8 +130,10 @@ def record_sessions(recorder: Recorder) -> None:
         recorder.record("POST /v1/revocations/ack")
 
     origin = f"-H 'Origin: {ADMIN}' --cookie cookies --cookie-jar cookies"
-    recorder.record("POST /console/session", "GET /console/session", options=origin)
-    recorder.keep("DELETE /console/session", recorder.curl(f"curl -X DELETE {ADMIN}/console/session", origin))
+    recorder.record("POST /console/session", options=f"{origin} --dump-header signed-in")
+    recorder.record("GET /console/session", options=origin)
+    sign_out = f'curl -X DELETE {ADMIN}/console/session -H "$(grep -i ^curfew-console-secret signed-in | tr -d \\\\r)"'
+    recorder.keep("DELETE /console/session", recorder.curl(sign_out, origin))
 
 
 def record_reads(recorder: Recorder) -> None:

@@ -87,12 +87,12 @@ function showExampleResponses(renderer) {
 }
 
 async function loadDocument() {
-  const response = await fetch("openapi.json", { cache: "no-cache" });
+  const base = new URL("..", import.meta.url).href.slice(0, -1);
+  const response = await fetch(`${base}/openapi.json`, { cache: "no-cache" });
   if (!response.ok) throw new Error(`the node returned ${response.status}`);
   const text = await response.text();
   // Behind a proxy, only the browser knows the scheme, host, and path of the listener that serves this page.
   const listener = JSON.parse(text).servers[0].url;
-  const base = new URL(".", location.href).href.slice(0, -1);
   const api = JSON.parse(text.replace(/https?:\/\/[\w.:[\]-]+/g, (url) => (url === listener ? base : url)));
   const named = api.components.schemas;
   api.components.schemas = Object.fromEntries(Object.keys(named).map((name) => [name, simplify(named[name], named)]));
@@ -109,8 +109,6 @@ async function loadDocument() {
   return api;
 }
 
-// Published links use this group's previous name.
-if (location.hash === "#tag--keys") location.replace("#tag--signing-keys");
 try {
   const renderer = document.querySelector("rapi-doc");
   renderer.addEventListener("spec-loaded", () => showExampleResponses(renderer), { once: true });

@@ -11,6 +11,9 @@ use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use std::rc::Rc;
 
+/// The pages whose addresses people type, so they also accept a trailing slash.
+const PAGES: [&str; 2] = ["/console", "/docs"];
+
 /// Registers a listener's paths. If no path matches, `rewrite_uri` may rewrite the request, which
 /// is then routed again. `handler` also receives requests that still don't match.
 pub(crate) fn register<Fut: Future<Output = HttpResponse> + 'static>(
@@ -28,9 +31,13 @@ pub(crate) fn register<Fut: Future<Output = HttpResponse> + 'static>(
         .into_iter()
         .map(Rc::new)
     {
+        let with_slash = PAGES
+            .contains(&path.pattern)
+            .then(|| format!("{}/", path.pattern));
         patterns.extend(
             path.patterns()
                 .into_iter()
+                .chain(with_slash)
                 .map(|pattern| (pattern, path.clone())),
         );
     }
@@ -95,6 +102,9 @@ mod tests {
             ("/v1/forward-authority", "unknown"),
             ("/v1/sessions/", "unknown"),
             ("/v1/sessions/ses_x/", "unknown"),
+            ("/docs/", "/docs"),
+            ("/issuer/docs/", "/docs"),
+            ("/console/", "unknown"),
             ("/metrics", "unknown"),
             ("/", "/"),
             ("*", "unknown"),

@@ -302,7 +302,7 @@ pub(crate) async fn validate_unexpired(
 }
 
 /// Returns whether the JWT predates the last session update that revoked older JWTs.
-fn is_jwt_superseded(verified: &VerifiedJwt, session: &Session) -> bool {
+pub fn is_jwt_superseded(verified: &VerifiedJwt, session: &Session) -> bool {
     let change_claim = || verified.all.get("curfew_change").and_then(Value::as_u64);
     session.changed_at > 0 && change_claim().unwrap_or(0) < session.changed_at
 }

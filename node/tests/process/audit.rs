@@ -160,3 +160,38 @@ fn audit_log_is_flushed_on_clean_shutdown() {
         "{output:?}"
     );
 }
+
+#[test]
+fn list_filters_by_user_and_time() {
+    let dir = tempfile::tempdir().expect("create temp directory");
+    let node = start_node(dir.path());
+    let cli = Cli {
+        node: &node,
+        dir: dir.path(),
+    };
+    for user in ["ada", "ada king", "ada&x=1"] {
+        cli.run_ok(&["session", "start", user]);
+        cli.run_ok(&["session", "revoke", "--user", user]);
+        cli.wait_for_entry(&format!("user_id {user}"));
+    }
+    let list = |filter: &[&str]| {
+        let text = cli.run_ok(&[&["audit", "list", "--json"], filter].concat());
+        let page: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        page["entries"].as_array().expect("a list").clone()
+    };
+    for user in ["ada", "ada king", "ada&x=1"] {
+        let entries = list(&["--user", user]);
+        assert_eq!(entries.len(), 1, "{entries:?}");
+        assert_eq!(entries[0]["target"], format!("user_id {user}"));
+    }
+    let entry = list(&["--user", "ada king"]).remove(0);
+    let at = entry["at"].as_str().expect("a time");
+    let (since, until) = (list(&["--since", at]), list(&["--until", at]));
+    assert!(since.contains(&entry) && since.iter().all(|entry| entry["at"].as_str() >= Some(at)));
+    assert!(!until.is_empty() && until.iter().all(|entry| entry["at"].as_str() < Some(at)));
+    assert!(list(&["--user", "ada", "--since", at]).is_empty());
+    assert!(
+        cli.run_err(&["audit", "list", "--user", ""])
+            .contains("must not be empty")
+    );
+}

@@ -16,8 +16,14 @@ fn api_reference_renders_without_external_requests() {
         Err(reason) => return test_support::skip(&reason),
     };
     let cluster = TestCluster::launch_with(ClusterPlan::new("api_reference", 1));
-    for address in [cluster.api(1), cluster.admin(1)] {
-        browser.navigate(&format!("http://{address}/docs#post-/admin/v1/keys/rotate"));
+    for (address, path) in [
+        (cluster.api(1), "docs"),
+        (cluster.admin(1), "docs"),
+        (cluster.api(1), "docs/"),
+    ] {
+        browser.navigate(&format!(
+            "http://{address}/{path}#post-/admin/v1/keys/rotate"
+        ));
         for text in [
             "admin:keys",
             "curl -X POST",
@@ -26,7 +32,7 @@ fn api_reference_renders_without_external_requests() {
         ] {
             browser.wait_for_js(&format!("{PAGE_TEXT}.includes('{text}')"));
         }
-        browser.navigate(&format!("http://{address}/docs#post-/v1/sessions"));
+        browser.navigate(&format!("http://{address}/{path}#post-/v1/sessions"));
         for pattern in [
             &format!("{}.v1.sessions", cluster.api(1)),
             "Create a session.*Revoke sessions.*Explain a credential",

@@ -2,6 +2,7 @@
 
 mod api_reference;
 mod cluster_view;
+mod credentials;
 mod demo;
 mod dialogs;
 mod first_application;

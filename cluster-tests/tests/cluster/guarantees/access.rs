@@ -45,7 +45,7 @@ impl KeyHolder {
         let mut caller = fixture.shop.clone();
         match entry_point {
             EntryPoint::Console => {
-                caller.console_cookie = sign_in(&fixture.cluster, &key).expect("a console")
+                caller.console_login = sign_in(&fixture.cluster, &key).expect("a console")
             }
             EntryPoint::Import => caller.operator_key = key,
             _ => caller.key = key,

@@ -93,7 +93,8 @@ pub(super) struct Caller {
     pub(super) key: String,
     /// The API key for imports.
     pub(super) operator_key: String,
-    pub(super) console_cookie: String,
+    /// The cookie and the console secret.
+    pub(super) console_login: (String, String),
     /// The session token for the device routes. Defaults to the target session's token.
     pub(super) device_token: Option<String>,
     /// The provider's name, which is also its client ID.
@@ -542,8 +543,20 @@ impl<'a> SessionClient<'a> {
     }
 
     pub(super) fn console(self, method: &str, path: &str) -> Request {
+        let (cookie, secret) = &self.caller.console_login;
+        // The cookie's name contains the port of the node that set it, which is node 1.
+        let port = |node| {
+            self.cluster
+                .admin(node)
+                .rsplit(':')
+                .next()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let cookie = cookie.replacen(&port(1), &port(self.node), 1);
         Request::new(self.cluster.admin(self.node), method, path)
-            .header("Cookie", &self.caller.console_cookie)
+            .header("Cookie", &cookie)
+            .header("Curfew-Console-Secret", secret)
             .header("Sec-Fetch-Site", "same-origin")
     }
 

@@ -117,16 +117,17 @@ pub(super) fn caller_from_response(
         application: application.to_owned(),
         key: expect_string(&response["key"]),
         operator_key: cluster.root_key().to_owned(),
-        console_cookie: sign_in(cluster, cluster.root_key())
+        console_login: sign_in(cluster, cluster.root_key())
             .expect("the root key opens the console"),
         device_token: None,
         provider: application.to_owned(),
     }
 }
 
-/// Signs in to the console. Returns the cookie, or the error's status and code.
+/// Signs in to the console. Returns the cookie and the console secret, or the error's status and
+/// code.
 #[track_caller]
-pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String> {
+pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<(String, String), String> {
     let request = Request::new(cluster.admin(1), "POST", "/console/session").bearer(key);
     let response = request
         .header("Sec-Fetch-Site", "same-origin")
@@ -134,7 +135,10 @@ pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String
     let cookie = response
         .header("set-cookie")
         .and_then(|header| header.split(';').next());
-    cookie.map(str::to_owned).ok_or_else(|| response.verdict())
+    cookie
+        .zip(response.header("curfew-console-secret"))
+        .map(|(cookie, secret)| (cookie.to_owned(), secret.to_owned()))
+        .ok_or_else(|| response.verdict())
 }
 
 /// Waits until verifying the session's original JWT returns `expected`.

@@ -165,7 +165,7 @@ pub(super) fn replace_secret(fixture: &mut Fixture, secrets: [&str; 2], flags: &
     let key = std::fs::read_to_string(&new_root_key).expect("the new root key");
     fixture.cluster.set_root_key(key.trim());
     key.trim().clone_into(&mut fixture.shop.operator_key);
-    fixture.shop.console_cookie = sign_in(&fixture.cluster, key.trim()).expect("a console");
+    fixture.shop.console_login = sign_in(&fixture.cluster, key.trim()).expect("a console");
 }
 
 pub(super) fn check_backup_and_restore(cells: &Cells) {
@@ -248,7 +248,7 @@ pub(super) fn restore(fixture: &mut Fixture, arguments: &[&str]) {
         cluster.wipe(1);
         cluster.run_command(&[&["restore", "--data-dir", &data_dir], arguments].concat());
     });
-    fixture.shop.console_cookie = sign_in(cluster, cluster.root_key()).expect("a console");
+    fixture.shop.console_login = sign_in(cluster, cluster.root_key()).expect("a console");
 }
 
 pub(super) fn check_upgrade(cells: &Cells) {

@@ -48,20 +48,22 @@ fn strict_read_needs_a_majority_even_if_its_response_is_cached() {
     );
 }
 
-/// Signs in to the console of a node, and returns the cookie.
-fn sign_in(cluster: &TestCluster, id: u64) -> String {
+/// Signs in to the console of a node, and returns the cookie and the console secret.
+fn sign_in(cluster: &TestCluster, id: u64) -> [String; 2] {
     let request = ureq::post(format!("http://{}/console/session", cluster.admin(id)))
         .header("Sec-Fetch-Site", "same-origin");
     let response = request
         .header("Authorization", format!("Bearer {}", cluster.root_key()))
         .send_empty()
         .expect("a console session");
-    let cookie = response.headers()["set-cookie"].to_str().expect("a cookie");
-    cookie.split(';').next().unwrap_or_default().to_owned()
+    ["set-cookie", "curfew-console-secret"].map(|name| {
+        let value = response.headers()[name].to_str().expect("text");
+        value.split(';').next().unwrap_or_default().to_owned()
+    })
 }
 
-/// Returns the HTTP status of a console request that uses `cookie`.
-fn console_status(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
+/// Returns the HTTP status of a console request.
+fn console_status(cluster: &TestCluster, id: u64, [cookie, secret]: &[String; 2]) -> u16 {
     let request = ureq::get(format!("http://{}/admin/v1/cluster", cluster.admin(id)))
         .config()
         .http_status_as_error(false)
@@ -69,6 +71,7 @@ fn console_status(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
     request
         .header("Sec-Fetch-Site", "same-origin")
         .header("Cookie", cookie)
+        .header("Curfew-Console-Secret", secret)
         .call()
         .expect("a response")
         .status()
@@ -80,8 +83,8 @@ fn partition_and_heal(cluster: &TestCluster, isolated: u64) {
     let session = client.start_with_retry(isolated, "ada");
     let subscriber = cluster.subscribe_pinned(isolated, Some(&session.position));
     subscriber.wait_index(session.index);
-    let cookie = sign_in(cluster, isolated);
-    assert_eq!(console_status(cluster, isolated, &cookie), 200);
+    let login = sign_in(cluster, isolated);
+    assert_eq!(console_status(cluster, isolated, &login), 200);
     let majority: Vec<u64> = (1..=3).filter(|node| *node != isolated).collect();
 
     cluster.isolate(isolated);
@@ -93,7 +96,7 @@ fn partition_and_heal(cluster: &TestCluster, isolated: u64) {
             other => Err(format!("{other:?}")),
         }
     });
-    assert_eq!(console_status(cluster, isolated, &cookie), 503);
+    assert_eq!(console_status(cluster, isolated, &login), 503);
     let readyz = cluster
         .readyz(isolated)
         .expect("a node without a majority still responds");
@@ -118,7 +121,7 @@ fn partition_and_heal(cluster: &TestCluster, isolated: u64) {
 
     cluster.heal();
     cluster.wait_all_fresh();
-    assert_eq!(console_status(cluster, isolated, &cookie), 200);
+    assert_eq!(console_status(cluster, isolated, &login), 200);
     assert!(
         cluster
             .client("test")

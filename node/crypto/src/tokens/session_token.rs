@@ -24,7 +24,9 @@ impl SessionToken {
     /// state need not record which secret was used to log in to the console.
     #[must_use]
     pub fn for_api_key(random: [u8; 16], key: &SecretHash) -> Self {
-        let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &random), &key.0);
+        // The label rules out tokens from releases that put the whole token in the cookie.
+        let message = [b"split console token".as_slice(), &key.0].concat();
+        let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &random), &message);
         let mut bytes = [0; 32];
         bytes[..16].copy_from_slice(&random);
         bytes[16..].copy_from_slice(&mac.as_ref()[..16]);

@@ -15,6 +15,9 @@ const PAUSE_MS = 100;
 const SHOWN_MAX = 8;
 const USER_ID_MAX_BYTES = 255;
 
+/** The rules that apply to a session. Any other rule rejects the JWT itself, even if its session is active. */
+const SESSION_RULES = ['absolute', 'idle', 'revoked', 'limit_eviction'];
+
 const isJwt = (text) => /^eyJ[\w-]*\.[\w-]+\.[\w-]*$/.test(text);
 
 /** Strips the quotes or the header name that people paste along with a credential. */
@@ -81,10 +84,10 @@ async function ofCredential(text) {
     const explained = await ask('/v1/sessions/explain', { [isJwt(text) ? 'session_jwt' : 'session_token']: text });
     if (!explained.session_id) return { hits: [], none: sentence(explained.detail) };
     const title = `${kind} for ${explained.user_id ?? 'an anonymous visitor'}`;
-    const state = { credential: { kind, status: explained.status, detail: explained.detail } };
-    return {
-      hits: [{ kind: 'key', title, about: explained.status, to: href('session', explained.session_id), state }],
-    };
+    const isRejected = explained.status === 'active' && !SESSION_RULES.includes(explained.rule);
+    const status = isRejected ? 'rejected' : explained.status;
+    const state = { credential: { kind, status, detail: explained.detail } };
+    return { hits: [{ kind: 'key', title, about: status, to: href('session', explained.session_id), state }] };
   } catch (failure) {
     if (failure.status !== 400 && failure.status !== 404) throw failure;
     return { hits: [], none: sentence(failure.message) };

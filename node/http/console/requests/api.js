@@ -1,4 +1,5 @@
-// Requests to the node that served the page. They are authenticated by the console's cookie instead of an API key.
+// Requests to the node that served the page. They are authenticated by the console's cookie together with the
+// console secret, which is in local storage because other servers on this host receive the cookie.
 
 /** An error response from the node, or a connection failure (`status` 0). */
 export class Failure extends Error {
@@ -14,6 +15,10 @@ export const isOutage = (failure) => failure.status === 0 || failure.code === 'n
 /** `signedout`: the console's session has ended. `changed`: the console has changed something. */
 export const events = new EventTarget();
 const tell = (name) => events.dispatchEvent(new Event(name));
+
+const SECRET_HEADER = 'Curfew-Console-Secret';
+const SECRET = 'curfew-console-secret';
+const storedSecret = () => localStorage.getItem(SECRET) ?? '';
 
 const PATIENCE_MS = 5000;
 /** A receipt's stream is idle while it waits for a lease to expire, which the policy allows to take 60 seconds. */
@@ -75,13 +80,18 @@ async function request(method, path, options) {
 
 async function send(method, path, { body, headers = {}, patience = PATIENCE_MS, each } = {}) {
   const { signal, heard, stop } = impatience(patience);
+  const secret = storedSecret();
   let response;
   let text;
   let event;
   try {
     response = await fetch(path, {
       method,
-      headers: body === undefined ? headers : { 'Content-Type': 'application/json', ...headers },
+      headers: {
+        [SECRET_HEADER]: secret,
+        ...(body !== undefined && { 'Content-Type': 'application/json' }),
+        ...headers,
+      },
       body: body === undefined ? undefined : JSON.stringify(body),
       signal,
       redirect: 'error',
@@ -93,7 +103,7 @@ async function send(method, path, { body, headers = {}, patience = PATIENCE_MS, 
   } finally {
     stop();
   }
-  return { response, text, event };
+  return { response, text, event, secret };
 }
 
 /** Parses a response body. The API never returns HTML, so an HTML page must have come from a proxy. */
@@ -111,7 +121,8 @@ function read(answer) {
   if (response.ok) return value;
   const detail = value.detail ?? `The node returned status ${response.status}.`;
   const failure = new Failure(response.status, value.code ?? 'unknown', detail);
-  if (response.status === 401 && ENDED.includes(failure.code)) tell('signedout');
+  // The rejection of a request that was sent before the latest sign-in says nothing about the new session.
+  if (response.status === 401 && ENDED.includes(failure.code) && answer.secret === storedSecret()) tell('signedout');
   throw failure;
 }
 
@@ -160,9 +171,12 @@ export async function change(method, path, body, headers = {}, each = undefined)
 
 const SESSION = '/console/session';
 
-/** Exchanges an API key for the cookie. The browser does not keep the key. */
-export const openSession = async (key) =>
-  read(await request('POST', SESSION, { headers: { Authorization: `Bearer ${key}` } }));
+/** Exchanges an API key for the cookie and the console secret. The browser does not keep the key. */
+export async function openSession(key) {
+  const answer = await request('POST', SESSION, { headers: { Authorization: `Bearer ${key}` } });
+  read(answer);
+  localStorage.setItem(SECRET, answer.response.headers.get(SECRET_HEADER));
+}
 
 /** The name and scopes of the API key that was used to sign in. */
 export const showSession = () => get(SESSION);
@@ -173,6 +187,7 @@ export async function closeSession() {
     const answer = await send('DELETE', SESSION);
     // A 401 response means that the session had already ended.
     if (answer.response.status !== 401) read(answer);
+    localStorage.removeItem(SECRET);
   });
   closing = closed.then(
     () => true,

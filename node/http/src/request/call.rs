@@ -108,6 +108,10 @@ impl Call {
         self.effect == Effect::StrictWrite
     }
 
+    pub(crate) fn has_trailing_slash(&self) -> bool {
+        self.request.path().ends_with('/')
+    }
+
     pub(crate) fn is_head(&self) -> bool {
         self.request.method() == Method::HEAD
     }

@@ -1,29 +1,45 @@
-//! The console's cookie. It contains a session token that represents the API key that was used to
-//! sign in.
+//! The console's credential: a session token that represents the API key that was used to sign in.
+//!
+//! Browsers send a cookie to every port of a host, so any other server on that host receives it.
+//! The token is therefore split in two. The cookie contains random bytes, which scripts can't read.
+//! The *console secret* is the token XOR those bytes. The page keeps it in its origin's storage,
+//! which browsers isolate by port, and sends it in a header. Neither half is of any use alone.
 
-use crate::format::header::single_header;
-use actix_web::http::header::{AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
+use crate::format::header::{is_loopback_host, single_header, split_port};
+use actix_web::http::header::{
+    AUTHORIZATION, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN, SET_COOKIE,
+};
 use curfew_crypto::tokens::SessionToken;
+use curfew_platform::random;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::is_jwt;
-use std::net::IpAddr;
 
 /// The `__Host-` prefix makes browsers accept the cookie only from this exact host, with `Path=/`,
 /// over HTTPS or from localhost.
 const NAME: &str = "__Host-curfew-console";
 const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
+/// Contains the console secret, in the response to a sign-in and in each request after it.
+static SECRET: HeaderName = HeaderName::from_static("curfew-console-secret");
 
-/// Returns the `Set-Cookie` value that signs a browser in.
-pub(crate) fn set(token: &SessionToken) -> String {
-    format!("{NAME}={}; {ATTRIBUTES}", token.reveal())
+/// Returns the response headers that sign a browser in.
+pub(crate) fn set(request: &HeaderMap, token: SessionToken) -> [(HeaderName, String); 2] {
+    let mask = random::token_bytes();
+    let cookie = SessionToken::from_bytes(mask).reveal();
+    let secret = xor(token, SessionToken::from_bytes(mask)).reveal();
+    let name = cookie_name(request);
+    [
+        (SET_COOKIE, format!("{name}={cookie}; {ATTRIBUTES}")),
+        (SECRET.clone(), secret),
+    ]
 }
 
-/// Returns the `Set-Cookie` value that deletes the cookie.
-pub(crate) fn unset() -> String {
-    format!("{NAME}=; Max-Age=0; {ATTRIBUTES}")
+/// Returns the response header that deletes the cookie.
+pub(crate) fn unset(request: &HeaderMap) -> (HeaderName, String) {
+    let name = cookie_name(request);
+    (SET_COOKIE, format!("{name}=; Max-Age=0; {ATTRIBUTES}"))
 }
 
-/// Returns the cookie's session token, unless the request also has an API key.
+/// Returns the session token if the request contains both of its halves, and no API key.
 pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
     if headers
         .get_all(AUTHORIZATION)
@@ -31,13 +47,30 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
     {
         return None;
     }
+    let secret = SessionToken::parse(single_header(headers, &SECRET).ok()??).ok()?;
+    let name = cookie_name(headers);
     let cookies = headers
         .get_all(COOKIE)
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(';'));
-    cookies
-        .filter_map(|cookie| cookie.trim().strip_prefix(NAME)?.strip_prefix('='))
-        .find_map(|text| SessionToken::parse(text.trim_matches('"')).ok())
+    let mask = cookies
+        .filter_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('='))
+        .find_map(|text| SessionToken::parse(text.trim_matches('"')).ok())?;
+    Some(xor(secret, mask))
+}
+
+/// Includes the port, so that signing in to one console doesn't replace the cookie of another.
+fn cookie_name(request: &HeaderMap) -> String {
+    let host = single_header(request, &HOST).ok().flatten();
+    match split_port(host.unwrap_or_default()) {
+        (_, Some(port)) => format!("{NAME}-{port}"),
+        (_, None) => NAME.to_owned(),
+    }
+}
+
+fn xor(left: SessionToken, right: SessionToken) -> SessionToken {
+    let (left, right) = (left.into_bytes(), right.into_bytes());
+    SessionToken::from_bytes(std::array::from_fn(|index| left[index] ^ right[index]))
 }
 
 /// Returns whether an `Authorization` value could contain an API key. An authenticating proxy
@@ -76,21 +109,6 @@ pub(crate) fn require_allowed_host(headers: &HeaderMap, has_tls: bool) -> Result
     }
     let detail = "without HTTPS, the console works only at localhost or 127.0.0.1. If this request was forwarded by a TLS proxy, set admin.behind_tls_proxy = true";
     Err(Problem::new(Kind::InvalidRequest, detail))
-}
-
-fn is_loopback_host(host: &str) -> bool {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    let address = name
-        .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'))
-        .unwrap_or(name);
-    name.eq_ignore_ascii_case("localhost")
-        || address
-            .parse::<IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -171,11 +189,40 @@ mod tests {
         }
     }
 
+    const TOKEN: [u8; 32] = [7; 32];
+
+    /// Signs in at `host`, and returns the cookie and the console secret.
+    fn sign_in(host: &str) -> (String, String) {
+        let [(_, cookie), (_, secret)] =
+            set(&headers(&[("host", host)]), SessionToken::from_bytes(TOKEN));
+        let cookie = cookie.strip_suffix("; Path=/; Secure; HttpOnly; SameSite=Strict");
+        (cookie.expect("the attributes").to_owned(), secret)
+    }
+
+    #[test]
+    fn consoles_on_two_ports_keep_their_own_cookies() {
+        let hosts = ["localhost:7401", "localhost:7411", "[::1]"];
+        let sign_ins = hosts.map(sign_in);
+        let cookies = sign_ins.clone().map(|(cookie, _)| cookie).join("; ");
+        for (host, (_, secret)) in hosts.into_iter().zip(&sign_ins) {
+            let request = headers(&[
+                ("host", host),
+                ("cookie", &cookies),
+                ("curfew-console-secret", secret),
+            ]);
+            assert_eq!(read(&request).map(SessionToken::into_bytes), Some(TOKEN));
+        }
+    }
+
     #[test]
     fn api_key_takes_precedence_over_cookie() {
-        let token = SessionToken::from_bytes([7; 32]);
-        let cookie = format!("theme=dark; {NAME}={}; x=y", token.reveal());
-        let read = |pairs: &[(&'static str, &str)]| read(&headers(pairs)).map(|token| token.hash());
+        let token = SessionToken::from_bytes(TOKEN);
+        let (cookie, secret) = sign_in("localhost");
+        let cookie = format!("theme=dark; {cookie}; x=y");
+        let read = |pairs: &[(&'static str, &str)]| {
+            let pairs = [pairs, &[("curfew-console-secret", secret.as_str())]].concat();
+            read(&headers(&pairs)).map(|token| token.hash())
+        };
         assert_eq!(read(&[("cookie", &cookie)]), Some(token.hash()));
         assert_eq!(
             read(&[("cookie", &cookie), ("authorization", "Bearer k")]),
@@ -200,6 +247,5 @@ mod tests {
             read(&[("cookie", "theme=dark; __Host-curfew-console=x")]),
             None
         );
-        assert!(set(&token).ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"));
     }
 }

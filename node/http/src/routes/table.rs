@@ -531,14 +531,14 @@ routes! {
             => admin::cluster::get_actor_stats, returns 200 ActorStatsView;
     }
 
-    /// The console's cookie represents the API key that was used to sign in. The node accepts the
-    /// cookie only on the `admin` listener, only in requests from the console's own page, and only
-    /// if there is no `Authorization` header.
+    /// The console's cookie and the `Curfew-Console-Secret` header together represent the API key
+    /// that was used to sign in. The node accepts them only on the `admin` listener, only in requests
+    /// from the console's own page, and only if the request contains no API key.
     "Console" {
         "Get the console page": GET "/console" ADMIN Open, Immediate, []
             => console::assets::page, returns 200;
 
-        /// Signs in by exchanging an API key for a cookie.
+        /// Signs in by exchanging an API key for a cookie and a console secret.
         ///
         /// Only the console page can call this route. Other clients use the API key directly.
         "Sign in": POST "/console/session" ADMIN Needs(AdminRead), Write, []
@@ -876,10 +876,10 @@ routes! {
     "Audit log" {
         /// Lists audit log entries, oldest first.
         ///
-        /// With `key_name`, a page may contain fewer than `limit` entries, or none. Continue until
+        /// With a filter, a page may contain fewer than `limit` entries, or none. Continue until
         /// `next_cursor` is `null`.
         "List audit entries": GET "/admin/v1/audit" ADMIN Needs(AdminRead), Read,
-            ["after" "limit" "cursor" "key_name" "consistency"]
+            ["after" "limit" "cursor" "key_name" "user_id" "since" "until" "consistency"]
             => read::<admin::audit::ListAudit>, returns 200 AuditPage;
     }
 

@@ -6,7 +6,7 @@
 
 use super::api_keys::admin_client;
 use crate::cli::Console;
-use crate::cli::args::{AuditArgs, AuditCommand, TargetArgs};
+use crate::cli::args::{AuditArgs, AuditCommand, AuditFilterArgs, TargetArgs};
 use crate::cli::client::http::{NodeClient, encode_segment, invalid_response_error};
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::{self, escape_text, format_value};
@@ -28,8 +28,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: AuditArgs) -> Result<(), CliE
         AuditCommand::List {
             limit,
             after,
-            key_name,
-        } => list(console, &target, limit, after, key_name.as_deref()),
+            filter,
+        } => list(console, &target, limit, after, &filter_params(filter)),
         AuditCommand::Export { after } => export(console, &admin_client(&target)?, after),
         AuditCommand::Verify { file: None } => {
             verify_cluster(console, &admin_client(&target)?, target.json)
@@ -50,11 +50,8 @@ struct AuditPages<'a> {
 }
 
 impl<'a> AuditPages<'a> {
-    fn new(client: &'a NodeClient, after: u64, limit: u64, key_name: Option<&str>) -> Self {
-        let key_name = key_name
-            .map(|name| format!("&key_name={}", encode_segment(name)))
-            .unwrap_or_default();
-        let common_params = format!("&limit={limit}{key_name}");
+    fn new(client: &'a NodeClient, after: u64, filter_params: &str) -> Self {
+        let common_params = format!("&limit={PAGE_SIZE}{filter_params}");
         Self {
             client,
             next_query: Some(format!("after={after}{common_params}")),
@@ -78,26 +75,40 @@ impl Iterator for AuditPages<'_> {
     }
 }
 
+/// Formats the filter as query parameters, each preceded by `&`.
+fn filter_params(filter: AuditFilterArgs) -> String {
+    let params = [
+        ("key_name", filter.key_name),
+        ("user_id", filter.user),
+        ("since", filter.since.map(|time| time.to_string())),
+        ("until", filter.until.map(|time| time.to_string())),
+    ];
+    params
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("&{name}={}", encode_segment(&value?))))
+        .collect()
+}
+
 /// Lists the newest entries, or those after an index.
 fn list(
     console: &mut Console<'_>,
     target: &TargetArgs,
     limit: u64,
     after: Option<u64>,
-    key_name: Option<&str>,
+    filter_params: &str,
 ) -> Result<(), CliError> {
     let client = admin_client(target)?;
-    let start_index = match (after, key_name) {
-        (Some(after), _) => after,
-        (None, Some(_)) => 0,
-        (None, None) => {
+    let start_index = match after {
+        Some(after) => after,
+        None if !filter_params.is_empty() => 0,
+        None => {
             let page: AuditPage<Entry> = client.get(&format!("{PATH}?limit=1"))?.parse()?;
             page.head.index.saturating_sub(limit)
         }
     };
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let mut entries = Vec::new();
-    for page in AuditPages::new(&client, start_index, PAGE_SIZE, key_name) {
+    for page in AuditPages::new(&client, start_index, filter_params) {
         entries.extend(page?.entries);
         if after.is_some() && entries.len() >= limit {
             entries.truncate(limit);
@@ -134,7 +145,7 @@ fn list(
 /// Prints the entries after an index as JSON Lines.
 fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<(), CliError> {
     let mut last_index = after;
-    for page in AuditPages::new(client, after, PAGE_SIZE, None) {
+    for page in AuditPages::new(client, after, "") {
         let page = page?;
         let last_deleted_index = page.deleted.index;
         if last_deleted_index > last_index {
@@ -209,7 +220,7 @@ fn verify_cluster(
     let mut first = None;
     let mut last = None::<ChainEnd>;
     let mut head = None;
-    for page in AuditPages::new(client, 0, PAGE_SIZE, None) {
+    for page in AuditPages::new(client, 0, "") {
         let page = page?;
         let deleted = page.deleted;
         // The cluster may delete old entries while this command reads.
@@ -335,7 +346,7 @@ fn compare_with_cluster(
     };
     let file_link = |index: u64| links.get(usize::try_from(index.checked_sub(first.index)?).ok()?);
     let mut has_overlap = false;
-    for page in AuditPages::new(client, first.index.saturating_sub(1), PAGE_SIZE, None) {
+    for page in AuditPages::new(client, first.index.saturating_sub(1), "") {
         let page = page?;
         let head_index = page.head.index;
         let entries = page.entries.iter().map(|entry| {

@@ -2,6 +2,7 @@
 
 use super::common::TargetArgs;
 use clap::{Args, Subcommand};
+use curfew_model::domain::Timestamp;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -22,9 +23,8 @@ pub(crate) enum AuditCommand {
         /// List the entries after this index instead of the most recent ones
         #[arg(long, value_name = "INDEX")]
         after: Option<u64>,
-        /// List only calls made with the API key of this name, or - for calls without a known key
-        #[arg(long, value_name = "NAME")]
-        key_name: Option<String>,
+        #[command(flatten)]
+        filter: AuditFilterArgs,
     },
     /// Print all entries as JSON lines, oldest first
     Export {
@@ -40,4 +40,20 @@ pub(crate) enum AuditCommand {
         /// cluster, if it is reachable [default: the cluster's audit log]
         file: Option<PathBuf>,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AuditFilterArgs {
+    /// List only calls made with the API key of this name, or - for calls without a known key
+    #[arg(long, value_name = "NAME")]
+    pub(crate) key_name: Option<String>,
+    /// List only revocations and impersonations that involve this user
+    #[arg(long, value_name = "USER")]
+    pub(crate) user: Option<String>,
+    /// List only entries from this time (RFC 3339) or later
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<Timestamp>,
+    /// List only entries from before this time (RFC 3339)
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<Timestamp>,
 }

@@ -27,7 +27,7 @@ pub(crate) use api_keys::{
 pub(crate) use applications::{
     AddApplicationArgs, ApplicationsArgs, ApplicationsCommand, ApplyArgs, FieldsArgs, KeyRuleArgs,
 };
-pub(crate) use audit::{AuditArgs, AuditCommand};
+pub(crate) use audit::{AuditArgs, AuditCommand, AuditFilterArgs};
 pub(crate) use backup::{
     BackupArgs, BackupCommand, BackupSettingsArgs, ExportArgs, PassphraseArgs, RecoverArgs,
     RecoverClockArgs, RecoverCommand, RecoverQuorumArgs, RestoreArgs, RevocationsArgs,

@@ -1,12 +1,14 @@
-//! The console: its page, its cookie, and the access that the cookie grants.
+//! The console: its page, its cookie and secret, and the access that they grant.
 
 use crate::client::send;
 use crate::node::{HttpNode, ROOT_KEY, node, start_node};
+use curfew_crypto::tokens::SessionToken;
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 use test_support::wait_until;
 
 const SESSION_PATH: &str = "/console/session";
+const SECRET_HEADER: &str = "curfew-console-secret";
 /// Browsers add this header to same-origin requests.
 const SAME_ORIGIN: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
@@ -21,29 +23,66 @@ fn sign_in(node: HttpNode, key: &str) -> HttpResponse {
     )
 }
 
-/// Extracts the cookie from a sign-in response.
-fn extract_cookie(response: &HttpResponse) -> String {
+/// The two halves of a console session's token.
+struct ConsoleLogin {
+    cookie: String,
+    secret: String,
+}
+
+impl ConsoleLogin {
+    fn headers(&self) -> Vec<(&'static str, &str)> {
+        vec![
+            ("Cookie", self.cookie.as_str()),
+            (SECRET_HEADER, self.secret.as_str()),
+        ]
+    }
+
+    /// Replaces the values, but keeps the cookie's name.
+    fn with_values(&self, cookie: &str, secret: &str) -> Self {
+        let (name, _) = self.cookie.split_once('=').expect("a name");
+        Self {
+            cookie: format!("{name}={cookie}"),
+            secret: secret.to_owned(),
+        }
+    }
+
+    fn cookie_value(&self) -> &str {
+        self.cookie.split_once('=').expect("a value").1
+    }
+
+    /// Joins the halves, as the node does.
+    fn session_token(&self) -> String {
+        let bytes = |half: &str| SessionToken::parse(half).expect("a token").into_bytes();
+        let (cookie, secret) = (bytes(self.cookie_value()), bytes(&self.secret));
+        SessionToken::from_bytes(std::array::from_fn(|index| cookie[index] ^ secret[index]))
+            .reveal()
+    }
+}
+
+/// The half that leaves the other one unchanged when the two are joined.
+fn zero_half() -> String {
+    SessionToken::from_bytes([0; 32]).reveal()
+}
+
+fn extract_login(response: &HttpResponse) -> ConsoleLogin {
     let set_cookie = response.header("set-cookie").expect("a cookie");
-    assert!(
-        set_cookie.ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"),
-        "{set_cookie}"
-    );
-    set_cookie
-        .split(';')
-        .next()
-        .expect("a name and a value")
-        .to_owned()
+    let cookie = set_cookie.strip_suffix("; Path=/; Secure; HttpOnly; SameSite=Strict");
+    ConsoleLogin {
+        cookie: cookie.expect("the cookie's attributes").to_owned(),
+        secret: response.header(SECRET_HEADER).expect("a secret").to_owned(),
+    }
 }
 
 fn console_request(
     node: HttpNode,
-    cookie: &str,
+    login: &ConsoleLogin,
     method: &str,
     target: &str,
     body: Option<&Value>,
 ) -> HttpResponse {
     let text = body.map(Value::to_string).unwrap_or_default();
-    let mut headers = vec![("Cookie", cookie), SAME_ORIGIN];
+    let mut headers = login.headers();
+    headers.push(SAME_ORIGIN);
     headers.extend(body.map(|_| ("Content-Type", "application/json")));
     send(node.admin, method, target, &headers, text.as_bytes())
 }
@@ -91,6 +130,8 @@ fn page_is_served_with_strict_headers() {
         ),
         (Some("DENY"), Some("no-referrer"))
     );
+    let with_slash = send(node.admin, "GET", "/console/", &[], b"").expect(200, "");
+    assert_eq!(with_slash.text, page.text);
     let etag = page.header("etag").expect("a tag");
     assert_eq!(
         send(
@@ -109,7 +150,7 @@ fn page_is_served_with_strict_headers() {
         Some("text/javascript; charset=utf-8")
     );
     for unknown in [
-        "/console/",
+        "/console//",
         "/console/none.js",
         "/console/..%2Fmod.rs",
         "/console/session.js",
@@ -126,46 +167,75 @@ fn cookie_authenticates_as_the_api_key() {
         response.body["key_name"] == "root" && !response.text.contains("cft_"),
         "{response:?}"
     );
-    let cookie = extract_cookie(&response);
+    let login = extract_login(&response);
     assert_eq!(
-        console_request(node, &cookie, "GET", SESSION_PATH, None)
+        console_request(node, &login, "GET", SESSION_PATH, None)
             .expect(200, "")
             .body,
         response.body
     );
-    console_request(node, &cookie, "GET", "/admin/v1/cluster", None).expect(200, "");
-    console_request(node, &cookie, "GET", "/v1/users/ada/sessions", None).expect(200, "");
+    console_request(node, &login, "GET", "/admin/v1/cluster", None).expect(200, "");
+    console_request(node, &login, "GET", "/v1/users/ada/sessions", None).expect(200, "");
     console_request(
         node,
-        &cookie,
+        &login,
         "POST",
         "/v1/sessions/revoke",
         Some(&json!({"user_id": "console-1", "dry_run": true})),
     )
     .expect(200, "");
 
-    let cross_origin = [("Cookie", cookie.as_str()), ("Sec-Fetch-Site", "same-site")];
-    send(node.admin, "GET", "/admin/v1/cluster", &cross_origin, b"").expect(400, "invalid_request");
-    send(
+    let send_with = |address, target: &str, site: &[(&'static str, &'static str)]| {
+        let headers = [login.headers().as_slice(), site].concat();
+        send(address, "GET", target, &headers, b"")
+    };
+    send_with(
         node.admin,
-        "GET",
         "/admin/v1/cluster",
-        &[("Cookie", &cookie)],
-        b"",
+        &[("Sec-Fetch-Site", "same-site")],
     )
     .expect(400, "invalid_request");
-    send(
-        node.api,
-        "GET",
-        "/v1/users/ada/sessions",
-        &[("Cookie", &cookie), SAME_ORIGIN],
-        b"",
-    )
-    .expect(401, "api_key_missing");
-    console_request(node, &cookie, "POST", SESSION_PATH, None).expect(401, "api_key_missing");
+    send_with(node.admin, "/admin/v1/cluster", &[]).expect(400, "invalid_request");
+    send_with(node.api, "/v1/users/ada/sessions", &[SAME_ORIGIN]).expect(401, "api_key_missing");
+    console_request(node, &login, "POST", SESSION_PATH, None).expect(401, "api_key_missing");
 
-    console_request(node, &cookie, "DELETE", SESSION_PATH, None).expect(200, "");
-    console_request(node, &cookie, "GET", SESSION_PATH, None).expect(401, "api_key_invalid");
+    console_request(node, &login, "DELETE", SESSION_PATH, None).expect(200, "");
+    console_request(node, &login, "GET", SESSION_PATH, None).expect(401, "api_key_invalid");
+}
+
+#[test]
+fn neither_half_authorizes_anything_alone() {
+    let node = node();
+    let login = extract_login(&sign_in(node, ROOT_KEY).expect(201, ""));
+    let other = extract_login(&sign_in(node, ROOT_KEY).expect(201, ""));
+    let (cookie, secret) = (login.cookie_value(), login.secret.as_str());
+    for (method, target) in [
+        ("GET", "/admin/v1/cluster"),
+        ("GET", "/metrics"),
+        ("GET", "/v1/revocations"),
+        ("POST", "/admin/v1/api-keys"),
+        ("GET", SESSION_PATH),
+        ("POST", SESSION_PATH),
+        ("DELETE", SESSION_PATH),
+    ] {
+        for half in login.headers() {
+            send(node.admin, method, target, &[half, SAME_ORIGIN], b"")
+                .expect(401, "api_key_missing");
+        }
+        for guess in [
+            login.with_values(cookie, &zero_half()),
+            login.with_values(cookie, cookie),
+            login.with_values(cookie, &other.secret),
+            login.with_values(&zero_half(), secret),
+        ] {
+            console_request(node, &guess, method, target, None).expect(401, "api_key_invalid");
+        }
+    }
+    for half in [cookie, secret] {
+        node.post("/v1/sessions/explain", &json!({"session_token": half}))
+            .expect(404, "session_not_found");
+    }
+    console_request(node, &login, "GET", "/admin/v1/cluster", None).expect(200, "");
 }
 
 #[test]
@@ -194,7 +264,7 @@ fn sign_in_requires_same_origin_and_admin_key() {
 fn cookie_is_invalidated_with_its_key_or_session() {
     let node = node();
     let (id, key) = create_key(node, "console-ops", &["admin:read", "sessions:read"]);
-    let first = extract_cookie(&sign_in(node, &key).expect(201, ""));
+    let first = extract_login(&sign_in(node, &key).expect(201, ""));
     console_request(node, &first, "POST", "/admin/v1/keys/rotate", None)
         .expect(403, "insufficient_scope");
     console_request(
@@ -215,14 +285,14 @@ fn cookie_is_invalidated_with_its_key_or_session() {
     assert_eq!(revocation.body["revoked"], 1);
     console_request(node, &first, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
 
-    let second = extract_cookie(&sign_in(node, &key).expect(201, ""));
+    let second = extract_login(&sign_in(node, &key).expect(201, ""));
     let path = format!("/admin/v1/api-keys/{id}");
     let rotation = node
         .post(&format!("{path}/rotate"), &json!({"overlap_seconds": 0}))
         .expect(200, "");
     console_request(node, &second, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
 
-    let third = extract_cookie(&sign_in(node, &rotation.json_string("/key")).expect(201, ""));
+    let third = extract_login(&sign_in(node, &rotation.json_string("/key")).expect(201, ""));
     console_request(node, &third, "GET", "/admin/v1/cluster", None).expect(200, "");
     node.request("DELETE", &path, None).expect(200, "");
     console_request(node, &third, "GET", "/admin/v1/cluster", None).expect(401, "api_key_invalid");
@@ -232,8 +302,8 @@ fn cookie_is_invalidated_with_its_key_or_session() {
 fn applications_cannot_use_or_forge_console_sessions() {
     let node = node();
     let (id, key) = create_key(node, "console-app", &["admin:read"]);
-    let cookie = extract_cookie(&sign_in(node, &key).expect(201, ""));
-    let token = cookie.split_once('=').expect("a value").1;
+    let login = extract_login(&sign_in(node, &key).expect(201, ""));
+    let token = login.session_token();
     node.post(
         "/v1/sessions/authenticate",
         &json!({"session_token": token}),
@@ -259,7 +329,7 @@ fn applications_cannot_use_or_forge_console_sessions() {
     for token in [created_token, rotated_token] {
         console_request(
             node,
-            &format!("__Host-curfew-console={token}"),
+            &login.with_values(&zero_half(), &token),
             "GET",
             "/admin/v1/cluster",
             None,
@@ -281,7 +351,7 @@ fn console_reads_are_not_audited() {
             "sessions:revoke",
         ],
     );
-    let cookie = extract_cookie(&sign_in(node, &key).expect(201, ""));
+    let login = extract_login(&sign_in(node, &key).expect(201, ""));
     let search = json!({"text": "a-pasted-secret"});
     for (method, target, body, status) in [
         ("GET", "/admin/v1/cluster", None, 200),
@@ -315,7 +385,7 @@ fn console_reads_are_not_audited() {
         ("POST", "/admin/v1/keys/rotate", None, 403),
     ] {
         assert_eq!(
-            console_request(node, &cookie, method, target, body.as_ref()).status,
+            console_request(node, &login, method, target, body.as_ref()).status,
             status,
             "{target}"
         );
@@ -323,7 +393,7 @@ fn console_reads_are_not_audited() {
     node.request_as(&key, "POST", "/admin/v1/search", Some(&search))
         .expect(200, "");
     // A write also flushes pending audit entries.
-    console_request(node, &cookie, "DELETE", SESSION_PATH, None).expect(200, "");
+    console_request(node, &login, "DELETE", SESSION_PATH, None).expect(200, "");
     let log = || node.get("/admin/v1/audit?key_name=night").expect(200, "");
     wait_until("the sign-out is recorded", || log().text.contains("DELETE"));
     let log = log();

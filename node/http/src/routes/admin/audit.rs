@@ -6,7 +6,7 @@ use crate::format::pagination::parse_page_params;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_model::domain::{ApiKeyId, AuditEntry, Timestamp};
+use curfew_model::domain::{ApiKeyId, AuditEntry, AuditRecord, Timestamp};
 use curfew_model::serde_string::AsText;
 use curfew_service::error::Problem;
 use curfew_state::{AuditChain, State};
@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Maximum number of entries that one request scans when filtering by `key_name`.
+/// Maximum number of entries that one request scans to find those that match its filters.
 const SCANNED_ENTRIES_MAX: usize = 10_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -115,6 +115,9 @@ pub(crate) struct ListAudit {
     limit: usize,
     after: u64,
     key_name: Option<String>,
+    user_id: Option<String>,
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
 }
 
 /// A page of the audit log.
@@ -133,10 +136,25 @@ impl ReadRequest for ListAudit {
         let after = cursor
             .or(call.query.number("after", 0..=u64::MAX)?)
             .unwrap_or(0);
+        let time = |name: &str| {
+            let parsed = call.query.get(name).map(str::parse::<Timestamp>);
+            parsed.transpose().map_err(|_| {
+                Problem::invalid_field(format!(
+                    "{name} must be an RFC 3339 timestamp, such as 2026-01-01T10:00:00Z"
+                ))
+            })
+        };
+        let user_id = call.query.get("user_id");
+        if user_id == Some("") {
+            return Err(Problem::invalid_field("user_id must not be empty"));
+        }
         Ok(Self {
             limit,
             after,
             key_name: call.query.get("key_name").map(str::to_owned),
+            user_id: user_id.map(str::to_owned),
+            since: time("since")?,
+            until: time("until")?,
         })
     }
 
@@ -183,25 +201,67 @@ impl ListAudit {
                 page.next_after = Some(entry.index - 1);
                 break;
             }
-            if self
-                .key_name
-                .as_ref()
-                .is_none_or(|name| *name == entry.record.key_name)
-            {
+            if self.matches(&entry.record) {
                 page.entries.push(entry.clone());
             }
         }
         page
     }
+
+    fn matches(&self, record: &AuditRecord) -> bool {
+        let target = record.target.as_deref().unwrap_or_default();
+        self.since.is_none_or(|since| record.at >= since)
+            && self.until.is_none_or(|until| record.at < until)
+            && (self.key_name.as_ref()).is_none_or(|name| *name == record.key_name)
+            && (self.user_id.as_ref()).is_none_or(|user_id| names_user(target, user_id))
+    }
+}
+
+/// Returns whether an entry's target names this user, either as the owner of the sessions or as the
+/// staff member who impersonates the owner. A user ID can contain spaces, so it ends only where the
+/// target ends or its next part begins.
+fn names_user(target: &str, user_id: &str) -> bool {
+    const USER_LABELS: [&str; 2] = ["user_id ", ", actor "];
+    const NEXT_PARTS: [&str; 6] = [
+        " except ",
+        " issued_before ",
+        " application ",
+        ", actor ",
+        ", session_id ",
+        "; ",
+    ];
+    USER_LABELS
+        .iter()
+        .flat_map(|label| target.match_indices(*label))
+        .filter_map(|(start, label)| target[start + label.len()..].strip_prefix(user_id))
+        .any(|rest| rest.is_empty() || NEXT_PARTS.iter().any(|part| rest.starts_with(*part)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use curfew_model::domain::AuditHash;
-    use curfew_model::domain::AuditRecord;
     use curfew_service::json::to_canonical_string;
     use serde_json::Value;
+
+    #[test]
+    fn user_filter_matches_whole_ids() {
+        for target in [
+            "user_id ada",
+            "user_id ada except ses_1 application shop",
+            "user_id ada issued_before 2026-01-01T10:00:00.000Z",
+            "session_id ses_1 user_id ada",
+            "the other sessions of user_id ada",
+            "user_id ada, actor bob, session_id ses_1",
+            "user_id bob, actor ada, session_id ses_1",
+        ] {
+            assert!(names_user(target, "ada"), "{target}");
+            assert!(!names_user(&target.replace("ada", "ada king"), "ada"));
+            assert!(names_user(&target.replace("ada", "ada king"), "ada king"));
+            assert!(!names_user(target, "ad") && !names_user(target, "da"));
+        }
+        assert!(!names_user("user_id bob application ada", "ada"));
+    }
 
     #[test]
     fn response_json_matches_hashed_json() {

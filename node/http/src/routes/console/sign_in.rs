@@ -1,15 +1,14 @@
 //! Console sign-in and sign-out.
 //!
-//! Signing in exchanges an API key for a Curfew session. The session token is stored in a cookie
-//! and represents the API key in each of the page's requests. The page therefore has the key's
-//! current scopes and uses the same routes as any other client.
+//! Signing in exchanges an API key for a Curfew session, whose token represents the API key in each
+//! of the page's requests. The page therefore has the key's current scopes and uses the same routes
+//! as any other client.
 
 use crate::format::display::display_option;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::console_cookie;
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use actix_web::HttpResponse;
-use actix_web::http::header::SET_COOKIE;
 use curfew_crypto::tokens::SessionToken;
 use curfew_model::domain::ApiKeyId;
 use curfew_service::error::{Kind, Problem};
@@ -45,7 +44,7 @@ pub(crate) async fn current_session(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(SignInResponse::from_call(&call)))
 }
 
-/// `POST /console/session`: exchanges the API key for a cookie.
+/// `POST /console/session`: exchanges the API key for a cookie and a console secret.
 pub(crate) struct SignIn;
 
 impl WriteRequest for SignIn {
@@ -67,8 +66,10 @@ impl WriteRequest for SignIn {
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let token = SessionToken::from_bytes(written.issued_secret()?);
+        let [cookie, secret] = console_cookie::set(call.headers(), token);
         Ok(HttpResponse::Created()
-            .insert_header((SET_COOKIE, console_cookie::set(&token)))
+            .insert_header(cookie)
+            .insert_header(secret)
             .json(SignInResponse::from_call(call)))
     }
 }
@@ -87,7 +88,7 @@ impl WriteRequest for SignOut {
 
     async fn respond(&self, call: &Call, _: AppliedWrite) -> HandlerResult {
         Ok(HttpResponse::Ok()
-            .insert_header((SET_COOKIE, console_cookie::unset()))
+            .insert_header(console_cookie::unset(call.headers()))
             .json(SignInResponse::from_call(call)))
     }
 }

@@ -53,11 +53,15 @@ pub(crate) async fn service_info(call: Call) -> HandlerResult {
 }
 
 /// `GET /docs`
-pub(crate) async fn reference(_: Call) -> HandlerResult {
+pub(crate) async fn reference(call: Call) -> HandlerResult {
+    let mut page = include_str!("../../../reference/index.html").to_owned();
+    if call.has_trailing_slash() {
+        page = page.replace("=\"./", "=\"../");
+    }
     Ok(HttpResponse::Ok()
         .insert_header((CONTENT_SECURITY_POLICY, CSP))
         .content_type("text/html; charset=utf-8")
-        .body(include_str!("../../../reference/index.html")))
+        .body(page))
 }
 
 /// `GET /docs/rapidoc.js`. Only browsers load the script, and all of them accept gzip.

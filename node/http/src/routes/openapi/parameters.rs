@@ -51,7 +51,9 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
                 "Curfew-Cookie",
                 "^[!#-+.-9A-Z^-z|~-]+$",
                 "The name of the cookie that contains the session token or JWT. Without this \
-                 header, only `Authorization: Bearer` is checked.",
+                 header, only `Authorization: Bearer` is checked. If `X-Forwarded-Host` is \
+                 `localhost` or a loopback address and there is no `__Host-session` cookie, that \
+                 name stands for `session` and `curfew_session`, which the SDKs set in development.",
             ),
             (
                 "Curfew-Key-Prefix",
@@ -149,6 +151,18 @@ fn describe_query_param(route: &Route, name: &str) -> (Value, &'static str) {
         "application" if route.pattern == "/v1/findings" => (
             json!({"type": "string"}),
             "With `user_id`, only the sessions of this application are considered.",
+        ),
+        "user_id" if route.pattern == "/admin/v1/audit" => (
+            json!({"type": "string", "minLength": 1}),
+            "Return only entries whose `target` names this user.",
+        ),
+        "since" if route.pattern == "/admin/v1/audit" => (
+            json!({"type": "string", "format": "date-time"}),
+            "Return only entries from this time or later.",
+        ),
+        "until" if route.pattern == "/admin/v1/audit" => (
+            json!({"type": "string", "format": "date-time"}),
+            "Return only entries from before this time.",
         ),
         "user_id" => (
             json!({"type": "string", "minLength": 1}),

@@ -69,7 +69,12 @@ impl Route {
                 "`true` if the node is stale, in which case its keys may be outdated.",
             ));
         }
-        if status == 201 && self.pattern != "/console/session" {
+        if status == 201 && self.pattern == "/console/session" {
+            headers.push((
+                "Curfew-Console-Secret",
+                "The value to send in a header of the same name, together with the cookie.",
+            ));
+        } else if status == 201 {
             headers.push(("Location", "The path of the created resource."));
         }
         match (self.access, status) {

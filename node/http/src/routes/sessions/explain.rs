@@ -18,7 +18,8 @@ use curfew_model::domain::{
 };
 use curfew_model::serde_string::AsText;
 use curfew_service::credential::{
-    JWT_IN_TOKEN_FIELD, MALFORMED_TOKEN, SessionCredential, TOKEN_IN_JWT_FIELD, ensure_exchangeable,
+    JWT_IN_TOKEN_FIELD, MALFORMED_TOKEN, SessionCredential, TOKEN_IN_JWT_FIELD,
+    ensure_exchangeable, is_jwt_superseded,
 };
 use curfew_service::error::Problem;
 use curfew_service::json::{JsonObject, is_jwt};
@@ -251,6 +252,10 @@ impl DecidingRule {
                 "jwt_invalid",
                 "the JWT belongs to a different session with the same ID, possibly from before the cluster was restored from a copy".to_owned(),
             ),
+            Ok(jwt) if is_jwt_superseded(jwt, &found.session) => reject(
+                "session_changed",
+                "the session has changed since the JWT was issued, so services reject the JWT and the client needs a new one".to_owned(),
+            ),
             Ok(jwt) if jwt.expired => {
                 let problem = ensure_exchangeable(jwt.expires_at, &found.session, policy, now).err()?;
                 Some(Self {
@@ -284,7 +289,7 @@ pub struct ExplainResponse<'a> {
     pub status: Cow<'static, str>,
     /// The deciding rule. For a session, this is `absolute`, `idle`, `revoked`, or
     /// `limit_eviction`. For a JWT, it can also be `jwt_expired`, `jwt_invalid`, `wrong_audience`,
-    /// `clock`, `key_withdrawn`, or `key_retired`.
+    /// `clock`, `session_changed`, `key_withdrawn`, or `key_retired`.
     pub rule: Cow<'static, str>,
     /// When the rule ended or will end the session or JWT.
     pub at: Option<AsText<Timestamp>>,
