@@ -184,8 +184,7 @@ fn create(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> 
         CliError::Failed(format!("{} cannot be written: {error}", out.display()))
     };
     let mut file = files.create(out).map_err(write_error)?;
-    // Older nodes ignore this header and record the backup as soon as they have sent it.
-    let (body, needs_ack) = client.download(
+    let body = client.download(
         "/admin/v1/backup",
         ("Curfew-Backup-Counts", "when-stored"),
         &BackupRequest { passphrase },
@@ -203,12 +202,10 @@ fn create(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> 
         })
     })?;
     file.finish().map_err(write_error)?;
-    if needs_ack {
-        let client = NodeClient::new(args.target.admin()?, key);
-        let position = header.position().to_string();
-        if let Err(error) = client.post("/admin/v1/backup/stored", &StoredRequest { position }) {
-            console.eprint(&format!("warning: the backup is stored, but the node does not count it, so an alert may say that there is none: {error}"));
-        }
+    let client = NodeClient::new(args.target.admin()?, key);
+    let position = header.position().to_string();
+    if let Err(error) = client.post("/admin/v1/backup/stored", &StoredRequest { position }) {
+        console.eprint(&format!("warning: the backup is stored, but the node does not count it, so an alert may say that there is none: {error}"));
     }
     let as_json = args.target.json;
     print_fields(

@@ -25,6 +25,7 @@ mod join;
 mod recover;
 mod restore;
 mod revocations;
+mod secret_output;
 mod service;
 mod session;
 pub(crate) mod terminal;
@@ -39,6 +40,7 @@ use curfew_telemetry::FlushOnDrop;
 use error::{CliError, ErrorFormat};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use terminal::console::Console;
@@ -58,11 +60,13 @@ pub fn run(
         input: &mut io::stdin(),
         is_terminal,
     };
-    run_with_console(&mut console, args, serve)
+    run_with_console(&mut console, Some(io::stdout().as_fd()), args, serve)
 }
 
+/// `stdout` is the descriptor that `console` prints to, unless it prints to memory.
 fn run_with_console(
     console: &mut Console<'_>,
+    stdout: Option<BorrowedFd<'_>>,
     args: impl IntoIterator<Item = OsString>,
     serve: impl FnOnce(Config, LaunchOptions) -> ExitCode,
 ) -> ExitCode {
@@ -75,6 +79,11 @@ fn run_with_console(
         Ok(args) => args,
         Err(error) => return handle_parse_error(console, &error, error_format),
     };
+    if let Some((command, stdout)) = args.command.as_ref().zip(stdout)
+        && let Err(error) = secret_output::protect(command, stdout)
+    {
+        return report_result(console, Err(error), error_format);
+    }
     let result = match args.command {
         None => return start_node(console, load_config(&args.serve), error_format, serve),
         Some(_) if starts_with_flag => Err(CliError::Usage(

@@ -151,6 +151,7 @@ fn run_cli_with_input(
             input,
             is_terminal: false,
         },
+        None,
         args,
         |config, _| serve(config),
     );
@@ -422,7 +423,7 @@ fn reads_invitation_from_file_or_stdin() {
         .into_iter()
         .chain(extra_args.iter().copied())
         .map(OsString::from);
-        run_with_console(&mut console, args, |_, launch| {
+        run_with_console(&mut console, None, args, |_, launch| {
             invitation = launch.invitation;
             ExitCode::SUCCESS
         });
@@ -889,6 +890,7 @@ fn status_watch_continues_after_failed_request() {
         .concat();
         let exit_code = run_with_console(
             &mut console,
+            None,
             args.into_iter().map(OsString::from),
             |_, _| panic!("unexpected call to serve"),
         );
@@ -1146,6 +1148,7 @@ fn broken_pipe_exits_quietly_but_full_disk_fails() {
         };
         let exit_code = run_with_console(
             &mut console,
+            None,
             ["curfew", "config", "check", "--json"].map(OsString::from),
             |_, _| ExitCode::from(9),
         );
@@ -1230,7 +1233,7 @@ fn policy_get_diff_and_set() {
             requests[3].request_line.as_str(),
             requests[3].header("if-match")
         ),
-        ("PUT /admin/v1/policy HTTP/1.1", Some("\"1\""))
+        ("PATCH /admin/v1/policy HTTP/1.1", Some("\"1\""))
     );
     assert_eq!(
         requests[3].body,
@@ -1412,6 +1415,7 @@ fn api_key_is_printed_to_stderr_if_stdout_fails() {
         };
         let exit_code = run_with_console(
             &mut console,
+            None,
             args.into_iter().map(OsString::from),
             |_, _| ExitCode::from(9),
         );
@@ -1669,7 +1673,7 @@ fn api_key_create_output_is_accepted_as_key_file() {
         .concat()
         .into_iter()
         .map(OsString::from);
-    run_with_console(&mut terminal, args, |_, _| {
+    run_with_console(&mut terminal, None, args, |_, _| {
         panic!("unexpected call to serve")
     });
     for stdout in [json.into_bytes(), table] {
@@ -2063,27 +2067,6 @@ fn replace_secret_response(replaced_at: &Value, by_this_request: bool) -> String
             "ended": {"signing_keys": 2, "sessions": 4, "api_keys": 1, "invitations": 0}, "index": 42, "position": "7f3ac210.42",
             "given_away": {"session_keys": 0, "shown_tokens": 0}}),
     )
-}
-
-#[test]
-fn rewrap_and_keep_sessions_fail_against_older_node() {
-    let fixture = Fixture::new();
-    let legacy_response = || {
-        let body = json!({"secret_id": "02", "replaced_at": null, "by_this_request": false, "api_keys": [], "members": [],
-            "ended": {"signing_keys": 2, "sessions": 0, "api_keys": 0, "invitations": 0}, "kids": ["abc"], "rewrapped": ["abc"],
-            "index": 42, "position": "7f3ac210.42"});
-        json_response(200, &body)
-    };
-    let keep_sessions_args = [REPLACE_SECRET_ARGS, &["--yes", "--keep-sessions"]].concat();
-    for command in [&keep_sessions_args[..], &["secret", "rewrap"]] {
-        let (url, server) = spawn_server(vec![legacy_response()]);
-        let output = fixture.run(&url, command, "");
-        assert!(
-            output.code == 1 && output.stderr.contains("runs an earlier release"),
-            "{output:?}"
-        );
-        assert_eq!(server.join().unwrap().len(), 1);
-    }
 }
 
 const REPLACE_SECRET_ARGS: &[&str] = &["secret", "replace", "--leaked"];

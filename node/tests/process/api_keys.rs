@@ -3,6 +3,8 @@
 use crate::node::{
     ApiClient, CommandExt as _, LocalNode, TestDir, curfew, curfew_with_shell_setup, serve,
 };
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 use test_support::{ServeProcess, wait_until};
@@ -77,6 +79,7 @@ fn rotation_keeps_the_other_variables_of_an_environment_file() {
     let file = dir.path().join("shop.env");
     let rotate = |contents: &str| {
         std::fs::write(&file, contents).expect("write file");
+        std::fs::set_permissions(&file, Permissions::from_mode(0o644)).expect("set the mode");
         let output = run(&["rotate", "shop", "--out", "shop.env"]);
         (
             output.status.code(),
@@ -97,6 +100,12 @@ fn rotation_keeps_the_other_variables_of_an_environment_file() {
     let (status, contents) = rotate(&format!("\u{feff}{}", environment(old_key)));
     let new_key = contents.split('"').nth(1).expect("the key is quoted");
     assert_ne!(new_key, old_key);
+    let mode = file
+        .metadata()
+        .expect("the file exists")
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o640);
     assert_eq!((status, &contents), (Some(0), &environment(new_key)));
     assert!(run(&["list", "--key-file", "shop.env"]).status.success());
 }

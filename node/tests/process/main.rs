@@ -21,6 +21,7 @@ mod restore_with_revocations;
 mod user_detection;
 
 mod recover_clock;
+mod secret_output;
 mod secrets;
 mod startup;
 mod tls;

@@ -247,10 +247,6 @@ impl KeyOutput {
                 path.display()
             ))
         })?;
-        if let Some(mode) = file.world_readable_mode() {
-            let path = path.display();
-            console.eprint(&format!("warning: all users of this machine can read {path} (mode {mode:04o}); to prevent that, run chmod o= on it"));
-        }
         Ok(Self::File(path.to_owned(), file))
     }
 

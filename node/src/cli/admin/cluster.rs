@@ -153,10 +153,7 @@ fn fetch_status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>
     }
     let mut parts = vec![format_summary(&status), format_members(&status)];
     parts.extend(status.stored_sessions.iter().flat_map(report_lines));
-    parts.push(match status.findings.as_slice() {
-        [] => "This node runs an earlier release that does not report findings.".to_owned(),
-        findings => findings::render(findings),
-    });
+    parts.push(findings::render(&status.findings));
     Ok((parts.join("\n"), status.findings))
 }
 

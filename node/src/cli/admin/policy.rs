@@ -106,7 +106,7 @@ fn set(
     body: &Map<String, Value>,
     if_version: Option<u64>,
 ) -> Result<(), CliError> {
-    let response = client.put(PATH, body, if_version)?;
+    let response = client.patch(PATH, body, if_version)?;
     let view = response.parse()?;
     if json {
         show_warnings(console, &view);
@@ -149,7 +149,7 @@ fn dry_run(
     if_version: Option<u64>,
 ) -> Result<NodeResponse, CliError> {
     body.insert("dry_run".to_owned(), json!(true));
-    client.put(PATH, &body, if_version)
+    client.patch(PATH, &body, if_version)
 }
 
 /// Asks before a change that would shorten this many sessions.

@@ -55,11 +55,6 @@ pub(crate) fn run(
         ));
         return print_outcome(console, target, &text, &plan);
     }
-    if args.keep_sessions && plan.given_away.is_none() {
-        return Err(CliError::Failed(
-            "no changes were made: this node runs an earlier release that would keep sessions an attacker can use; upgrade all nodes, or omit --keep-sessions".to_owned(),
-        ));
-    }
     let prompt = confirmation_prompt(&plan);
     if args.yes {
         console.eprint(&prompt)

@@ -66,11 +66,6 @@ fn rewrap(console: &mut Console<'_>, args: &SecretArgs) -> Result<(), CliError> 
     } else {
         format_keys(&report)
     })?;
-    if !report.complete && report.obstacles.is_empty() {
-        return Err(CliError::Failed(
-            "this node runs an earlier release, which rewraps only the signing keys; keep the old cluster secret, upgrade all nodes, and run this again".to_owned(),
-        ));
-    }
     if !args.target.json {
         console.print(&format_counts(&report))?;
     }

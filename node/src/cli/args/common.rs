@@ -68,8 +68,8 @@ fn confirm_level_parser() -> impl TypedValueParser<Value = ConfirmLevel> {
 #[derive(Debug, Args)]
 pub(crate) struct KeyOutputArgs {
     /// Write the key to this file instead of printing it. A new file is created with mode 0600.
-    /// `rotate` also accepts an existing file and preserves its owner, mode, and links [default:
-    /// print the key; when piped, `api-keys` prints only the key]
+    /// `rotate` also accepts an existing file and leaves it accessible only to its owner and group
+    /// [default: print the key; when piped, `api-keys` prints only the key]
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
 }

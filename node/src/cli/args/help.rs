@@ -51,9 +51,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("webhook", "webhooks"),
 ];
 
-/// The commands that create something. Each also answers to `create` and `add`.
-const CREATING_COMMANDS: [&str; 4] = ["create", "add", "start", "new"];
-
 /// The commands that use the `api` listener. The others use `admin`.
 const API_COMMANDS: [&str; 2] = ["curfew session", "curfew revocations"];
 
@@ -88,7 +85,7 @@ curfew doctor
 # Check an application's connection settings
 curfew doctor --env-file shop.env
 # Create a session and save its credentials
-umask 077 && curfew session start user-1 > session
+curfew session start user-1 > session
 # Authenticate the session with its token
 curfew session authenticate --token-file session
 # List a user's active sessions
@@ -96,7 +93,7 @@ curfew session list user-1
 # Log a user out, and wait until no node or verifier accepts the sessions
 curfew session revoke --user user-1 --confirm everywhere
 # Add an application and save its environment variables
-umask 077 && curfew applications add shop > shop.env
+curfew applications add shop > shop.env
 # Specify the field of stored sessions that identifies the user
 curfew applications fields shop --user passport.user.id
 # Preview the changes that a file would make
@@ -148,18 +145,6 @@ pub(in crate::cli) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
         .iter()
         .map(|arg| arg.to_str().unwrap_or_default())
         .collect();
-    // Backups and invitations are created by commands that have no verb to alias.
-    let args = match words[..] {
-        [_, "backup" | "backups", "create" | "add", ..] => [&args[..2], &args[3..]].concat(),
-        [
-            _,
-            "cluster",
-            "invitation" | "invitations",
-            "create" | "add",
-            ..,
-        ] => [&args[..2], &["invite".into()], &args[4..]].concat(),
-        _ => args.to_vec(),
-    };
     let matches = command().try_get_matches_from(args);
     Args::from_arg_matches(&matches.map_err(|error| add_tip(error, &words))?)
 }
@@ -205,9 +190,6 @@ fn decorate(command: Command, parent: &str) -> Command {
         hide_unused_flags(command, &path).mut_subcommands(|subcommand| decorate(subcommand, &path));
     if path == "curfew join" {
         command = command.mut_args(adapt_to_join);
-    }
-    if CREATING_COMMANDS.contains(&name.as_str()) {
-        command = command.aliases(["create", "add"].into_iter().filter(|alias| *alias != name));
     }
     let is_duration = |arg: &Arg| {
         arg.get_value_names()
@@ -422,14 +404,6 @@ mod tests {
             ("curfew sessions list ada", "curfew session list ada"),
             ("curfew api-key list", "curfew api-keys list"),
             ("curfew clusters invitation", "curfew cluster invitations"),
-            ("curfew session create ada", "curfew session start ada"),
-            ("curfew backup create --out a", "curfew backup --out a"),
-            ("curfew cluster invitations add", "curfew cluster invite"),
-            ("curfew session add ada", "curfew session start ada"),
-            (
-                "curfew applications create shop",
-                "curfew applications add shop",
-            ),
             (
                 "curfew cluster invite --expires-in 1h",
                 "curfew cluster invite --expires-in 3600",

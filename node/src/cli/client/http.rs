@@ -231,26 +231,20 @@ impl NodeClient {
         Ok((response.status().as_u16(), self.body(response)))
     }
 
-    /// Sends a POST with an extra header. Returns the streaming body and whether the response
-    /// echoes the header.
+    /// Sends a POST with an extra header. Returns the streaming body.
     pub(crate) fn download(
         &self,
         path: &str,
         (name, value): (&str, &str),
         body: &impl Serialize,
-    ) -> Result<(ResponseBody, bool), CliError> {
+    ) -> Result<ResponseBody, CliError> {
         let response = self.send(
             Method::POST,
             path,
             &[(name, value)],
             Some(to_json_without_nulls(body)),
         )?;
-        let response = self.error_for_status(response)?;
-        let is_echoed = response
-            .headers()
-            .get(name)
-            .is_some_and(|actual| actual == value);
-        Ok((self.body(response), is_echoed))
+        Ok(self.body(self.error_for_status(response)?))
     }
 
     /// Sends a POST, which is safe to retry if it has an idempotency key.
@@ -269,8 +263,8 @@ impl NodeClient {
         )?)
     }
 
-    /// Sends a PUT, conditional on the resource's version if `if_version` is set.
-    pub(crate) fn put(
+    /// Sends a PATCH, conditional on the resource's version if `if_version` is set.
+    pub(crate) fn patch(
         &self,
         path: &str,
         body: &Map<String, Value>,
@@ -279,7 +273,7 @@ impl NodeClient {
         let version = if_version.map(|version| format!("\"{version}\""));
         let condition = version.as_deref().map(|version| ("If-Match", version));
         let body = serde_json::to_string(body).expect("a request is JSON");
-        self.read_response(self.send(Method::PUT, path, condition.as_slice(), Some(body))?)
+        self.read_response(self.send(Method::PATCH, path, condition.as_slice(), Some(body))?)
     }
 
     pub(crate) fn delete(&self, path: &str) -> Result<NodeResponse, CliError> {

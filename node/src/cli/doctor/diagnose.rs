@@ -114,11 +114,13 @@ pub(super) fn application_findings(
         let http_probes = probes
             .iter()
             .filter(|probe| probe.protocol == Protocol::Http);
-        findings.push(not_checked(match http_probes.map(|probe| probe.error.is_some()).min() {
-            None => "Set CURFEW_URL and CURFEW_API_KEY.",
-            Some(true) => "Fix the problems above, and run this command again.",
-            Some(false) => "Set CURFEW_API_KEY. If it is set, the nodes run an earlier release: upgrade them.",
-        }));
+        findings.push(not_checked(
+            match http_probes.map(|probe| probe.error.is_some()).min() {
+                None => "Set CURFEW_URL and CURFEW_API_KEY.",
+                Some(true) => "Fix the problems above, and run this command again.",
+                Some(false) => "Set CURFEW_API_KEY.",
+            },
+        ));
         return findings;
     };
     if let Some(key) = &response.checkup.key {
@@ -149,7 +151,7 @@ pub(super) fn node_findings(
         return findings;
     }
     let finding = match &admin_probe.error {
-        None => not_checked("Run `curfew cluster status`. This node runs an earlier release."),
+        None => not_checked("Run `curfew cluster status`."),
         Some(ProbeError::NotReady(reason)) => Check::NoAddressWorks
             .finding(
                 format!("The node at {} is not ready: {reason}", admin_probe.address),

@@ -22,11 +22,9 @@ pub(super) fn check(config: &Path, data_dir: &Path) -> Result<Option<&'static st
     };
     let blocks_restart = |finding: &&Finding| {
         let is_check = |check: Check| finding.name == check.name();
-        // A three-node cluster can't lose a second member, regardless of how an earlier release
-        // words the finding.
         finding.forbids_restart()
             || nodes.len() > 1 && is_check(Check::NoLeader)
-            || nodes.len() == 3 && (is_check(Check::NodeDown) || is_check(Check::NodeStopping))
+            || nodes.len() == 3 && is_check(Check::NodeStopping)
     };
     if let Some(finding) = findings.iter().find(blocks_restart) {
         return Err(format!(
@@ -101,7 +99,7 @@ mod tests {
     fn rejects_restart_that_would_lose_quorum() {
         let finding_for = |check: Check| check.finding("The cause", "");
         for (members, finding) in [
-            (3, finding_for(Check::NodeDown)),
+            (3, finding_for(Check::NodeDown).step(Finding::NO_RESTART)),
             (3, finding_for(Check::NodeStopping)),
             (3, finding_for(Check::NoLeader)),
             (5, finding_for(Check::NodeDown).step(Finding::NO_RESTART)),

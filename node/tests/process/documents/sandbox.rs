@@ -484,11 +484,10 @@ fn modifies_shell_state(command: &str) -> bool {
         .split('=')
         .next()
         .unwrap_or_default();
-    command.starts_with("umask ")
-        || !name.is_empty()
-            && name
-                .bytes()
-                .all(|byte| byte.is_ascii_uppercase() || byte == b'_')
+    !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_uppercase() || byte == b'_')
 }
 
 #[test]

@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 
 /// Space reserved in a new file, enough for any generated API key or cluster secret.
 const RESERVED_BYTES: usize = 256;
+/// The permissions of users who are neither the owner nor in the group.
+const OTHERS_MODE: u32 = 0o007;
 
 /// An open file waiting to receive a secret. Open it before activating the secret, so that a bad
 /// path, missing permissions, or a full disk cannot lose the secret.
 ///
-/// The file is overwritten in place, which preserves its owner, permissions, and links, and works
+/// The file is overwritten in place, which preserves its owner, group, and links, and works
 /// in a read-only directory. A new file is removed if nothing is written to it.
 #[derive(Debug)]
 pub struct SecretWriter {
@@ -37,7 +39,8 @@ impl SecretWriter {
         Ok(writer)
     }
 
-    /// Opens a file to replace its content, or creates it.
+    /// Opens a file to replace its content, or creates it. Only the owner and the group of an
+    /// existing file keep their permissions.
     ///
     /// # Errors
     /// The file cannot be written, or it is not suitable for a secret.
@@ -70,6 +73,14 @@ impl SecretWriter {
             }
             result => result?,
         };
+        if metadata.mode() & OTHERS_MODE != 0 {
+            file.set_permissions(Permissions::from_mode(metadata.mode() & !OTHERS_MODE))
+                .map_err(|error| {
+                    io::Error::other(format!(
+                        "all users can access it, and its mode cannot be changed: {error}. Run `chmod o=` on it"
+                    ))
+                })?;
+        }
         Ok(Self {
             file,
             path: path.to_owned(),
@@ -90,13 +101,6 @@ impl SecretWriter {
             current_len: 0,
             remove_on_drop: true,
         })
-    }
-
-    /// Returns the file's mode if it is world-readable.
-    #[must_use]
-    pub fn world_readable_mode(&self) -> Option<u32> {
-        let mode = self.file.metadata().ok()?.mode() & 0o777;
-        (mode & 0o004 != 0).then_some(mode)
     }
 
     /// Durably writes the secret.
