@@ -45,7 +45,9 @@ fn check_caddy(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
     let listen = free_address();
     let verifier = free_address();
     let site = format!(
-        "{{\n\tadmin off\n}}\nhttp://{listen} {{\n{}reverse_proxy {}\n}}\n",
+        "{{\n\tadmin off\n}}\nhttp://:{} {{\nbind {}\n{}reverse_proxy {}\n}}\n",
+        listen.port(),
+        listen.ip(),
         render_snippet("verifier.Caddyfile", verifier),
         start_backend()
     );

@@ -1,7 +1,8 @@
 //! Tests the mode of a file that receives a command's standard output.
 
-use crate::node::{CommandExt as _, curfew, serve};
+use crate::node::{CommandExt as _, LocalNode, TestDir, curfew};
 use std::fs::{self, File, Permissions};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -24,8 +25,12 @@ fn mode_of(path: &Path) -> u32 {
 
 #[test]
 fn file_is_private_exactly_if_it_receives_a_secret() {
-    let dir = tempfile::tempdir().expect("create temp directory");
-    let node = serve(&dir.path().join("curfew-data"));
+    let dir = TestDir::new();
+    let settings = [("CURFEW__OUTBOUND__ALLOW_NETWORKS", r#"["127.0.0.1/32"]"#)];
+    let LocalNode { node } = LocalNode::start(&dir, "curfew-data", &settings);
+    let receiver = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+    let receiver = receiver.local_addr().expect("the listener is bound");
+    let add_webhook = format!("webhooks add crm --url https://{receiver}/");
     // Each row is a command, its output file, and how the secret in that file begins.
     for (line, name, secret) in [
         ("session start ada", "session", Some("cft_")),
@@ -43,11 +48,7 @@ fn file_is_private_exactly_if_it_receives_a_secret() {
         ("api-keys rotate edge --json", "rotated", Some("cfk_")),
         ("applications add shop", "shop.env", Some("cfk_")),
         ("cluster invite", "invitation", Some("cfi_")),
-        (
-            "webhooks add crm --url https://127.0.0.1:1/",
-            "webhook",
-            Some("whsec_"),
-        ),
+        (add_webhook.as_str(), "webhook", Some("whsec_")),
         ("webhooks rotate crm", "webhook-2", Some("whsec_")),
         ("secret new --json", "secret", Some("secret")),
         ("api-keys rotate edge --out edge.key", "summary", None),
@@ -55,9 +56,9 @@ fn file_is_private_exactly_if_it_receives_a_secret() {
         ("applications show shop", "application", None),
         ("session list ada", "sessions", None),
     ] {
-        let path = dir.path().join(name);
+        let path = dir.path(name);
         let mut command = curfew();
-        command.args(line.split(' ')).current_dir(dir.path());
+        command.args(line.split(' ')).current_dir(dir.path("."));
         if line.starts_with("webhooks") {
             command.args(["--admin-url", &format!("http://{}", node.admin)]);
         } else {

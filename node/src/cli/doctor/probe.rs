@@ -99,7 +99,7 @@ pub(super) fn run_all(targets: &[ProbeTarget]) -> Vec<ProbeResult> {
 pub(super) fn probe_admin(server: &ListenerUrl, key: Option<&str>) -> ProbeResult {
     let mut probe = ProbeResult::new(Protocol::Http, server.url.clone());
     match fetch_checkup(server, key) {
-        Ok(checkup) => probe.checkup = checkup,
+        Ok(checkup) => probe.checkup = Some(checkup),
         Err(error) => probe.error = Some(error),
     }
     probe
@@ -174,7 +174,7 @@ fn probe_http(server: &ListenerUrl, key: Option<&str>) -> ProbeResult {
     probe.error = check_readiness(server).err();
     if key.is_some() && matches!(probe.error, None | Some(ProbeError::NotReady(_))) {
         match fetch_checkup(server, key) {
-            Ok(checkup) => probe.checkup = checkup,
+            Ok(checkup) => probe.checkup = Some(checkup),
             Err(rejection @ ProbeError::KeyRejected(_)) => probe.error = Some(rejection),
             Err(error) => probe.error = probe.error.or(Some(error)),
         }
@@ -205,11 +205,7 @@ fn check_readiness(server: &ListenerUrl) -> Result<(), ProbeError> {
     }
 }
 
-/// Returns `None` if the node's release does not support checkups.
-fn fetch_checkup(
-    server: &ListenerUrl,
-    key: Option<&str>,
-) -> Result<Option<TimedCheckup>, ProbeError> {
+fn fetch_checkup(server: &ListenerUrl, key: Option<&str>) -> Result<TimedCheckup, ProbeError> {
     let (client, path) = match key {
         Some(key) => (
             NodeClient::with_timeout(TIMEOUT, server.clone(), key.to_owned()),
@@ -222,12 +218,11 @@ fn fetch_checkup(
     let (status, text) = client.diagnostic_get(path)?;
     let received_at = now();
     match (status, serde_json::from_str(&text)) {
-        (200, Ok(checkup)) => Ok(Some(TimedCheckup {
+        (200, Ok(checkup)) => Ok(TimedCheckup {
             checkup,
             sent_at,
             received_at,
-        })),
-        (404, _) if !parse_problem(&text).code.is_empty() => Ok(None),
+        }),
         _ => Err(classify_http_error(status, &text)),
     }
 }
