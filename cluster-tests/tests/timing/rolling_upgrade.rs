@@ -104,18 +104,12 @@ fn cluster_keeps_serving_during_rolling_upgrade() {
     cluster.kill(4);
     use_old_release(4);
     cluster.start(4);
-    // The earlier release's binary exits when it reads its data directory.
-    let (rejecting_node, reason) = match old_binary {
-        Some(_) => (4, "format level"),
-        None => (1, "node 4 speaks peer protocols"),
-    };
+    // The earlier release's binary exits instead if it finds a row of the new level.
     wait_until("node 4 is rejected", || {
-        let log = cluster.log(rejecting_node);
-        if log.contains(reason) {
-            Ok(())
-        } else {
-            Err(log)
-        }
+        let log = cluster.log(4);
+        let is_rejected = cluster.log(1).contains("node 4 speaks peer protocols")
+            || old_binary.is_some() && log.contains("has format level");
+        is_rejected.then_some(()).ok_or(log)
     });
     cluster.kill(4);
     use_current_release(4);
