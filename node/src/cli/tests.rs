@@ -696,7 +696,7 @@ fn session_list_is_paginated() {
     );
     assert_eq!(
         server.join().unwrap()[0].request_line,
-        "GET /v1/users/a%2Fb/sessions?status=all&limit=1&cursor=c1 HTTP/1.1"
+        "GET /v1/users/sessions?user_id=a%2Fb&status=all&limit=1&cursor=c1 HTTP/1.1"
     );
 }
 
@@ -775,6 +775,7 @@ fn member(fields: Value) -> Value {
 
 fn cluster_status() -> Value {
     json!({"cluster_id": "7f3ac210", "position": "7f3ac210.4711", "node_id": 2, "leader": {"node_id": 1, "api": "127.0.0.1:7410"}, "term": 3,
+        "recent_leaders": [], "findings": [],
         "failure_tolerance": 0, "members": [member(json!({})), member(json!({"node_id": 3, "role": "follower", "reachable": false}))],
         "node": {"role": "follower", "committed_index": 4711, "applied_index": 4710, "fresh": true, "staleness_ms": 12, "version": "0.1.0",
             "digest": {"index": 4710, "sha256": "00"}, "uptime_seconds": 5}})
@@ -1290,7 +1291,8 @@ fn invalid_policy_arguments_are_rejected_locally() {
 
 fn api_key_response() -> Value {
     json!({"api_key": {"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "billing", "scopes": ["sessions:read"], "created_by": "root",
-        "created_at": "2026-01-01T10:00:00.000Z", "expires_at": null, "rotated_at": null, "overlap_until": null, "last_used_at": null},
+        "created_at": "2026-01-01T10:00:00.000Z", "expires_at": null, "rotated_at": null, "overlap_until": null, "last_used_at": null,
+        "own_sessions": false, "new_key_at_login": false, "suspended": false},
         "key": "cfk_the-secret"})
 }
 
@@ -2064,7 +2066,7 @@ fn replace_secret_response(replaced_at: &Value, by_this_request: bool) -> String
     json_response(
         200,
         &json!({"secret_id": "02", "replaced_at": replaced_at, "by_this_request": by_this_request, "api_keys": ["billing"], "members": [],
-            "ended": {"signing_keys": 2, "sessions": 4, "api_keys": 1, "invitations": 0}, "index": 42, "position": "7f3ac210.42",
+            "ended": {"signing_keys": 2, "sessions": 4, "api_keys": 1, "invitations": 0, "cas": 0}, "index": 42, "position": "7f3ac210.42",
             "given_away": {"session_keys": 0, "shown_tokens": 0}}),
     )
 }
