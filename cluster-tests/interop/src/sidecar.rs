@@ -90,15 +90,9 @@ fn check_proxy(
         "--listen",
         &verifier.to_string(),
     ]);
-    command.env(
-        "CURFEW_API_KEY",
-        create_scoped_key(
-            cluster,
-            &format!("verifier-{}", verifier.port()),
-            "verifier",
-            &["revocations:read"],
-        ),
-    );
+    let name = format!("verifier-{}", verifier.port());
+    let key = create_scoped_key(cluster, &name, &name, &["revocations:read"]);
+    command.env("CURFEW_API_KEY", key);
     let _verifier = ChildGuard::start(command.stdout(Stdio::null()))?;
     let _proxy = ChildGuard::start(proxy.stdout(Stdio::null()))?;
 

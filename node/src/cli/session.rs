@@ -366,9 +366,6 @@ fn show_applications(console: &mut Console<'_>, response: &RevokeResponse) -> Re
         0 => {}
         rest => console.print(&format!("  {rest} not counted by application"))?,
     }
-    for warning in &response.warnings {
-        console.eprint(&format!("warning: {}", render::escape_text(warning)));
-    }
     let mut warnings = response.stored_sessions.iter().flat_map(report_lines);
     warnings.try_for_each(|line| console.print(&line))
 }

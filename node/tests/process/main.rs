@@ -7,7 +7,6 @@ mod audit;
 mod backup;
 mod ca;
 mod connection_limits;
-mod data_dir_owner;
 mod demo;
 mod doctor;
 mod documents;
@@ -17,7 +16,6 @@ mod import;
 mod json_logs;
 mod node;
 mod released_clusters;
-mod restore_with_revocations;
 mod user_detection;
 
 mod recover_clock;

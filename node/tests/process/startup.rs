@@ -1,5 +1,6 @@
 //! Tests a node's behavior during startup and shutdown.
 
+mod data_dir_owner;
 mod session_locks;
 
 use crate::node::{CommandExt as _, curfew, exit_reason, serve};

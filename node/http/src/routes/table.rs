@@ -162,9 +162,8 @@ routes! {
         /// An unknown or ended session is not an error, and it is not counted in `revoked`. The
         /// `consistency` parameter is allowed only in a dry run, where it defaults to `strict`.
         ///
-        /// If `session_id` cannot be a session ID, for example because it is a user ID or a token,
-        /// the response explains the mistake in `warnings`. The same applies to `POST
-        /// /v1/devices/end`.
+        /// A value in the wrong field, such as a token or a logged-in user's ID in `session_id`, fails
+        /// with 400.
         "Revoke sessions": POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
             => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse, or [AmbiguousUser];
 

@@ -104,9 +104,11 @@ impl ServiceCall<'_> {
             || old.is_some_and(ApiKey::is_application_scoped);
         // A key that is named after its application introduces that application. So does a key for
         // its own sessions, until there is a registered application that it could be a typo for.
+        // An OAuth client names the default audience to introspect sessions without an application.
         let is_known = is_scoped
             || old.is_some()
             || key.application == key.name
+            || key.application == state.policy().default_audience
             || key.own_sessions && !state.has_applications()
             || known_applications.contains(&key.application);
         if !is_known {

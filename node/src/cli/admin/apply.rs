@@ -7,9 +7,8 @@ use crate::cli::args::ApplyArgs;
 use crate::cli::client::http::{NodeClient, NodeResponse};
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::escape_text;
-use curfew_http::types::{DeclarationResult, ProblemDocument};
+use curfew_http::types::DeclarationResult;
 use curfew_platform::clock::wait::{self, Deadline};
-use curfew_service::error::Kind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -108,13 +107,6 @@ fn send(
     };
     loop {
         let error = match attempt() {
-            Err(error) if error.has_kind(Kind::NoRoute) => CliError::Failed(
-                "this command needs an admin listener, and every node must run 0.5.0 or later"
-                    .to_owned(),
-            ),
-            Err(error) if is_owner_unknown(&error) => CliError::Failed(
-                "a file that names an owner needs 0.6.0 or later on every node".to_owned(),
-            ),
             Err(error) => error,
             response => return response,
         };
@@ -126,9 +118,4 @@ fn send(
         }
         wait::sleep_thread(RETRY_INTERVAL);
     }
-}
-
-fn is_owner_unknown(error: &CliError) -> bool {
-    let is_owner = |problem: ProblemDocument| problem.detail.starts_with("the field owner ");
-    error.has_kind(Kind::UnknownField) && error.problem().is_some_and(is_owner)
 }

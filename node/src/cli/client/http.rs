@@ -458,8 +458,8 @@ impl Read for ResponseBody {
     }
 }
 
-/// Serializes a request without its `None` fields. A node from an earlier release rejects any field
-/// that it doesn't know, even if the value is `null`.
+/// Serializes a request without its `None` fields. A node of the previous release rejects any
+/// field that it doesn't know, even if the value is `null`.
 fn to_json_without_nulls(request: &impl Serialize) -> String {
     let text = serde_json::to_string(request).expect("a request is JSON");
     let mut fields: BTreeMap<&str, &RawValue> =

@@ -191,10 +191,7 @@ fn check_users(users: &[String], node: Option<(&ListenerUrl, &str)>) -> Vec<Find
         let title = format!("The user {user:?} was not checked: {reason}");
         let finding =
             Check::NotChecked.finding(title, "A revocation may miss this user's sessions.");
-        vec![
-            finding
-                .step("Use an API key with the sessions:read scope, and a node of 0.6.0 or later."),
-        ]
+        vec![finding.step("Use an API key with the sessions:read scope.")]
     };
     (users.iter())
         .flat_map(|user| check(user).unwrap_or_else(|reason| unchecked(user, reason)))

@@ -281,8 +281,9 @@ fn probe_sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, 
     if let Some(name) = name {
         let masters: Vec<HashMap<String, String>> =
             send_command(&mut redis, &["SENTINEL", "MASTERS"])?;
-        let names = masters.iter().filter_map(|master| master.get("name"));
-        let names: Vec<String> = names.cloned().collect();
+        let names: Vec<String> = (masters.into_iter())
+            .filter_map(|mut master| master.remove("name"))
+            .collect();
         if !names.iter().any(|listed_name| listed_name.as_str() == name) {
             return Err(ProbeError::MasterNameMismatch(names));
         }

@@ -500,38 +500,38 @@ fn session_stays_active_until_its_last_idle_expiry() {
 }
 
 #[test]
-fn revocation_warns_about_a_malformed_session_id() {
+fn revocation_fails_if_session_id_identifies_a_session_in_another_way() {
     let node = node();
     let session = node.create_session("mistaken-id");
-    let response = node.post("/v1/sessions/revoke", &json!({"session_token": session.id}));
-    assert!(
-        response
-            .json_string("/warnings/0")
-            .contains("send it as session_id")
-    );
-    for (id, is_malformed) in [
-        ("mistaken-id", true),
-        (session.token.as_str(), true),
-        ("ses_AAAAAAAAAAAAAAAAAAAAAA", false),
+    let custom_token = "custom-token-that-was-sent-as-an-id";
+    let login = json!({"user_id": "mistaken-id", "session_token": custom_token});
+    node.post("/v1/sessions", &login).expect(201, "");
+    for (id, right_field) in [
+        ("mistaken-id", "user_id"),
+        (session.token.as_str(), "session_token"),
+        (custom_token, "session_token"),
     ] {
-        let body = json!({"session_id": id});
         let dry_run = json!({"session_id": id, "dry_run": true});
         for response in [
-            node.post("/v1/sessions/revoke", &body),
+            node.post("/v1/sessions/revoke", &json!({"session_id": id})),
             node.post("/v1/sessions/revoke", &dry_run),
             node.request("DELETE", &format!("/v1/sessions/{id}"), None),
-            node.request_as(&session.token, "POST", "/v1/devices/end", Some(&body)),
         ] {
-            let response = response.expect(200, "");
-            assert_eq!(response.body["revoked"], 0);
+            let response = response.expect(400, "invalid_field");
+            assert!(response.json_string("/detail").ends_with(right_field));
             assert!(!response.text.contains(id), "{response:?}");
-            if is_malformed {
-                assert!(response.json_string("/warnings/0").contains("user_id"));
-            } else {
-                assert_eq!(response.body.get("warnings"), None);
-            }
         }
     }
+    let device = json!({"session_id": session.token});
+    node.request_as(&session.token, "POST", "/v1/devices/end", Some(&device))
+        .expect(400, "invalid_field");
+
+    // A user ID is valid in its own field, whatever its format.
+    let lookalike = node.create_session(&session.id);
+    let revoked = node.post("/v1/sessions/revoke", &json!({"user_id": session.id}));
+    assert_eq!(revoked.expect(200, "").body["revoked"], 1);
+    node.authenticate(&json!({"session_token": lookalike.token}))
+        .expect(401, "session_revoked");
 }
 
 #[test]
@@ -578,7 +578,7 @@ fn login_can_lower_but_not_raise_the_session_limit() {
 }
 
 #[test]
-fn revocation_reports_every_credential_in_the_wrong_field() {
+fn revocation_rejects_every_credential_in_the_wrong_field() {
     let node = node();
     let session = node.create_session("misplaced");
     let refresh_token = node
@@ -606,9 +606,8 @@ fn revocation_reports_every_credential_in_the_wrong_field() {
                 "/v1/sessions/revoke",
                 &json!({field: value, "dry_run": true}),
             );
-            let is_reported = response.status >= 400 || response.body["warnings"][0].is_string();
             assert_eq!(
-                is_reported,
+                response.status == 400,
                 field != right_field,
                 "{right_field} in {field}"
             );

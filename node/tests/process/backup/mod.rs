@@ -4,6 +4,7 @@ mod archive;
 mod compatibility;
 mod destination;
 mod point_in_time;
+mod restore_with_revocations;
 mod rollback;
 mod s3;
 mod s3_faults;

@@ -8,7 +8,7 @@ mod simulated_user;
 
 use super::server::ServerConfig;
 use super::{Application, ConnectionMode};
-use crate::{ChildGuard, ExampleResult, create_scoped_key, find_program};
+use crate::{ChildGuard, ExampleResult, create_api_key, find_program};
 use cluster_tests::clock;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::conditions::wait_until;
@@ -186,7 +186,9 @@ impl Drop for StopOnDrop<'_> {
 fn start_haproxy(cluster: &TestCluster) -> Result<(ChildGuard, SocketAddr), ExampleResult> {
     let mut command = Command::new(find_program("haproxy")?);
     let listen = free_address();
-    let key = create_scoped_key(cluster, "haproxy-redis", "haproxy", &["sessions:read"]);
+    let key =
+        serde_json::json!({"name": "haproxy", "scopes": ["sessions:read"], "own_sessions": true});
+    let key = create_api_key(cluster, "/admin/v1/api-keys", &key);
     command
         .args(["-f", HAPROXY_FILE])
         .env("LISTEN", listen.to_string())

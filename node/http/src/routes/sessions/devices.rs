@@ -6,7 +6,8 @@
 
 use super::device_info::{Attributes, DeviceActor};
 use super::revoke::log_subject;
-use super::revoke_response::{RevocationSummary, confirm_and_respond, session_id_warning};
+use super::revoke::wrong_field::{SuspectValue, to_problem};
+use super::revoke_response::{RevocationSummary, confirm_and_respond};
 use super::user_agent::device_name;
 use crate::format::cursor::CursorKind;
 use crate::format::display::display;
@@ -122,7 +123,6 @@ impl ReadRequest for ListDevices {
 /// `POST /v1/devices/end`
 pub(crate) struct RevokeDevices {
     target: RevokeTarget,
-    warning: Option<&'static str>,
 }
 
 /// The devices to log out. Send `session_id` for one device, or `others` for all other devices.
@@ -138,9 +138,11 @@ pub(crate) struct EndDevicesRequest {
 impl WriteRequest for RevokeDevices {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let EndDevicesRequest { session_id, others } = call.body().await?.deserialize()?;
-        let warning = session_id.as_deref().and_then(session_id_warning);
         let target = match (session_id, others) {
             (Some(id), None | Some(false)) if !id.is_empty() => {
+                if let Some(SuspectValue::Recognized(_)) = SuspectValue::find("session_id", &id) {
+                    return Err(to_problem("send a session ID from the list of devices"));
+                }
                 RevokeTarget::Id(lookup::parse_id_or_placeholder(&id))
             }
             (None, Some(true)) => {
@@ -161,7 +163,7 @@ impl WriteRequest for RevokeDevices {
         };
         let description = target.describe(&call.service().state());
         call.set_audit_target(Some(description), None);
-        Ok(Self { target, warning })
+        Ok(Self { target })
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
@@ -174,7 +176,6 @@ impl WriteRequest for RevokeDevices {
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let summary = RevocationSummary {
             revoked: written.count.unwrap_or(0),
-            warning: self.warning,
             ..RevocationSummary::default()
         };
         confirm_and_respond(

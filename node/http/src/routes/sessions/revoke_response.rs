@@ -14,11 +14,9 @@ use actix_web::http::header::{ACCEPT, HeaderMap};
 use bytes::Bytes;
 use curfew_consensus::feed::encode_event;
 use curfew_consensus::raft::ConfirmProgress;
-use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken};
-use curfew_model::domain::{ApiKeyId, LogIndex, Position, SessionId};
+use curfew_model::domain::{LogIndex, Position};
 use curfew_platform::clock::BootTime;
 use curfew_service::error::{Kind, Problem};
-use curfew_service::json::is_jwt;
 use curfew_service::write::AppliedWrite;
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, stream};
@@ -44,9 +42,6 @@ pub struct RevokeResponse {
     /// identify.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
-    /// Likely mistakes in the request, such as a `session_id` that cannot be a session ID.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
     /// The log index that `position` refers to.
     pub index: LogIndex,
     /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
@@ -97,44 +92,6 @@ pub(super) struct RevocationSummary {
     pub(super) revoked: u64,
     pub(super) applications: Option<BTreeMap<String, u64>>,
     pub(super) stored_sessions: Vec<StoreReport>,
-    pub(super) warning: Option<&'static str>,
-}
-
-/// Returns a warning if `id` cannot be a session ID. It omits the value, which may be a credential.
-pub(super) fn session_id_warning(id: &str) -> Option<&'static str> {
-    id.parse::<SessionId>().is_err().then_some(
-        "nothing was revoked, because session_id is not a session ID (ses_ followed by 22 \
-         characters); to revoke by user or credential, send user_id, session_token, or session_jwt \
-         to POST /v1/sessions/revoke",
-    )
-}
-
-/// Returns a warning if `value` looks like a credential or an ID that doesn't belong in `field`.
-pub(super) fn wrong_field_warning(field: &str, value: &str) -> Option<&'static str> {
-    let (right_field, warning) = if value.parse::<SessionId>().is_ok() {
-        (
-            "session_id",
-            "a session ID is in the wrong field, so that session was not revoked; send it as session_id",
-        )
-    } else if SessionToken::parse(value).is_ok() || RefreshToken::parse(value).is_some() {
-        (
-            "session_token",
-            "a token is in the wrong field, so its session was not revoked; send it as session_token",
-        )
-    } else if is_jwt(value) {
-        (
-            "session_jwt",
-            "a JWT is in the wrong field, so its session was not revoked; send it as session_jwt",
-        )
-    } else if value.starts_with(API_KEY_PREFIX) || value.parse::<ApiKeyId>().is_ok() {
-        (
-            "",
-            "this route does not revoke API keys; run `curfew api-keys revoke`",
-        )
-    } else {
-        return None;
-    };
-    (field != right_field).then_some(warning)
 }
 
 /// The result of a confirmation and the position of its receipt, if one will be stored.
@@ -146,7 +103,6 @@ impl RevokeResponse {
             revoked: summary.revoked,
             applications: summary.applications,
             stored_sessions: summary.stored_sessions,
-            warnings: summary.warning.into_iter().map(str::to_owned).collect(),
             index: position.index,
             position: position.to_string(),
             confirmed: None,

@@ -1,9 +1,10 @@
 //! Revokes sessions, selected by ID, credential, user, application, or creation time.
 
+pub(super) mod wrong_field;
+
 use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
 use super::revoke_response::{
-    RevocationSummary, confirm_and_respond, respond_without_confirmation, session_id_warning,
-    wrong_field_warning,
+    RevocationSummary, confirm_and_respond, respond_without_confirmation,
 };
 use super::store_report::StoreReport;
 use super::validation;
@@ -25,6 +26,7 @@ use curfew_service::sessions::revoke::RevokeTarget;
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use wrong_field::SuspectValue;
 
 /// `POST /v1/sessions/revoke`
 pub(crate) struct RevokeSessions(RevokeParams);
@@ -63,7 +65,7 @@ pub(crate) struct DeleteSession(RevokeParams);
 impl WriteRequest for DeleteSession {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let id = call.path_param("session_id")?;
-        let warning = session_id_warning(&id);
+        let suspect = SuspectValue::find("session_id", &id);
         let id = lookup::parse_id_or_placeholder(&id);
         let target = match etag::if_match(call.headers())? {
             expected if expected.is_specified() => RevokeTarget::Version(id, expected),
@@ -93,7 +95,7 @@ impl WriteRequest for DeleteSession {
             reason,
             confirm: body_confirm.or(query_confirm).unwrap_or_default(),
             dry_run: false,
-            warning,
+            suspect,
         }))
     }
 
@@ -109,6 +111,9 @@ impl WriteRequest for DeleteSession {
 impl RevokeParams {
     async fn execute(&self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let service = call.service();
+        if let Some(suspect) = &self.suspect {
+            suspect.check(service, &self.target).await?;
+        }
         let reason = self.reason.as_deref();
         if !self.dry_run {
             return Ok(service.revoke_sessions(&self.target, reason).await?);
@@ -154,7 +159,6 @@ impl RevokeParams {
         let RevokeTarget::User(user, filter) = &self.target else {
             return RevocationSummary {
                 revoked,
-                warning: self.warning,
                 ..RevocationSummary::default()
             };
         };
@@ -182,7 +186,6 @@ impl RevokeParams {
             revoked,
             stored_sessions: reports.filter(may_have_missed_sessions).collect(),
             applications: Some(applications),
-            warning: self.warning.filter(|_| revoked == 0),
         }
     }
 }
@@ -293,7 +296,7 @@ pub(crate) struct RevokeParams {
     reason: Option<String>,
     confirm: ConfirmLevel,
     dry_run: bool,
-    warning: Option<&'static str>,
+    suspect: Option<SuspectValue>,
 }
 
 impl RevokeParams {
@@ -308,21 +311,14 @@ impl RevokeParams {
             ));
         }
         let fields = [
+            ("session_id", &body.session_id),
             ("session_token", &body.session_token),
             ("session_jwt", &body.session_jwt),
             ("user_id", &body.user_id),
-            ("application", &body.application),
         ];
         Ok(Self {
-            warning: body
-                .session_id
-                .as_deref()
-                .and_then(session_id_warning)
-                .or_else(|| {
-                    fields
-                        .into_iter()
-                        .find_map(|(field, value)| wrong_field_warning(field, value.as_deref()?))
-                }),
+            suspect: (fields.into_iter())
+                .find_map(|(field, value)| SuspectValue::find(field, value.as_deref()?)),
             target: parse_with_browser(body)?,
             reason,
             confirm,
