@@ -108,7 +108,7 @@ impl ServiceCall<'_> {
         let is_known = is_scoped
             || old.is_some()
             || key.application == key.name
-            || key.application == state.policy().default_audience
+            || (state.cluster()).is_some_and(|cluster| cluster.default_audience == key.application)
             || key.own_sessions && !state.has_applications()
             || known_applications.contains(&key.application);
         if !is_known {

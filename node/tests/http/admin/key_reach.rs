@@ -63,6 +63,20 @@ fn unknown_application_is_an_error_that_lists_the_known_ones() {
 }
 
 #[test]
+fn oauth_client_may_name_the_default_audience() {
+    let (node, _stopper) = start_node("key-reach-audience");
+    let fields = json!({"application": "curfew", "scopes": ["sessions:read"]});
+    for response in create_everywhere(node, "proxy", &fields) {
+        assert!(response.status < 300, "{response:?}");
+    }
+    add_application(node, "shop");
+    for response in create_everywhere(node, "late", &fields) {
+        let response = response.expect(400, "invalid_field");
+        assert!(response.detail().contains("--all-applications"));
+    }
+}
+
+#[test]
 fn key_for_all_applications_must_ask_once_there_is_an_application() {
     let (node, _stopper) = start_node("key-reach-all");
     let create_all = |stem, fields: &Value| {
