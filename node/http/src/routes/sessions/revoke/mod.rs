@@ -316,9 +316,10 @@ impl RevokeParams {
             ("session_jwt", &body.session_jwt),
             ("user_id", &body.user_id),
         ];
+        let suspect = (fields.into_iter())
+            .find_map(|(field, value)| SuspectValue::find(field, value.as_deref()?));
         Ok(Self {
-            suspect: (fields.into_iter())
-                .find_map(|(field, value)| SuspectValue::find(field, value.as_deref()?)),
+            suspect,
             target: parse_with_browser(body)?,
             reason,
             confirm,
