@@ -74,8 +74,8 @@ export interface components {
              *     A session stored through the Redis-compatible endpoint keeps its key. An anonymous session cannot have factors.
              */
             add_factor?: components["schemas"]["FactorRequest"] | null;
-            /** @description When the change takes effect for JWTs. The default is `next_jwt`. */
-            apply?: components["schemas"]["Apply"];
+            /** @description When the change takes effect for JWTs. The default is `now` if the update changes or removes a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`. */
+            apply?: components["schemas"]["Apply"] | null;
             /** @description A merge patch (RFC 7396), in which `null` removes a field. */
             attributes?: {
                 [key: string]: unknown;
@@ -84,7 +84,7 @@ export interface components {
             claims?: {
                 [key: string]: unknown;
             } | null;
-            /** @description How far the change must propagate before the node responds. Allowed only with `"apply": "now"`. The default is `quorum`. */
+            /** @description How far the change must propagate before the node responds. The default is `quorum`, which is the only value that `"apply": "next_jwt"` allows. */
             confirm?: components["schemas"]["Confirm"];
         };
         /**
@@ -177,13 +177,15 @@ export interface components {
         };
         /** @description The sessions to revoke, and options. */
         RevokeRequest: {
+            /** @description With `user_id`, revokes that ID in every application that your API key reaches. */
+            all_applications?: boolean | null;
             /**
              * @description Revokes all sessions created by this application's API keys. Use it after a key has leaked, and revoke the key first. To revoke the sessions of a different application, the API key also needs `admin:write`.
              *
-             *     When combined with `user_id`, this must be a registered application. The user's sessions are then revoked in that application and in the applications that share its users.
+             *     When combined with `user_id`, the user's sessions are revoked in that application and in the applications that share its users. If no application, API key, or session has this name, the node returns 400.
              */
             application?: string | null;
-            /** @description Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`. While any member runs a release before 0.6.0, the node returns 400. */
+            /** @description Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`. */
             browser_id?: string | null;
             /**
              * @description How far the revocation must propagate before the node responds. The default is `quorum`.
@@ -207,7 +209,7 @@ export interface components {
             session_jwt?: string | null;
             /** @description Revokes the session that this token belongs to. */
             session_token?: string | null;
-            /** @description Revokes all of this user's sessions. */
+            /** @description Revokes all of this user's sessions. If your API key reaches several applications that don't share their users, and the ID has sessions in more than one of them, also send `application` or `all_applications`. Otherwise, the node returns 409 `user_ambiguous`. */
             user_id?: string | null;
         };
         /** @description Who revoked a session, and why. */
@@ -249,7 +251,7 @@ export interface components {
             jwt_expires_at?: string | null;
             /**
              * Format: uint64
-             * @description The number of verifiers that run an earlier release and therefore accept older JWTs until they expire. `null` if a node did not respond.
+             * @description The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they expire. `null` if a node did not respond.
              */
             older_verifiers?: number | null;
             /** @description The log position. Send it as `Curfew-Position` to read data that is at least this recent. */
@@ -345,8 +347,6 @@ export interface components {
             revoked: number;
             /** @description The applications whose stored sessions may include logins by this user that Curfew cannot identify. */
             stored_sessions?: components["schemas"]["StoreReport"][];
-            /** @description Likely mistakes in the request, such as a `session_id` that cannot be a session ID. */
-            warnings?: string[];
         };
         /** @description The session to create. */
         StartRequest: {
@@ -364,7 +364,7 @@ export interface components {
             } | null;
             /** @description The services that the JWTs are intended for. Defaults to the cluster's audience. The sessions of a registered application always have exactly that application's audience. */
             audience?: string[] | null;
-            /** @description The browser's random ID. The login replaces the browser's other sessions in the same write, and inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`. While any member runs a release before 0.6.0, the node returns 400. */
+            /** @description The browser's random ID. The login replaces the browser's other sessions in the same write, and inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`. */
             browser_id?: string | null;
             /** @description Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names. */
             claims?: {
@@ -385,15 +385,15 @@ export interface components {
              * @description The idle timeout. The policy sets the default and the maximum.
              */
             idle_timeout_seconds?: number | null;
-            /** @description If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no concurrent write is lost. That session must be an active login of the same user and application, and the token must not predate a step-up. You can also send `visitor_token`, whose session takes precedence. If neither session qualifies, `data` applies. While any member runs an earlier release, the node returns 400. */
+            /** @description If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no concurrent write is lost. That session must be an active login of the same user and application, and the token must not predate a step-up. You can also send `visitor_token`, whose session takes precedence. If neither session qualifies, `data` applies. */
             inherit_data?: boolean | null;
             /**
              * @description The session token or refresh token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
              *
-             *     This field requires the additional scope `sessions:revoke`, and a logout is recorded in the audit log. While any member runs an earlier release, the node returns 400.
+             *     This field requires the additional scope `sessions:revoke`, and a logout is recorded in the audit log.
              */
             replaces_token?: string | null;
-            /** @description If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the session if a retired refresh token is reused. Requires `user_id`, and cannot be combined with `session_token` or `actor`. While any member runs an earlier release, the node returns 400. */
+            /** @description If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the session if a retired refresh token is reused. Requires `user_id`, and cannot be combined with `session_token` or `actor`. */
             rotation?: boolean | null;
             /**
              * @description A custom session token, such as your web framework's session ID. It must be randomly generated and consist of 20 to 256 visible ASCII characters. By default, Curfew generates the token.
@@ -403,7 +403,7 @@ export interface components {
             session_token?: string | null;
             /**
              * Format: uint64
-             * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted, and an eviction without `sessions:revoke` fails with 403. While any member runs a release before 0.5.0, the node returns 400.
+             * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted, and an eviction without `sessions:revoke` fails with 403.
              */
             sessions_per_user_max?: number | null;
             /**

@@ -59,8 +59,7 @@ class StartRequest(TypedDict):
     registered application always have exactly that application's audience."""
     browser_id: NotRequired[str | None]
     """The browser's random ID. The login replaces the browser's other sessions in the same write, and
-    inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`. While any
-    member runs a release before 0.6.0, the node returns 400."""
+    inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`."""
     claims: NotRequired[dict[str, Any] | None]
     """Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names."""
     data: NotRequired[str | None]
@@ -79,18 +78,16 @@ class StartRequest(TypedDict):
     """If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no
     concurrent write is lost. That session must be an active login of the same user and application, and
     the token must not predate a step-up. You can also send `visitor_token`, whose session takes
-    precedence. If neither session qualifies, `data` applies. While any member runs an earlier release,
-    the node returns 400."""
+    precedence. If neither session qualifies, `data` applies."""
     replaces_token: NotRequired[str | None]
     """The session token or refresh token from the browser's previous login. That session is revoked in the
     same write and does not count toward the session limit. If the node rejects the request, that
     session remains active. An unknown or ended session is not an error.  This field requires the
-    additional scope `sessions:revoke`, and a logout is recorded in the audit log. While any member runs
-    an earlier release, the node returns 400."""
+    additional scope `sessions:revoke`, and a logout is recorded in the audit log."""
     rotation: NotRequired[bool | None]
     """If `true`, the response contains `refresh_token` instead of `session_token`, and Curfew revokes the
     session if a retired refresh token is reused. Requires `user_id`, and cannot be combined with
-    `session_token` or `actor`. While any member runs an earlier release, the node returns 400."""
+    `session_token` or `actor`."""
     session_token: NotRequired[str | None]
     """A custom session token, such as your web framework's session ID. It must be randomly generated and
     consist of 20 to 256 visible ASCII characters. By default, Curfew generates the token.  A custom
@@ -101,8 +98,7 @@ class StartRequest(TypedDict):
     """Limits the user's concurrent sessions, including this one. It applies only to this login and can
     only lower the policy's limit. The oldest sessions are evicted, unless the policy's
     `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted,
-    and an eviction without `sessions:revoke` fails with 403. While any member runs a release before
-    0.5.0, the node returns 400."""
+    and an eviction without `sessions:revoke` fails with 403."""
     ttl_seconds: NotRequired[int | None]
     """The session's lifetime. The policy sets the default and the maximum."""
     visitor_token: NotRequired[str | None]
@@ -169,29 +165,32 @@ class ChangeRequest(TypedDict):
     """Adding a factor also replaces the session token, so store the new token in the cookie. The policy's
     `rotate_on_reauthentication` setting can disable this.  A session stored through the Redis-
     compatible endpoint keeps its key. An anonymous session cannot have factors."""
-    apply: NotRequired[Apply]
-    """When the change takes effect for JWTs. The default is `next_jwt`."""
+    apply: NotRequired[Apply | None]
+    """When the change takes effect for JWTs. The default is `now` if the update changes or removes a
+    claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`."""
     attributes: NotRequired[dict[str, Any] | None]
     """A merge patch (RFC 7396), in which `null` removes a field."""
     claims: NotRequired[dict[str, Any] | None]
     """A merge patch, like `attributes`."""
     confirm: NotRequired[Confirm]
-    """How far the change must propagate before the node responds. Allowed only with `"apply": "now"`. The
-    default is `quorum`."""
+    """How far the change must propagate before the node responds. The default is `quorum`, which is the
+    only value that `"apply": "next_jwt"` allows."""
 
 
 class RevokeRequest(TypedDict):
     """The sessions to revoke, and options."""
 
+    all_applications: NotRequired[bool | None]
+    """With `user_id`, revokes that ID in every application that your API key reaches."""
     application: NotRequired[str | None]
     """Revokes all sessions created by this application's API keys. Use it after a key has leaked, and
     revoke the key first. To revoke the sessions of a different application, the API key also needs
-    `admin:write`.  When combined with `user_id`, this must be a registered application. The user's
-    sessions are then revoked in that application and in the applications that share its users."""
+    `admin:write`.  When combined with `user_id`, the user's sessions are revoked in that application
+    and in the applications that share its users. If no application, API key, or session has this name,
+    the node returns 400."""
     browser_id: NotRequired[str | None]
     """Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for
-    a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`.
-    While any member runs a release before 0.6.0, the node returns 400."""
+    a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`."""
     confirm: NotRequired[Confirm | None]
     """How far the revocation must propagate before the node responds. The default is `quorum`.  With
     `"confirm": "everywhere"` and the header `Accept: text/event-stream`, the response is a stream of
@@ -220,7 +219,9 @@ class RevokeRequest(TypedDict):
     session_token: NotRequired[str | None]
     """Revokes the session that this token belongs to."""
     user_id: NotRequired[str | None]
-    """Revokes all of this user's sessions."""
+    """Revokes all of this user's sessions. If your API key reaches several applications that don't share
+    their users, and the ID has sessions in more than one of them, also send `application` or
+    `all_applications`. Otherwise, the node returns 409 `user_ambiguous`."""
 
 
 class Nodes(TypedDict):
@@ -368,7 +369,7 @@ class SessionAnswer(TypedDict):
     jwt_expires_at: NotRequired[str]
     """When `session_jwt` expires. Included only with that field."""
     older_verifiers: NotRequired[int | None]
-    """The number of verifiers that run an earlier release and therefore accept older JWTs until they
+    """The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they
     expire. `null` if a node did not respond."""
     position: NotRequired[str]
     """The log position. Send it as `Curfew-Position` to read data that is at least this recent."""
@@ -468,8 +469,6 @@ class SessionsEnded(TypedDict):
     """The number of sessions that were revoked or, in a dry run, would be revoked."""
     stored_sessions: NotRequired[list[StoreReport]]
     """The applications whose stored sessions may include logins by this user that Curfew cannot identify."""
-    warnings: NotRequired[list[str]]
-    """Likely mistakes in the request, such as a `session_id` that cannot be a session ID."""
 
 
 class SessionPage(TypedDict):
