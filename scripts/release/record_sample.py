@@ -222,7 +222,7 @@ def record_backup(cluster: Cluster, work: Workload) -> dict[str, object]:
     while True:
         index, digest = cluster.digest()
         output = subprocess.check_output([*command, "--force"], cwd=cluster.directory, env={}, text=True)
-        # Otherwise, the cluster wrote an entry of its own after it reported the digest.
+        # Otherwise, the cluster wrote another entry after it reported the digest.
         if re.search(rf"position +\w+\.{index}\b", output):
             return {"digest": digest, "sessions": dict(work.sessions)}
 

@@ -1,6 +1,8 @@
 //! API key scopes.
 
-use crate::domain::{APPLICATION_SCOPED, NEW_KEY_AT_LOGIN, OWN_AUDIENCES, OWN_SESSIONS};
+use crate::domain::{
+    ALL_APPLICATIONS, APPLICATION_SCOPED, NEW_KEY_AT_LOGIN, OWN_AUDIENCES, OWN_SESSIONS,
+};
 use std::fmt;
 
 /// One permission of an API key.
@@ -143,7 +145,8 @@ impl ApiScopes {
     /// restrictions rather than scopes.
     #[must_use]
     pub fn first_missing(self, required: Self) -> Option<&'static str> {
-        let flags = OWN_SESSIONS | OWN_AUDIENCES | APPLICATION_SCOPED | NEW_KEY_AT_LOGIN;
+        let flags =
+            OWN_SESSIONS | OWN_AUDIENCES | APPLICATION_SCOPED | ALL_APPLICATIONS | NEW_KEY_AT_LOGIN;
         let missing = Self(required.0 & !self.0 & !flags);
         (missing != Self::NONE).then(|| {
             missing

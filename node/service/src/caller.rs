@@ -3,7 +3,8 @@
 use super::scope::{ApiScope, ApiScopes};
 use crate::error::Problem;
 use curfew_model::domain::{
-    APPLICATION_SCOPED, ApiKey, OWN_AUDIENCES, ROOT_KEY_NAME, SecretHash, Session, TokenHash,
+    ALL_APPLICATIONS, APPLICATION_SCOPED, ApiKey, OWN_AUDIENCES, ROOT_KEY_NAME, SecretHash,
+    Session, TokenHash,
 };
 use curfew_state::State;
 use std::sync::Arc;
@@ -175,6 +176,17 @@ impl Caller {
     fn shares_users_with(&self, state: &State, application: &str) -> bool {
         self.scoped_application().is_some_and(|caller_application| {
             state.in_same_user_group(caller_application, application)
+        })
+    }
+
+    /// Returns whether a caller that reaches every application is an application itself, rather than
+    /// an operator. Its key is an ordinary one from before the first registered application, and it
+    /// logs users in.
+    pub(crate) fn is_unrestricted_application(&self, state: &State) -> bool {
+        self.api_key().is_some_and(|key| {
+            key.scopes & ALL_APPLICATIONS == 0
+                && !ApiScopes::from_bits(key.scopes).has_admin()
+                && state.has_session_records(&key.application)
         })
     }
 

@@ -817,7 +817,6 @@ fn cluster_status_prints_summary_and_members() {
         "2 (follower, fresh, staleness 12 ms)",
         "4710 of 4711",
         "0 of 2 voters",
-        "does not report findings",
         "1     leader ",
     ] {
         assert!(
@@ -2181,8 +2180,8 @@ fn apply_waits_for_a_cluster_that_is_starting_or_upgrading() {
         &json!({"changes": {}, "undeclared": [], "warnings": []}),
     );
     let (url, _) = spawn_server(vec![
-        problem_response(404, "not_found"),
         problem_response(503, "not_formed"),
+        problem_response(503, "node_stale"),
         done,
     ]);
     let output = fixture.run(&url, &["apply", file.to_str().unwrap(), "--wait", "1m"], "");

@@ -45,8 +45,8 @@ pub use history::{Fence, HistoryPoint, HistoryTime};
 pub use idempotency::Idempotency;
 pub use impersonation::{Actor, IMPERSONATION_TTL_MAX_MS};
 pub use keys::api_key::{
-    APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN, OWN_AUDIENCES,
-    OWN_SESSIONS, PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME, limit_scopes,
+    ALL_APPLICATIONS, APPLICATION_SCOPED, ApiKey, ApiKeyId, ApiKeyStatus, NEW_KEY_AT_LOGIN,
+    OWN_AUDIENCES, OWN_SESSIONS, PREVIOUS_SECRETS_MAX, PreviousApiKey, ROOT_KEY_NAME, limit_scopes,
 };
 pub use keys::ca::{Ca, CaChange, CaFingerprint, CaRing, SecondaryCa, Validity};
 pub use keys::invitation::{Invitation, InvitationId, InvitationRejection};

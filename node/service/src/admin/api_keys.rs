@@ -1,6 +1,5 @@
 //! Creates, rotates, resumes, and revokes API keys. A key reaches only what its creator named.
 
-use super::applications::unknown_application_error;
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::{ApiScope, ApiScopes};
@@ -9,7 +8,8 @@ use curfew_crypto::tokens;
 use curfew_model::command::{Command, CreateApiKey, Rejection, RevokeApiKey, RotateApiKey};
 use curfew_model::command_rules::Permission;
 use curfew_model::domain::{
-    ApiKey, ApiKeyId, NEW_KEY_AT_LOGIN, OWN_AUDIENCES, OWN_SESSIONS, SecretHash, Timestamp,
+    ALL_APPLICATIONS, ApiKey, ApiKeyId, NEW_KEY_AT_LOGIN, OWN_AUDIENCES, OWN_SESSIONS, SecretHash,
+    Timestamp,
 };
 use curfew_platform::random;
 use curfew_state::State;
@@ -30,8 +30,8 @@ pub struct NewApiKey {
     pub scopes: ApiScopes,
     /// Whether the key may act only on sessions of its own application.
     pub own_sessions: bool,
-    /// Whether the caller has asked for a key that reaches the sessions of every application.
-    pub all_applications: bool,
+    /// Whether the key may reach the sessions of every application, if the caller has said so.
+    pub all_applications: Option<bool>,
     /// Whether the application generates a new session key at each login.
     pub new_key_at_login: bool,
     pub expires_at: Option<Timestamp>,
@@ -111,21 +111,28 @@ impl ServiceCall<'_> {
             || (state.cluster()).is_some_and(|cluster| cluster.default_audience == key.application)
             || key.own_sessions && !state.has_applications()
             || known_applications.contains(&key.application);
+        let registered: Vec<String> = (state.applications())
+            .map(|application| application.name.clone())
+            .collect();
         if !is_known {
+            let choices = match registered.is_empty() {
+                true => known_applications,
+                false => &registered,
+            };
             let remedy = "To add it, run `curfew applications add`";
-            return Err(unknown_application_error(known_applications, remedy));
+            return Err(problems::unknown_application(choices, remedy));
         }
         if is_scoped && key.scopes.has_admin() {
             return Err(Problem::invalid_field(
                 "the API key of a registered application cannot have admin scopes; specify a different application",
             ));
         }
-        if key.all_applications && is_scoped {
+        if key.all_applications == Some(true) && is_scoped {
             return Err(Problem::invalid_field(
                 "all_applications cannot be combined with a registered application, which defaults to the key's name",
             ));
         }
-        let all_applications = key.all_applications;
+        let (all_applications, has_admin) = (key.all_applications, key.scopes.has_admin());
         let mut command = match is_scoped {
             true => key.for_application(self.caller.name(), hash),
             false => key.into_command(self.caller.name(), hash),
@@ -137,14 +144,27 @@ impl ServiceCall<'_> {
             command.scopes |= OWN_AUDIENCES;
         }
         let had = |scope| old.is_some_and(|old| session_scopes(old.scopes).any(|had| had == scope));
-        if state.has_applications() && !all_applications && !session_scopes(command.scopes).all(had)
-        {
-            let names: Vec<&str> = state.applications().map(|known| &*known.name).collect();
+        let is_widened = !session_scopes(command.scopes).all(had);
+        let is_allowed = all_applications.unwrap_or(!is_widened || registered.is_empty());
+        if !reaches_all_applications(command.scopes) {
+            return Ok(command);
+        }
+        if !is_allowed {
+            let restriction = match has_admin || old.is_some() || registered.is_empty() {
+                true => "Set own_sessions to true (--own-sessions)".to_owned(),
+                false => format!(
+                    "Set application (--application) to one of {}",
+                    problems::list_names(&registered)
+                ),
+            };
             return Err(Problem::invalid_field(format!(
-                "this API key would reach the sessions of every application. Set application (--application) to one of {}, or set all_applications to true (--all-applications)",
-                problems::list_names(&names)
+                "this API key would reach the sessions of every application. {restriction}, or set all_applications to true (--all-applications)"
             )));
         }
+        if is_widened && all_applications == Some(true) {
+            command.scopes |= ALL_APPLICATIONS;
+        }
+        command.scopes |= old.map_or(0, |old| old.scopes & ALL_APPLICATIONS);
         Ok(command)
     }
 

@@ -38,7 +38,7 @@ impl ServiceCall<'_> {
             application: new.name,
             scopes: (APPLICATION_SCOPES.into_iter()).fold(ApiScopes::NONE, ApiScopes::with),
             own_sessions: true,
-            all_applications: false,
+            all_applications: None,
             new_key_at_login: new.new_key_at_login,
             expires_at: None,
         };
@@ -94,7 +94,10 @@ impl ServiceCall<'_> {
         if name == self.caller.application() || known.iter().any(|known| known == name) {
             return Ok(());
         }
-        Err(unknown_application_error(&known, "No changes were made"))
+        Err(problems::unknown_application(
+            &known,
+            "No changes were made",
+        ))
     }
 
     pub(super) fn known_applications(self) -> Vec<String> {
@@ -106,15 +109,6 @@ impl ServiceCall<'_> {
         names.sort_by_key(|name| (state.application(name).is_none(), name == ROOT_KEY_NAME));
         names
     }
-}
-
-pub(super) fn unknown_application_error(known: &[String], remedy: &str) -> Problem {
-    let known = match known {
-        [] => "the cluster has no applications yet".to_owned(),
-        _ => format!("the known ones are {}", problems::list_names(known)),
-    };
-    let detail = format!("there is no application with this name; {known}. {remedy}");
-    Problem::new(Kind::UnknownApplication, detail)
 }
 
 /// Returns the application's name, with a numeric suffix if an API key already has that name.

@@ -319,6 +319,16 @@ pub fn list_names(names: &[impl AsRef<str>]) -> String {
     }
 }
 
+/// Reports an application name that nothing has, without repeating it.
+pub(crate) fn unknown_application(known: &[String], remedy: &str) -> Problem {
+    let known = match known {
+        [] => "the cluster has no applications yet".to_owned(),
+        _ => format!("the known ones are {}", list_names(known)),
+    };
+    let detail = format!("there is no application with this name; {known}. {remedy}");
+    Problem::new(Kind::UnknownApplication, detail)
+}
+
 /// Converts a rejection from `apply` into an error.
 pub fn from_rejection(rejection: Rejection) -> Problem {
     let cause = match rejection {

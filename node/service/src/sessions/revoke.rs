@@ -271,11 +271,11 @@ impl ServiceCall<'_> {
         let names: Vec<String> = counts.into_keys().collect();
         let state = self.state();
         let own = self.caller.application();
-        // An application that logs out its own user means the person who is logged in there. The
-        // root key is an operator's, unless it keeps a session that it created.
+        // An application that logs out its own user means the person who is logged in there. So
+        // does an operator's key that keeps a session that it created.
         let kept = user.except_session_id.and_then(|id| state.session(&id));
         let is_own_logout = kept.is_some_and(|kept| kept.client_id == own)
-            || !self.caller.is_root() && names.iter().any(|name| name == own);
+            || self.caller.is_unrestricted_application(&state);
         let is_related_to = |first: &str| {
             names
                 .iter()

@@ -251,7 +251,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn sample_response(members: &Value) -> ReplaceSecretResponse {
-        let body = json!({"secret_id": "02", "by_this_request": false, "index": 42, "replaced_at": null, "ended": {"signing_keys": 2, "sessions": 1, "api_keys": 1, "invitations": 0},
+        let body = json!({"secret_id": "02", "by_this_request": false, "index": 42, "replaced_at": null, "ended": {"signing_keys": 2, "sessions": 1, "api_keys": 1, "invitations": 0, "cas": 0},
             "api_keys": ["billing"], "webhooks": ["crm"], "members": members, "position": "7f3ac210.42"});
         serde_json::from_value(body).unwrap()
     }

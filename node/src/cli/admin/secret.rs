@@ -149,6 +149,7 @@ mod tests {
 
     fn sample_report() -> RewrapResponse {
         let body = json!({"secret_id": "02", "kids": ["abc", "def"], "rewrapped": ["def"], "index": 7, "position": "7f3ac210.7",
+            "complete": true, "obstacles": [], "encrypted": [],
             "members": [{"node_id": 1, "secret_ids": ["02", "01"]}, {"node_id": 2, "secret_ids": ["02"]}, {"node_id": 3, "secret_ids": null}]});
         serde_json::from_value(body).unwrap()
     }

@@ -93,8 +93,9 @@ pub(crate) enum CurfewCommand {
     ///
     /// This command doesn't contact a node. If you restore from the directory or bucket that holds
     /// the nodes' backups, you get the state from a few seconds before the loss, including the
-    /// sessions. If you restore from a single file, every session is revoked, because any of them
-    /// may have been revoked after the backup.
+    /// sessions. If you restore from a single file, every session is revoked and every API key is
+    /// suspended, because any of them may have been revoked after the backup. You then get a new root
+    /// API key, unless you have configured one.
     Restore(RestoreArgs),
     /// Recover from quorum loss or an incorrect cluster time
     Recover(RecoverArgs),

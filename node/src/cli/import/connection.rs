@@ -50,8 +50,13 @@ impl RedisConnection {
                 .map(|stream| Box::new(stream) as _),
             None => open().map(|stream| Box::new(stream) as _),
         };
-        let stream = stream
-            .map_err(|error| CliError::NotSent(format!("{endpoint} cannot be reached: {error}")))?;
+        // A read timeout is reported as `WouldBlock`, and only the TLS handshake has read so far.
+        let stream = stream.map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => CliError::NotSent(format!(
+                "{endpoint} did not respond to the TLS handshake; if it doesn't use TLS, use redis:// instead of rediss://"
+            )),
+            _ => CliError::NotSent(format!("{endpoint} cannot be reached: {error}")),
+        })?;
         Ok(Self::from_stream(stream, endpoint))
     }
 
@@ -100,7 +105,9 @@ impl RedisConnection {
             }
             Err(CliError::Rejected(_)) => {
                 let info: InfoDict = self.query("INFO", &[])?;
-                let mode = info.get("redis_mode").or_else(|| info.get("server_mode"));
+                let mode = ["redis_mode", "server_mode"]
+                    .into_iter()
+                    .find_map(|name| info.get(name));
                 Ok(RedisRole {
                     mode: mode.unwrap_or_default(),
                     is_master: info.get::<String>("role").as_deref() != Some("slave"),

@@ -66,23 +66,27 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
+    /// Only the current secret becomes valid, because a replaced one may be the one that leaked.
     pub(super) fn resume_api_key(&mut self, id: ApiKeyId) -> Result<CommandResult, Rejection> {
         let key = self.require_api_key(id)?;
-        self.set_suspended(&key, false);
+        if key.is_suspended {
+            self.put_api_key(ApiKey {
+                is_suspended: false,
+                previous: None,
+                earlier: Vec::new(),
+                ..ApiKey::clone(&key)
+            });
+        }
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
     pub(super) fn suspend_api_keys(&mut self) {
         for key in self.api_keys_after(None, usize::MAX) {
-            self.set_suspended(&key, true);
+            self.put_api_key(ApiKey {
+                is_suspended: true,
+                ..ApiKey::clone(&key)
+            });
         }
-    }
-
-    fn set_suspended(&mut self, key: &ApiKey, is_suspended: bool) {
-        self.put_api_key(ApiKey {
-            is_suspended,
-            ..key.clone()
-        });
     }
 
     pub(super) fn record_api_key_uses(&mut self, entry: Entry, command: &NoteApiKeys) -> Outcome {

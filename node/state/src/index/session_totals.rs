@@ -41,6 +41,10 @@ impl TotalsByApplication {
         self.0.keys().map(String::as_str)
     }
 
+    pub(crate) fn contains(&self, application: &str) -> bool {
+        self.0.contains_key(application)
+    }
+
     pub(crate) fn add(&mut self, session: &Session) {
         let delta = SessionTotals {
             sessions: 1,

@@ -53,6 +53,12 @@ impl State {
         names
     }
 
+    /// Returns whether any session record, active or ended, has this `client_id`.
+    #[must_use]
+    pub fn has_session_records(&self, client_id: &str) -> bool {
+        self.indexes.records.contains(client_id)
+    }
+
     /// Returns the user ID namespace for sessions with this `client_id`.
     #[must_use]
     pub fn user_group(&self, client_id: &str) -> UserGroup {

@@ -147,6 +147,23 @@ fn restore_without_later_revocations_suspends_api_keys_and_replaces_the_root_key
 }
 
 #[test]
+fn resuming_a_key_does_not_revive_a_replaced_secret() {
+    let mut env = source_cluster();
+    env.restore(revoke_all_mode());
+    let id = ApiKeyId([1; 12]);
+    let (old, new) = (env.state.api_key(id).unwrap().hash, SecretHash([77; 32]));
+    env.run(Command::RotateApiKey(RotateApiKey {
+        id,
+        hash: new,
+        overlap_ms: 3_600_000,
+    }));
+    env.run(Command::ResumeApiKey(id));
+    let key = env.state.api_key(id).unwrap();
+    assert_eq!(key.status(&new, env.now), ApiKeyStatus::Valid);
+    assert_ne!(key.status(&old, env.now), ApiKeyStatus::Valid);
+}
+
+#[test]
 fn restore_revokes_all_sessions_and_signing_keys() {
     let mut env = source_cluster();
     let index = env.restore(revoke_all_mode());

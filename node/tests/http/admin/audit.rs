@@ -119,7 +119,7 @@ fn changes_revocations_and_rejections_are_audited() {
         &[("X-Request-Id", "req-pasted")],
         Some(&json!({"reason": session.token})),
     )
-    .expect(200, "");
+    .expect(400, "invalid_field");
     assert_fields(
         &wait_for_entry(node, "req-pasted"),
         &json!({"path": "/v1/sessions/{session_id}", "reason": "(a credential)"}),

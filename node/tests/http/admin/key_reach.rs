@@ -77,6 +77,24 @@ fn oauth_client_may_name_the_default_audience() {
 }
 
 #[test]
+fn declaration_cannot_deny_the_reach_that_a_key_keeps() {
+    let (node, _stopper) = start_node("key-reach-denied");
+    add_application(node, "shop");
+    let declare = |all_applications: Value| {
+        let key = json!({"key": "k".repeat(40), "scopes": READ_WRITE, "all_applications": all_applications});
+        node.post("/admin/v1/apply", &json!({"api_keys": {"support": key}}))
+    };
+    declare(json!(true)).expect(200, "");
+    for unchanged in [json!(true), Value::Null] {
+        assert_eq!(
+            declare(unchanged).expect(200, "").body["changes"],
+            json!({})
+        );
+    }
+    declare(json!(false)).expect(400, "invalid_field");
+}
+
+#[test]
 fn key_for_all_applications_must_ask_once_there_is_an_application() {
     let (node, _stopper) = start_node("key-reach-all");
     let create_all = |stem, fields: &Value| {

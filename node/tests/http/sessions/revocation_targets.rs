@@ -66,6 +66,9 @@ fn operator_must_choose_among_unrelated_applications() {
         .key;
     let [shop, forum] = ["shop", "forum"].map(|name| add_application(node, &json!({"name": name})));
     let app = add_application(node, &json!({"name": "app", "shares_users_with": "shop"}));
+    let scopes = ["sessions:write", "sessions:revoke"];
+    let tool = json!({"name": "tool", "scopes": scopes, "all_applications": true});
+    let tool = node.post("/admin/v1/api-keys", &tool).json_string("/key");
     let revoked = |key: &str, body: Value| {
         revoke(node, key, &body).expect(200, "").body["applications"].take()
     };
@@ -78,10 +81,10 @@ fn operator_must_choose_among_unrelated_applications() {
     );
 
     let kept = log_in(node, &shop)["session"]["session_id"].take();
-    for key in [&shop, &forum, &backend] {
+    for key in [&shop, &forum, &backend, &tool] {
         log_in(node, key);
     }
-    for key in [ROOT_KEY, &support] {
+    for key in [ROOT_KEY, &support, &tool] {
         for body in [
             json!({"user_id": "7"}),
             json!({"user_id": "7", "dry_run": true}),
@@ -97,8 +100,10 @@ fn operator_must_choose_among_unrelated_applications() {
     }
     assert_eq!(
         revoked(&backend, json!({"user_id": "7"})),
-        json!({"backend": 1})
+        json!({"backend": 1, "tool": 1})
     );
+    // A repeated logout still means the same person.
+    assert_eq!(revoked(&backend, json!({"user_id": "7"})), json!({}));
     assert_eq!(
         revoked(&forum, json!({"user_id": "7"})),
         json!({"forum": 1})

@@ -321,7 +321,7 @@ pub(super) fn validate_key(body: NewKeyRequest, now: Timestamp) -> Result<NewApi
         name,
         scopes,
         own_sessions,
-        all_applications: body.all_applications.unwrap_or(false),
+        all_applications: body.all_applications,
         new_key_at_login: body.new_key_at_login.unwrap_or(false),
     })
 }

@@ -71,7 +71,7 @@ impl FromStr for Timestamp {
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         Self::from_rfc3339(text).ok_or(InvalidId(
-            "a timestamp must be in RFC 3339 format, as in 2026-01-01T10:00:00.000Z",
+            "a timestamp must be in RFC 3339 format, with a valid date and a time zone, as in 2026-01-01T10:00:00.000Z",
         ))
     }
 }

@@ -71,6 +71,10 @@ pub const APPLICATION_SCOPED: u32 = 1 << 28;
 /// a registered application. Keys that were created before version 0.7.0 don't have it.
 pub const OWN_AUDIENCES: u32 = 1 << 27;
 
+/// The bit in [`ApiKey::scopes`] that marks a key whose creator asked for all applications. Such a key
+/// is an operator's, even if it also creates sessions.
+pub const ALL_APPLICATIONS: u32 = 1 << 26;
+
 /// The name of the root key in audit records. No API key may have this name.
 pub const ROOT_KEY_NAME: &str = "root";
 

@@ -89,7 +89,7 @@ struct CleanedSecrets {
 }
 
 fn parse_cleaned(bytes: &[u8]) -> Result<CleanedSecrets, String> {
-    let text = decode(bytes).map_err(|reason| format!("{reason}; {REMEDY}"))?;
+    let text = decode(bytes).map_err(|reason| reason.to_string())?;
     let without_comments: Vec<_> = text.lines().filter(|line| !is_comment(line)).collect();
     let json_secret = extract_json_secret(&text);
     let cleaned = clean_value(
