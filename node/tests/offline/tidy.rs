@@ -275,7 +275,7 @@ fn checks_old_level(line: &str, levels: &str) -> bool {
         })
     };
     let mut words = code.split(|c| !is_identifier_char(c));
-    words.any(|word| is_old_constant(word) == Some(true))
+    words.any(|word| word.contains("LEVEL") && is_old_constant(word) == Some(true))
         || ["has_level", "format_level"]
             .into_iter()
             .any(is_followed_by_number)

@@ -251,7 +251,7 @@ fn assert_operator_revokes_across_applications(
             _ => admin_request(&fixture.cluster, "POST", "/v1/sessions/revoke"),
         };
         let response = request
-            .json(&json!({"user_id": shop_login.user}))
+            .json(&json!({"user_id": shop_login.user, "all_applications": true}))
             .expect_status(200);
         assert_eq!(response["applications"], json!({"forum": 1, "shop": 1}));
         client.assert_rejects(shop_login);

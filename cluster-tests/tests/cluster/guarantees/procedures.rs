@@ -201,6 +201,7 @@ pub(super) fn check_backup_and_restore(cells: &Cells) {
     });
 
     restore(&mut fixture, &[&backup]);
+    fixture.cluster.run_command(&["api-keys", "resume", "shop"]);
     cells.check(&cases, |entry_point, SessionPair { active, .. }| {
         let client = fixture.client(entry_point, 1);
         if active.is_stored() {

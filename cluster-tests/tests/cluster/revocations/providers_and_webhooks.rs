@@ -276,6 +276,7 @@ fn webhook_reports_dropped_events_after_restore() {
     cluster.run_command(&["restore", "--data-dir", &data_dir, &backup]);
     cluster.start(1);
     cluster.wait_all_fresh();
+    cluster.run_command(&["api-keys", "resume", SHOP]);
 
     let login = shop.revoke_by_logout(1);
     shop.wait_for_webhook_state(&crm, |state| state["paused"] == "restored");

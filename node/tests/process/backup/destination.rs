@@ -198,6 +198,7 @@ pub(super) fn create_api_key(node: &LocalNode, name: &str) -> String {
             "api-keys",
             "create",
             name,
+            "--all-applications",
             "--scope",
             "sessions:read,sessions:write,sessions:revoke",
         ],

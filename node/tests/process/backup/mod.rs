@@ -301,14 +301,15 @@ fn passphrase_backup_restores_without_old_secret() {
     assert!(!new_dir.exists());
     run_curfew(&restore, true);
     let node = serve(&new_dir);
-    let root = ApiClient::new(
-        node.api,
-        &fs::read_to_string(&root_key).expect("the root key"),
-    );
+    let root = ApiClient::root(&node);
     assert_eq!(root.accepts(&token), [false; 3]);
-    assert!(
-        root.accepts(&root.create_session("ann")[0])[0],
-        "the old root key works"
+    assert!(root.accepts(&root.create_session("ann")[0])[0]);
+    let old_root = fs::read_to_string(&root_key).expect("the root key");
+    assert_eq!(
+        ApiClient::new(node.admin, &old_root)
+            .get("/admin/v1/policy")
+            .status,
+        401
     );
 }
 

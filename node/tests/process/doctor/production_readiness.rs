@@ -114,7 +114,6 @@ fn unreachable_issuer_is_reported_after_restore() {
     old.run(&["policy", "set", &format!("issuer={issuer}")], 0);
     old.run(&["backup", "--out", path_str(&backup)], 0);
     let data_dir = dir.data_dir_with_secret("new", &old.node.data_dir.join("cluster.secret"));
-    let key_file = old.node.data_dir.join("root.key");
     drop(old);
 
     run_curfew(
@@ -136,10 +135,7 @@ fn unreachable_issuer_is_reported_after_restore() {
     // The first URL is a member's address. The second one has to be probed.
     for host in ["127.0.0.1", "localhost"] {
         let setting = format!("issuer=http://{host}:{}", new.node.api.port());
-        new.run(
-            &["policy", "set", &setting, "--key-file", path_str(&key_file)],
-            0,
-        );
+        new.run(&["policy", "set", &setting], 0);
         new.wait_until_finding_clears("address_fails");
     }
 }
