@@ -45,21 +45,22 @@ fn user_ids_and_key_names_preserve_special_characters() {
 }
 
 #[test]
-fn key_for_a_mistyped_application_gets_a_warning() {
+fn key_for_a_mistyped_application_is_not_created() {
     let dir = tempfile::tempdir().expect("create temp directory");
     let node = serve(&dir.path().join("curfew-data"));
-    let warns = |line: &str| {
-        let output = curfew()
+    let run = |line: &str, succeeds| {
+        curfew()
             .args(line.split(' '))
             .args(["--admin-url", &format!("http://{}", node.admin)])
             .current_dir(dir.path())
-            .run();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("the sessions of all applications")
+            .run_checked(succeeds)
     };
-    assert!(!warns("api-keys create a --scope sessions:read"));
-    warns("applications add shop");
-    let create = "api-keys create --scope sessions:read --application";
-    assert!(!warns(&format!("{create} shop b")));
-    assert!(warns(&format!("{create} shopp c")));
+    run("api-keys create a --scope sessions:read", true);
+    run("applications add shop", true);
+    let create = "api-keys create --scope sessions:read";
+    run(&format!("{create} --application shop b"), true);
+    let error = run(&format!("{create} --application shopp c"), false);
+    assert!(error.contains("the known ones are shop."), "{error}");
+    assert!(run(&format!("{create} c"), false).contains("--all-applications"));
+    run(&format!("{create} --all-applications c"), true);
 }

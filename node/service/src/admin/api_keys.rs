@@ -111,9 +111,10 @@ impl ServiceCall<'_> {
             || (state.cluster()).is_some_and(|cluster| cluster.default_audience == key.application)
             || key.own_sessions && !state.has_applications()
             || known_applications.contains(&key.application);
-        let registered: Vec<String> = (state.applications())
+        let mut registered: Vec<String> = (state.applications())
             .map(|application| application.name.clone())
             .collect();
+        registered.sort();
         if !is_known {
             let choices = match registered.is_empty() {
                 true => known_applications,

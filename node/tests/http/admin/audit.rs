@@ -112,14 +112,14 @@ fn changes_revocations_and_rejections_are_audited() {
     );
 
     // A credential in the path or the reason is redacted.
-    let path_with_token = format!("/v1/sessions/{}", session.token);
+    let path_with_token = format!("/v1/sessions/token={}", session.token);
     node.request_with_headers(
         "DELETE",
         &path_with_token,
         &[("X-Request-Id", "req-pasted")],
         Some(&json!({"reason": session.token})),
     )
-    .expect(400, "invalid_field");
+    .expect(200, "");
     assert_fields(
         &wait_for_entry(node, "req-pasted"),
         &json!({"path": "/v1/sessions/{session_id}", "reason": "(a credential)"}),

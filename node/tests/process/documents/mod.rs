@@ -367,7 +367,7 @@ const SETUP_COMMANDS: &[(&str, &str, &str)] = &[
     (
         "docs/run/secrets.md",
         "Recover from a compromise",
-        "curfew api-keys create shop-prod --scope sessions:write --out shop.key
+        "curfew api-keys create shop-prod --all-applications --scope sessions:write --out shop.key
          curfew secret new --out after-theft.secret
          cat cluster.secret > old.secret  # machines 1, 2 and 3
          cat ../1/after-theft.secret old.secret > cluster.secret  # machines 1, 2 and 3
