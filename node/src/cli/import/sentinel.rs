@@ -46,12 +46,12 @@ impl Sentinels {
         let mut sentinel = RedisConnection::connect(endpoint, None, self.tls.as_ref(), TIMEOUT)?;
         sentinel.log_in(&self.login)?;
         // During a failover, `MASTER` shows the new epoch with the old address.
-        let state: HashMap<String, String> =
+        let mut state: HashMap<String, String> =
             sentinel.query("SENTINEL MASTER", &[&self.master_name])?;
         let (host, port) =
             sentinel.query("SENTINEL GET-MASTER-ADDR-BY-NAME", &[&self.master_name])?;
         let epoch = state
-            .get("config-epoch")
+            .remove("config-epoch")
             .and_then(|epoch| epoch.parse().ok());
         let epoch = epoch.ok_or_else(|| unexpected_reply(endpoint, "SENTINEL MASTER"))?;
         Ok((epoch, Endpoint { host, port }))
