@@ -1,6 +1,7 @@
 //! Tests of the console and the demo in a real browser. Run them with `scripts/interop console`.
 
 mod api_reference;
+mod applications;
 mod cluster_view;
 mod credentials;
 mod demo;
