@@ -175,6 +175,7 @@ def record_integrations(recorder: Recorder) -> None:
 
     key = recorder.send("GET", f"{ADMIN}/admin/v1/api-keys/forum")["api_key"]["id"]
     recorder.send("DELETE", f"{ADMIN}/admin/v1/api-keys/{key}")
+    recorder.send("POST", f"{API}/v1/sessions/revoke", {"application": "forum"})
     recorder.record("DELETE /admin/v1/applications/{application}")
 
 

@@ -36,8 +36,8 @@ pub(crate) enum ApiKeysCommand {
     },
     /// Resume API keys that a restore has suspended
     ///
-    /// Name only keys that weren't revoked or rotated after the backup, because their secrets in the
-    /// backup become valid again.
+    /// Each key's current secret becomes valid again. Don't name a key that was revoked after the
+    /// backup. If a key was rotated after the backup, rotate it again first.
     Resume {
         /// IDs (key_...) or names of the API keys
         #[arg(value_name = "ID|NAME", required = true)]
