@@ -64,7 +64,7 @@ fn unknown_application_is_an_error_that_lists_the_known_ones() {
 
 #[test]
 fn oauth_client_may_name_the_default_audience() {
-    let (node, _stopper) = start_node("key-reach-audience");
+    let (node, _stopper) = start_node("key-reach-oauth");
     let fields = json!({"application": "curfew", "scopes": ["sessions:read"]});
     for response in create_everywhere(node, "proxy", &fields) {
         assert!(response.status < 300, "{response:?}");
