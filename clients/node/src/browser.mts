@@ -98,6 +98,10 @@ export class BrowserSession {
       );
     if (!options.refreshUrl)
       throw new TypeError("set refreshUrl to your backend's refresh route, such as /auth/refresh");
+    const unknown = Object.keys(options).find(
+      (name) => !["refreshUrl", "origins", "onLogin", "onLogout"].includes(name),
+    );
+    if (unknown !== undefined) throw new TypeError(`BrowserSession has no option ${unknown}`);
     this.#options = options;
     this.#refreshRequest = postWithCookies(options.refreshUrl);
     this.#origins = new Set([this.#refreshRequest.url, ...(options.origins ?? [])].map(readOrigin));

@@ -1,3 +1,17 @@
+/** Why a session ended. It is meant for your log, so don't show it to the user. Unknown details are `null`. */
+export interface EndReason {
+  /** The error code, such as `session_revoked`. */
+  readonly code: string;
+  /** `revoked`, `limit_eviction`, `idle`, or `absolute`. */
+  readonly cause: string | null;
+  /** The reason that was given with the revocation. */
+  readonly reason: string | null;
+  readonly sessionId: string | null;
+  readonly userId: string | null;
+  /** When the session ended, in RFC 3339. */
+  readonly at: string | null;
+}
+
 /** The properties of a {@link CurfewError} other than its message. */
 export interface ErrorDetails {
   /** The stable error code, such as `session_revoked`. Branch on this rather than on the message. */
@@ -11,6 +25,7 @@ export interface ErrorDetails {
   cause?: unknown;
   /** @internal */
   isReplaced?: boolean | null | undefined;
+  endReason?: EndReason | null | undefined;
 }
 
 /** The base class of all errors in this package. Messages never contain credentials. */
@@ -26,6 +41,8 @@ export class CurfewError extends Error {
   readonly retryAfter: number | null;
   /** @internal Whether a recent login or a step-up replaced the rejected credential, if the node said so. */
   readonly isReplaced: boolean | null;
+  /** Why the session ended, if a node said so. */
+  declare readonly endReason: EndReason | null;
 
   constructor(message: string, details: ErrorDetails) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
@@ -34,6 +51,8 @@ export class CurfewError extends Error {
     this.requestId = details.requestId ?? null;
     this.retryAfter = details.retryAfter ?? null;
     this.isReplaced = details.isReplaced ?? null;
+    // It isn't enumerable, so that an error handler that serializes the error doesn't send it to the user.
+    Object.defineProperty(this, "endReason", { value: details.endReason ?? null });
   }
 
   /**
@@ -101,6 +120,19 @@ export class Refused extends CurfewError {
   constructor(code: RefusedCode, message: string, retryAfter?: number) {
     super(message, { code, status: code === "verifier_stale" ? 503 : 401, retryAfter });
   }
+}
+
+/** @internal Builds an {@link EndReason} from the `ended` field of a node's error, if there is one. */
+export function toEndReason(code: string, ended: Readonly<Record<string, unknown>> = {}): EndReason {
+  const text = (name: string): string | null => (typeof ended[name] === "string" ? ended[name] : null);
+  return {
+    code,
+    cause: text("cause"),
+    reason: text("reason"),
+    sessionId: text("session_id"),
+    userId: text("user_id"),
+    at: text("at"),
+  };
 }
 
 /** @internal */

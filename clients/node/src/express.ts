@@ -9,11 +9,14 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { CurfewError, SettingsError } from "./errors.js";
 import { reportProblem } from "./problem.js";
-import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
+import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type ExpressApp, registerGuard, assertGuardsReachable } from "./web/express-routes.js";
-import { attachSessionObject, type ExpressSession, warnAboutOtherLogins } from "./web/express-session.js";
 import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import { send } from "./web/handlers/handle-node.js";
+import { attachSessionObject, type ExpressSession } from "./web/object/express-session.js";
+import { type ExpressSettings, readExpressSettings } from "./web/object/express-settings.js";
+import { hideRememberCookies, refuseOtherLogins } from "./web/object/other-logins.js";
+import type { ObjectSettings } from "./web/object/session-object.js";
 import type { Forwarded } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
@@ -34,35 +37,22 @@ export type Middleware = (request: IncomingMessage, response: ServerResponse, ne
 
 export type RequireLoginOptions = GuardOptions;
 
-export type { ExpressSession };
-
-/** The settings of the Express middleware. */
-export interface ExpressSettings extends WebSettings {
-  /** Stores `req.session` in Curfew, in place of express-session. Default: `false`. */
-  session?: boolean | undefined;
-  /** The key of `req.session` that holds the user. Separate nested keys with dots. Default: `passport.user`. */
-  userKey?: string | undefined;
-}
+export type { ExpressSession, ExpressSettings };
 
 /** Creates the middleware that sets `req.curfew`. Use its `sessions` property for WebSockets and `close`. */
 export function curfew(settings: ExpressSettings = {}): Middleware & { readonly sessions: Sessions } {
   // Let `Sessions` report a value that is not a settings object, such as a request.
-  if (typeof settings !== "object" || "headers" in settings) return makeMiddleware(new Sessions(settings));
-  const { session = false, userKey = "passport.user", ...rest } = settings;
-  if (typeof session !== "boolean") throw new SettingsError("session must be true or false");
-  if (typeof userKey !== "string" || userKey.split(".").includes(""))
-    throw new SettingsError("userKey must be a key of req.session, such as userId");
-  if (!session && settings.userKey !== undefined)
-    throw new SettingsError("userKey has no effect without session: true");
-  const attach: Attach = (request, response, opened) =>
-    attachSessionObject(request, response, opened, userKey, rest.onOutage === "continue");
-  return makeMiddleware(new Sessions(rest), session ? attach : undefined);
+  if (typeof settings !== "object" || "headers" in settings)
+    return makeMiddleware(new Sessions(settings as WebSettings));
+  const { web, object } = readExpressSettings(settings);
+  return makeMiddleware(new Sessions(web), object);
 }
 
-type Attach = (request: IncomingMessage, response: ServerResponse, session: RequestSession) => Promise<void>;
-
 /** @internal */
-export function makeMiddleware(sessions: Sessions, attach?: Attach): Middleware & { readonly sessions: Sessions } {
+export function makeMiddleware(
+  sessions: Sessions,
+  object: ObjectSettings | null = null,
+): Middleware & { readonly sessions: Sessions } {
   const middleware: Middleware = (request: ExpressRequest & { curfew?: RequestSession }, response, next) => {
     if (request.app !== undefined) assertGuardsReachable(request.app);
     if (request.curfew !== undefined) {
@@ -71,10 +61,9 @@ export function makeMiddleware(sessions: Sessions, attach?: Attach): Middleware 
     }
     const onSession = async (session: RequestSession): Promise<void> => {
       Object.assign(request, { curfew: session });
-      if (attach !== undefined) await attach(request, response, session);
-      (response as Partial<ServerResponse>).once?.("finish", () => {
-        warnAboutOtherLogins(request, response, attach !== undefined);
-      });
+      hideRememberCookies(request);
+      if (object === null) refuseOtherLogins(response, request);
+      else await attachSessionObject(request, response, session, object);
       next();
     };
     sessions.handle(request, response, onSession, readForwarded(request)).catch(next);
@@ -100,6 +89,7 @@ preventUseAsNestGuard(requireLogin);
  * Serves a page where users can list and log out their devices. Mount it on a path: `app.use("/devices", devices())`.
  */
 export function devices(options?: DevicesOptions): Middleware {
+  checkDevicesOptions(options);
   return (request, response, next) => {
     devicesPage(sessionOf(request), request, options).then(
       (page) => {
@@ -126,6 +116,8 @@ function sessionOf(request: IncomingMessage & { curfew?: RequestSession }): Requ
 interface ExpressRequest extends IncomingMessage {
   secure?: boolean;
   ip?: string;
+  /** Set by request loggers, such as pino-http. */
+  id?: unknown;
   app?: ExpressApp & { get?: (name: string) => ((address: string | undefined, hop: number) => boolean) | undefined };
 }
 
@@ -137,6 +129,7 @@ function readForwarded(request: ExpressRequest): Forwarded {
   return {
     secure: request.secure,
     ip: request.ip,
+    requestId: request.id,
     host: typeof host === "string" ? host.split(",")[0]?.trim() : undefined,
   };
 }

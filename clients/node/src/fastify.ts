@@ -10,9 +10,10 @@ import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyReque
 import { subscribe } from "./builtins.js";
 import { CurfewError, SettingsError } from "./errors.js";
 import { type Answer, toUserError, reportProblem } from "./problem.js";
-import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
+import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import { attachSession } from "./web/handlers/handle-node.js";
+import { refuseOtherLogins } from "./web/object/other-logins.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
@@ -43,10 +44,7 @@ const checkedApps = new WeakSet<FastifyInstance>();
 /** The plugin that sets `request.curfew`. */
 export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
   try {
-    addHooks(
-      app,
-      new Sessions(Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)))),
-    );
+    addHooks(app, new Sessions(withoutFastifyOptions(options)));
   } catch (error) {
     // Fastify doesn't catch errors thrown by callback-style plugins.
     done(error as Error);
@@ -54,6 +52,10 @@ export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) =
   }
   done();
 };
+
+function withoutFastifyOptions(options: object): object {
+  return Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)));
+}
 
 /** @internal */
 export function addHooks(app: FastifyInstance, sessions: Sessions): void {
@@ -67,22 +69,30 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   app.addHook("onRequest", (request, reply, next) => {
     // These Fastify getters need a socket, which `injectWS` requests lack.
     const forwarded =
-      "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
-    sessions.open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent }).then(
-      (session) => {
-        request.curfew = session;
-        attachSession(request.raw, reply.raw, session);
-        next();
-      },
-      (error: unknown) => {
-        if (error instanceof CurfewError)
-          send(
-            reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }),
-            reportProblem(error),
-          );
-        else next(error as Error);
-      },
-    );
+      "socket" in request.raw
+        ? { secure: request.protocol === "https", host: request.host, ip: request.ip, requestId: request.id }
+        : {};
+    const attach = (session: RequestSession): void => {
+      request.curfew = session;
+      attachSession(request.raw, reply.raw, session);
+      if ("session" in request) refuseOtherLogins(reply.raw, request);
+    };
+    sessions
+      .open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent })
+      .then(attach)
+      .then(
+        () => {
+          next();
+        },
+        (error: unknown) => {
+          if (error instanceof CurfewError)
+            send(
+              reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }),
+              reportProblem(error),
+            );
+          else next(error as Error);
+        },
+      );
   });
 }
 
@@ -148,11 +158,17 @@ preventUseAsNestGuard(requireLogin);
 
 /** Serves a page where users can list and log out their devices: `app.register(devices, { path: "/devices" })`. */
 export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> = (app, { path, ...options }, done) => {
+  try {
+    checkDevicesOptions(withoutFastifyOptions(options));
+  } catch (error) {
+    done(error as Error);
+    return;
+  }
   app.route({
     method: ["GET", "POST"],
     url: path,
     handler: (request, reply) =>
-      devicesPage(request.curfew, request.raw, options).then(
+      devicesPage(request.curfew, request.raw, { loginPage: options.loginPage }).then(
         (page) => send(reply, page),
         (error: unknown) => handleError(error, reply),
       ),

@@ -29,6 +29,7 @@ import { APP_FILTER, ApplicationConfig, HttpAdapterHost, ModulesContainer } from
 import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
+import { checkOptions } from "./options.js";
 import { type Answer, graphqlExtensions, reportProblem } from "./problem.js";
 import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
@@ -63,7 +64,8 @@ export class CurfewModule {
     return CurfewModule.forRootAsync({ useFactory: () => settings });
   }
 
-  static forRootAsync({ useFactory, imports = [], inject = [] }: AsyncSettings): DynamicModule {
+  static forRootAsync({ useFactory, imports = [], inject = [], ...rest }: AsyncSettings): DynamicModule {
+    checkOptions("forRootAsync", rest, ["useFactory", "imports", "inject"]);
     const sessions = {
       provide: Sessions,
       inject,

@@ -9,7 +9,7 @@ import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
 import type { Cookie } from "./web/cookies/cookies.js";
-import { devicesPage, type DevicesOptions } from "./web/devices-page.js";
+import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard, warnBeforeRedirect } from "./web/guard.js";
 import type { WebRequest } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
@@ -183,6 +183,7 @@ export function protect(options: ProtectOptions = {}): (request: NextRequest) =>
 
 /** Serves a page where users can list and log out their devices. In `route.ts`: `export const { GET, POST } = devices()`. */
 export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>; POST: RouteHandler<unknown> } {
+  checkDevicesOptions(options);
   const handler = route(async (request, session) => {
     const { status, headers, body } = await devicesPage(session, request, options);
     return new Response(body, { status, headers });

@@ -1,5 +1,13 @@
 import { http } from "./builtins.js";
-import { CurfewError, LoginRequired, Refused, SettingsError, StepUpRequired, Unavailable } from "./errors.js";
+import {
+  CurfewError,
+  LoginRequired,
+  Refused,
+  RequestRefused,
+  SettingsError,
+  StepUpRequired,
+  Unavailable,
+} from "./errors.js";
 
 /** A response that any framework can send. */
 export interface Answer {
@@ -108,20 +116,25 @@ export function errorHeaders(error: CurfewError): Record<string, string> {
   };
 }
 
+/** Refusals that depend on one user's data. The application can act on them, and their messages contain no values. */
+const USER_DATA_CODES = [
+  "attributes_too_large",
+  "authentication_too_old",
+  "body_too_large",
+  "claims_too_large",
+  "session_data_too_large",
+  "user_id_invalid",
+];
+
 function sanitize(error: CurfewError): CurfewError {
   if (error.statusCode === error.status && !(error instanceof SettingsError)) return error;
-  if (error instanceof Unavailable) {
-    return new Unavailable(error.message, {
-      code: error.code,
-      status: 503,
-      retryAfter: error.retryAfter,
-      cause: error,
-    });
-  }
+  const details = { code: error.code, status: error.statusCode, requestId: error.requestId, cause: error };
+  if (error instanceof Unavailable) return new Unavailable(error.message, { ...details, retryAfter: error.retryAfter });
+  if (USER_DATA_CODES.includes(error.code)) return new RequestRefused(error.message, details);
   return new CurfewError("the server cannot check sessions; see its log for the cause", {
+    ...details,
     code: "internal",
     status: 500,
-    cause: error,
   });
 }
 

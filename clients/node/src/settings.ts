@@ -56,8 +56,8 @@ const ACCEPT_SECONDS_MAX = 86_400;
 const SETTING_NAMES = [
   ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca", "stale", "acceptSeconds"],
   ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths", "passivePaths", "feed", "onOutage"],
+  ...["lifetimeSeconds", "idleTimeoutSeconds", "remember"],
 ];
-const validatedSettings = new WeakSet<Settings>();
 
 /** Applies environment variables and defaults. Throws if a setting is invalid. */
 export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv = process.env): ResolvedSettings {
@@ -89,7 +89,6 @@ function validateTypes(settings: unknown): void {
   if (typeof settings !== "object" || settings === null || "headers" in settings) {
     throw new SettingsError("the settings must be an object; as middleware, write `curfew()` with its parentheses");
   }
-  if (validatedSettings.has(settings)) return;
   for (const [name, value] of Object.entries(settings)) {
     const strings: unknown[] = ["nodes", "issuer"].includes(name)
       ? [value].flat()
@@ -99,11 +98,8 @@ function validateTypes(settings: unknown): void {
     if (strings.some((text) => text != null && typeof text !== "string"))
       throw new SettingsError(`${name} must be a string`);
     if (!SETTING_NAMES.includes(name))
-      process.emitWarning(
-        `Curfew ignores the unknown setting ${name}; the valid settings are ${SETTING_NAMES.join(", ")}`,
-      );
+      throw new SettingsError(`there is no setting ${name}; the valid settings are ${SETTING_NAMES.join(", ")}`);
   }
-  validatedSettings.add(settings);
 }
 
 /** Strips the byte order mark, whitespace, and quotes that editors and shells add. */

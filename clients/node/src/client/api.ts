@@ -43,6 +43,8 @@ export interface components {
         AuthenticateRequest: {
             /** @description Without a credential, returns this browser's anonymous session. It never finds a login. */
             browser_id?: string | null;
+            /** @description If `true`, `extend_seconds` is lowered to the policy's maximum instead of being rejected. */
+            cap_lifetimes?: boolean | null;
             /** @description The default is `local`. */
             consistency?: components["schemas"]["Consistency"] | null;
             /**
@@ -86,6 +88,8 @@ export interface components {
             } | null;
             /** @description How far the change must propagate before the node responds. The default is `quorum`, which is the only value that `"apply": "next_jwt"` allows. */
             confirm?: components["schemas"]["Confirm"];
+            /** @description A JWT of this session. Unless it has expired, the response contains a JWT with the new claims, the same factors, and no later expiry. Not allowed with `add_factor`. */
+            replaces_jwt?: string | null;
         };
         /**
          * @description How far a revocation must propagate before the node responds.
@@ -118,6 +122,18 @@ export interface components {
          * @enum {string}
          */
         Consistency: "local" | "strict";
+        /** @description When and why a session ended. */
+        EndedSession: {
+            /** @description When the session ended. */
+            at: string;
+            /** @description `revoked`, `limit_eviction` (the user's session limit), `idle` (the idle timeout), or `absolute` (the lifetime or maximum age). */
+            cause: string;
+            /** @description The reason that was given for a revocation, or `null`. */
+            reason: string | null;
+            session_id: string;
+            /** @description `null` for an anonymous session. */
+            user_id: string | null;
+        };
         /** @description A factor with which the user has authenticated. */
         FactorRequest: {
             /** @description When your application verified the factor. The default is now. */
@@ -162,6 +178,8 @@ export interface components {
         Problem: {
             code: string;
             detail: string;
+            /** @description How the session of a revoked or expired credential ended. Log it, but don't show it to the user. Included only if the API key has `sessions:read`. */
+            ended?: components["schemas"]["EndedSession"] | null;
             /** @description For a revoked or unknown credential, `true` if a recent login or a step-up replaced it. The browser may then have a newer cookie, so don't delete it or report a logout. */
             replaced?: boolean | null;
             request_id: string;
@@ -259,7 +277,7 @@ export interface components {
             /** @description Takes the place of `session_token` in a session with rotation. A refresh includes it only if there is a successor; otherwise, keep the current token. */
             refresh_token?: string | null;
             session: components["schemas"]["SessionShape"];
-            /** @description A short-lived JWT to send to your services. Omitted for an anonymous session. */
+            /** @description A short-lived JWT to send to your services. Omitted for an anonymous or provisional session. */
             session_jwt?: string | null;
             /** @description The secret to store in the user's cookie. Included only when the session is created or when a new factor replaces the token. */
             session_token?: string | null;
@@ -295,6 +313,8 @@ export interface components {
             idle_expires_at: string | null;
             /** @description When the session was last used. Use is recorded at intervals, so this time can lag. */
             last_seen_at: string;
+            /** @description The user of a provisional session, who has not been authenticated. */
+            provisional_user_id?: string | null;
             /** @description Included only if the session was revoked. */
             revoked?: components["schemas"]["RevokedShape"] | null;
             /**
@@ -306,7 +326,7 @@ export interface components {
             started_at: string;
             /** @description `active`, `expired` or `revoked`. */
             status: string;
-            /** @description `null` for an anonymous session. */
+            /** @description `null` for an anonymous session, and when you create or authenticate a provisional one. */
             user_id: string | null;
             /**
              * Format: uint64
@@ -366,6 +386,8 @@ export interface components {
             audience?: string[] | null;
             /** @description The browser's random ID. The login replaces the browser's other sessions in the same write, and inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`. */
             browser_id?: string | null;
+            /** @description If `true`, `ttl_seconds` and `idle_timeout_seconds` are lowered to the policy's maximums instead of being rejected. */
+            cap_lifetimes?: boolean | null;
             /** @description Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names. */
             claims?: {
                 [key: string]: unknown;
@@ -387,6 +409,8 @@ export interface components {
             idle_timeout_seconds?: number | null;
             /** @description If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no concurrent write is lost. That session must be an active login of the same user and application, and the token must not predate a step-up. You can also send `visitor_token`, whose session takes precedence. If neither session qualifies, `data` applies. */
             inherit_data?: boolean | null;
+            /** @description If `true`, the session is revoked with the user's other sessions, but doesn't authenticate the user. Use it if a second factor may still be missing. The session has no JWT, `authenticate` returns its user only as `provisional_user_id`, and `forward-auth` and `introspect` reject it. To complete the login, replace it with `replaces_token`. */
+            provisional?: boolean | null;
             /**
              * @description The session token or refresh token from the browser's previous login. That session is revoked in the same write and does not count toward the session limit. If the node rejects the request, that session remains active. An unknown or ended session is not an error.
              *
@@ -535,6 +559,7 @@ export type ChangeRequest = components['schemas']['ChangeRequest'];
 export type Confirm = components['schemas']['Confirm'];
 export type Confirmation = components['schemas']['Confirmation'];
 export type Consistency = components['schemas']['Consistency'];
+export type EndedSession = components['schemas']['EndedSession'];
 export type FactorRequest = components['schemas']['FactorRequest'];
 export type FactorShape = components['schemas']['FactorShape'];
 export type NodeProgress = components['schemas']['NodeProgress'];

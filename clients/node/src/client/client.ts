@@ -9,10 +9,11 @@ import type {
   SessionsEnded,
   StartRequest,
 } from "./api.js";
-import { FailoverTransport } from "./transport.js";
+import { type Call, FailoverTransport, type Transport } from "./transport.js";
 import { checkIdToken } from "./id-token.js";
 import type { Untyped } from "./untyped.js";
 import { RequestRefused } from "../errors.js";
+import { checkOptions } from "../options.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
 export interface CallOptions {
@@ -66,11 +67,19 @@ export type AuthenticatedSession = SessionAnswer & { session_jwt: string; jwt_ex
  * ```
  */
 export class Client {
-  readonly #transport: FailoverTransport;
+  readonly #transport: Transport;
 
   /** Throws if a setting is invalid or the API key is missing. */
-  constructor(settings: Settings = {}) {
-    this.#transport = new FailoverTransport(resolveSettings(settings));
+  constructor(settings?: Settings);
+  /** @internal */
+  constructor(settings: undefined, transport: Transport);
+  constructor(settings: Settings = {}, transport: Transport = new FailoverTransport(resolveSettings(settings))) {
+    this.#transport = transport;
+  }
+
+  /** @internal Returns a client that shares this one's connections, and sends these headers with every call. */
+  withTrace(trace: Readonly<Record<string, string>>): Client {
+    return new Client(undefined, { call: (call) => this.#transport.call({ ...call, trace }), close: () => undefined });
   }
 
   /** Creates a session from a request of type `any`. Its `rotation` field determines which of the two tokens is present. */
@@ -96,7 +105,7 @@ export class Client {
   async authenticate(request: AuthenticateRequest, options?: WriteOptions): Promise<AuthenticatedSession> {
     const isWrite = request.extend_seconds != null;
     const call = { method: "POST", path: "/v1/sessions/authenticate", body: request, isWrite };
-    return (await this.#transport.call({ ...call, ...options })) as AuthenticatedSession;
+    return this.#call(call, options);
   }
 
   /**
@@ -105,7 +114,7 @@ export class Client {
    */
   async refresh(request: RefreshRequest, options?: CallOptions): Promise<AuthenticatedSession> {
     const call = { method: "POST", path: "/v1/sessions/refresh", body: request, isWrite: false };
-    return (await this.#transport.call({ ...call, ...options })) as AuthenticatedSession;
+    return this.#call(call, options);
   }
 
   /** Returns a session, even if it has ended. */
@@ -115,7 +124,8 @@ export class Client {
 
   /** Iterates over a user's active sessions, oldest first. Pass `status: "all"` to include ended sessions. */
   async *list(userId: string, options: ListOptions = {}): AsyncGenerator<SessionShape, void, undefined> {
-    yield* this.#list(userId, { status: options.status ?? "active" }, options);
+    const { status = "active", ...rest } = options;
+    yield* this.#list(userId, { status }, rest);
   }
 
   async *#list(
@@ -153,19 +163,12 @@ export class Client {
    * Merges claims into all of a user's active sessions with `apply: "now"`, and returns how many it changed. It is safe
    * to repeat after a failure. A login that completes during the call may keep the old claims.
    */
-  async changeClaims(
-    userId: string,
-    claims: Record<string, unknown>,
-    { signal, timeoutMs }: CallOptions = {},
-  ): Promise<number> {
+  async changeClaims(userId: string, claims: Record<string, unknown>, options: CallOptions = {}): Promise<number> {
+    checkOptions("changeClaims", options, ["signal", "timeoutMs"]);
     let changed = 0;
-    for await (const { session_id } of this.#list(
-      userId,
-      { status: "active", consistency: "strict" },
-      { signal, timeoutMs },
-    )) {
+    for await (const { session_id } of this.#list(userId, { status: "active", consistency: "strict" }, options)) {
       try {
-        await this.change(session_id, { claims, apply: "now" }, { signal, timeoutMs });
+        await this.change(session_id, { claims, apply: "now" }, options);
         changed++;
       } catch (error) {
         // The session has just ended, or it belongs to another application that has the same users.
@@ -185,8 +188,8 @@ export class Client {
   }
 
   /** Calls a route that has no dedicated method, with the same retries and errors. */
-  async request<Answer = unknown>({ method, path, ...rest }: ApiRequest): Promise<Answer> {
-    return (await this.#transport.call({ method, path, isWrite: method !== "GET", ...rest })) as Answer;
+  async request<Answer = unknown>({ method, path, body, bearer, ...options }: ApiRequest): Promise<Answer> {
+    return this.#call({ method, path, body, bearer, isWrite: method !== "GET" }, options);
   }
 
   /** Closes the pooled connections. Idle connections do not keep the process alive. */
@@ -195,7 +198,12 @@ export class Client {
   }
 
   async #read<Answer>(path: string, options?: CallOptions): Promise<Answer> {
-    return (await this.#transport.call({ method: "GET", path, isWrite: false, ...options })) as Answer;
+    return this.#call({ method: "GET", path, isWrite: false }, options);
+  }
+
+  async #call<Answer>(call: Call, options: WriteOptions = {}): Promise<Answer> {
+    checkOptions("this method of Client", options, ["signal", "timeoutMs", "idempotencyKey", "isProbe"]);
+    return (await this.#transport.call({ ...call, ...options })) as Answer;
   }
 
   async #write<Answer>(
@@ -205,7 +213,7 @@ export class Client {
     options?: WriteOptions,
     mayWait = false,
   ): Promise<Answer> {
-    return (await this.#transport.call({ method, path, body, isWrite: true, mayWait, ...options })) as Answer;
+    return this.#call({ method, path, body, isWrite: true, mayWait }, options);
   }
 }
 

@@ -5,6 +5,7 @@ import {
   LoginRequired,
   RequestRefused,
   StepUpRequired,
+  toEndReason,
   Unavailable,
   type CurfewError,
   type ErrorDetails,
@@ -36,8 +37,9 @@ export function parseResponse({ status, headers, body }: HttpResponse): { readon
     retryAfter: parseSeconds(headers["retry-after"]),
   };
   const isReplaced = typeof problem?.replaced === "boolean" ? problem.replaced : null;
+  const endReason = problem?.ended == null ? null : toEndReason(code, problem.ended as Record<string, unknown>);
   return {
-    error: toError(message, { ...details, isReplaced }),
+    error: toError(message, { ...details, isReplaced, endReason }),
     isRetryable: RETRYABLE_STATUSES.includes(status) || code === "position_ahead",
   };
 }

@@ -31,7 +31,11 @@ export interface Call {
   readonly timeoutMs?: number | undefined;
   /** Tries each node only once. */
   readonly isProbe?: boolean;
+  /** The trace headers of the request that caused this call. */
+  readonly trace?: Readonly<Record<string, string>>;
 }
+
+export type Transport = Pick<FailoverTransport, "call" | "close">;
 
 export class FailoverTransport {
   readonly #settings: ResolvedSettings;
@@ -124,11 +128,12 @@ export class FailoverTransport {
     }
   }
 
-  #headers({ bearer, body, isWrite, idempotencyKey }: Call): Record<string, string> {
+  #headers({ bearer, body, isWrite, idempotencyKey, trace }: Call): Record<string, string> {
     if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer)) {
       throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
     }
     return {
+      ...trace,
       accept: "application/json",
       ...(body === undefined ? {} : { "content-type": "application/json" }),
       ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),

@@ -1,7 +1,7 @@
 /** The fake cluster's rules for browser IDs, which are the same as a real node's. */
 import type { SessionShape } from "../client/api.js";
 import { RequestRefused } from "../errors.js";
-import type { SessionRecord } from "./store.js";
+import type { SessionRecord } from "./record.js";
 
 const TRANSIT_MS = 60_000;
 

@@ -4,7 +4,7 @@ import { readIssuers } from "../settings.js";
 import type { VerifierHandle } from "../fake-cluster-hook.js";
 import { parseJwks } from "../verifier/tokens/keys.js";
 import type { Revocation } from "../verifier/revocation-store.js";
-import type { SessionRecord } from "./store.js";
+import type { SessionRecord } from "./record.js";
 
 const KID = "stand-in";
 const JWT_TTL_SECONDS = 300;

@@ -4,6 +4,7 @@ import type { AddressInfo } from "node:net";
 import { http, randomBytes, sleep } from "../builtins.js";
 import { globalState } from "../fake-cluster-hook.js";
 import { createServer, fs, path, spawn, tmpdir } from "./builtins.js";
+import { checkOptions } from "../options.js";
 import { findBinary } from "./binary.js";
 
 const START_TIMEOUT_MS = 60_000;
@@ -176,6 +177,7 @@ export class RunningNode {
 
 /** @internal Like `startNode`, for nodes that form a cluster. */
 export async function startNodes(count: number, options: NodeOptions = {}): Promise<RunningNode[]> {
+  checkOptions("startNode", options, ["program", "redis", "settings"]);
   const binary = findBinary(options.program);
   for (let attempt = 1; ; attempt++) {
     const nodes = await nodesOnFreePorts(count, binary, options);

@@ -7,7 +7,8 @@ import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
 import { changeKeys } from "./data.js";
 import type { Feed } from "./feed.js";
-import { checkFields, unsupportedError, apiError, type Store, type SessionRecord } from "./store.js";
+import type { SessionRecord } from "./record.js";
+import { checkFields, unsupportedError, apiError, type Store } from "./store.js";
 
 export function respond(store: Store, feed: Feed, call: FakeRequest): HttpResponse {
   const json = (status: number, body: object | null): HttpResponse => ({
@@ -19,9 +20,10 @@ export function respond(store: Store, feed: Feed, call: FakeRequest): HttpRespon
   try {
     return json(200, route(store, feed, call));
   } catch (error) {
-    if (error instanceof CurfewError)
-      return json(error.status, { code: error.code, detail: error.message, replaced: error.isReplaced ?? undefined });
-    throw error;
+    if (!(error instanceof CurfewError)) throw error;
+    const { code, message, isReplaced, endReason } = error;
+    const ended = endReason && { ...endReason, session_id: endReason.sessionId, user_id: endReason.userId };
+    return json(error.status, { code, detail: message, replaced: isReplaced ?? undefined, ended });
   }
 }
 
@@ -64,6 +66,7 @@ function route(
       const record = requireUpdatable(store, id);
       const previousToken = record.token;
       store.change(record, body);
+      if ("replaces_jwt" in body) return withJwt(feed, record);
       return { session: record.session, ...(record.token === previousToken ? {} : tokenOf(record)) };
     }
     case "GET /v1/sessions/{id}/data": {
@@ -176,9 +179,10 @@ function revokeAll(store: Store, sessions: readonly SessionRecord[], reason: str
   return { revoked: sessions.length, index: store.index, position: `stand-in.${store.index}`, elapsed_ms: 0 };
 }
 
-/** An anonymous session has no JWT. */
+/** An anonymous or provisional session has no JWT. */
 function withJwt(feed: Feed, record: SessionRecord): object {
-  if (record.session.user_id === null) return { session: record.session };
+  if (record.session.user_id === null || record.session.provisional_user_id != null)
+    return { session: { ...record.session, user_id: null } };
   const jwt = feed.sign(record);
   return { session: record.session, session_jwt: jwt, jwt_expires_at: readJwt(jwt).expiresAt.toISOString() };
 }

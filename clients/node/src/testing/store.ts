@@ -9,17 +9,19 @@ import type {
   SessionShape,
   StartRequest,
 } from "../client/api.js";
-import { RequestRefused } from "../errors.js";
+import { RequestRefused, toEndReason } from "../errors.js";
 import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
 import { Browsers } from "./browsers.js";
 import type { Feed } from "./feed.js";
+import type { SessionRecord } from "./record.js";
 import { Rotation } from "./rotation.js";
 
 const SESSIONS_MAX = 100_000;
 const TTL_SECONDS = 30 * 86_400;
 const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
+const CLAIMS_MAX_BYTES = 4096;
 const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
@@ -45,24 +47,11 @@ const START_FIELDS = [
   "session_token",
   "sessions_per_user_max",
   "browser_id",
+  "provisional",
+  "cap_lifetimes",
 ];
 
 type JsonObject = Record<string, unknown>;
-
-export interface SessionRecord {
-  readonly session: SessionShape;
-  /** Never revealed if the session rotates. */
-  token: string;
-  rotation: Rotation | null;
-  /** Credentials that a step-up has replaced. They can only revoke the session. */
-  readonly replaced: Pick<SessionRecord, "token" | "rotation">[];
-  readonly browserId: string | undefined;
-  /** The log index at which the session started. */
-  readonly rev: number;
-  /** The log index of the last change that was applied immediately. */
-  changeIndex: number;
-  data: { readonly bytes: Buffer; readonly version: number } | null;
-}
 
 export class Store {
   readonly #feed: Feed;
@@ -134,10 +123,23 @@ export class Store {
         "no session has this credential",
         this.findByReplacedToken(credential.session_token)?.session.status === "active",
       );
-    const { status, revoked } = record.session;
-    if (status !== "active")
-      throw apiError(401, `session_${status}`, `the session is ${status}`, revoked?.reason === NEW_LOGIN_REASON);
-    return record;
+    const { status, revoked, session_id, user_id, ended_at } = record.session;
+    if (status === "active") return record;
+    const code = `session_${status}`;
+    const ended = {
+      session_id,
+      user_id,
+      at: ended_at,
+      cause: revoked ? "revoked" : "absolute",
+      reason: revoked?.reason,
+    };
+    const isReplaced = revoked?.reason === NEW_LOGIN_REASON;
+    throw new RequestRefused(`the session is ${status}`, {
+      code,
+      status: 401,
+      isReplaced,
+      endReason: toEndReason(code, ended),
+    });
   }
 
   start(request: StartRequest & { replaces_token?: string | null }): SessionRecord {
@@ -148,7 +150,7 @@ export class Store {
       throw apiError(400, "invalid_field", "rotation requires user_id and excludes actor");
     if (this.#sessions.size >= SESSIONS_MAX)
       throw unsupportedError(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
-    const ttlSeconds = request.ttl_seconds ?? TTL_SECONDS;
+    const ttlSeconds = Math.min(request.ttl_seconds ?? TTL_SECONDS, request.cap_lifetimes ? TTL_SECONDS : Infinity);
     if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS)
       throw apiError(400, "invalid_field", "ttl_seconds is out of range");
     if (
@@ -166,13 +168,14 @@ export class Store {
     }
     const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
     if (bytes !== null && bytes.length > DATA_MAX_BYTES)
-      throw apiError(400, "invalid_field", "data exceeds session_data_max_bytes");
+      throw apiError(400, "session_data_too_large", "data exceeds session_data_max_bytes");
     const lifetimeMs = (request.user_id == null ? Math.min(ttlSeconds, ANONYMOUS_TTL_SECONDS) : ttlSeconds) * 1000;
     const staff = request.actor ? this.require(request.actor).session : null;
     const now = new Date().toISOString();
     const session: SessionShape = {
       session_id: `ses_${randomBytes(16).toString("base64url")}`,
       user_id: request.user_id ?? null,
+      ...(request.provisional && { provisional_user_id: request.user_id ?? null }),
       status: "active",
       ...{
         started_at: now,
@@ -240,7 +243,7 @@ export class Store {
 
   change(record: SessionRecord, request: ChangeRequest): void {
     const { session } = record;
-    checkFields(request, ["claims", "attributes", "add_factor", "apply", "confirm"]);
+    checkFields(request, ["claims", "attributes", "add_factor", "apply", "confirm", "replaces_jwt"]);
     const claims = mergePatch(session.claims, checkClaims(request.claims));
     const altersClaim = Object.entries(session.claims).some(([name, value]) => !isDeepStrictEqual(claims[name], value));
     session.claims = claims;
@@ -312,6 +315,8 @@ function checkClaims(claims: JsonObject | null | undefined): JsonObject | null |
       "invalid_field",
       `claims: the name ${reserved} is reserved in JWTs; \`acr\` comes from the factors`,
     );
+  if (Buffer.byteLength(JSON.stringify(claims ?? {})) > CLAIMS_MAX_BYTES)
+    throw apiError(400, "claims_too_large", `claims exceed ${CLAIMS_MAX_BYTES} bytes`);
   return claims;
 }
 

@@ -1,11 +1,17 @@
 import type { IncomingMessage } from "node:http";
 import { createHash } from "../builtins.js";
 import { type CurfewError, RequestRefused } from "../errors.js";
+import { checkOptions } from "../options.js";
 import { type Answer, toUserError } from "../problem.js";
 import type { Device } from "./devices.js";
 import { redirect, redirectToLogin } from "./guard.js";
 import { isFetchRequest } from "./request.js";
 import type { RequestSession } from "./session.js";
+
+/** @internal */
+export function checkDevicesOptions(options: object = {}): void {
+  checkOptions("devices", options, ["loginPage"]);
+}
 
 /** Options for the devices page. */
 export interface DevicesOptions {
@@ -22,6 +28,7 @@ export async function devicesPage(
   request: IncomingMessage | Request,
   options: DevicesOptions = {},
 ): Promise<Answer> {
+  checkDevicesOptions(options);
   const wantsJson = !/text\/html|^\*|^$/.test(headerOf(request, "accept"));
   if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson)
     return redirectToLogin(session, options.loginPage);

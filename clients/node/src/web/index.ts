@@ -7,5 +7,6 @@ export { CrossSiteRequest } from "../problem.js";
 export { returnPath } from "./return-path.js";
 export { devicesPage } from "./devices-page.js";
 export type { DevicesOptions } from "./devices-page.js";
+export type { LifetimeSettings } from "./lifetimes.js";
 export type { StepUp } from "./step-up.js";
 export type { Forwarded } from "./request.js";

@@ -15,6 +15,8 @@ export interface WebRequest {
   readonly path?: string | undefined;
   /** A version such as `1.1`, if the framework exposes it. */
   readonly httpVersion?: string | undefined;
+  /** The ID that the framework gave the request. */
+  readonly id?: unknown;
 }
 
 /**
@@ -27,6 +29,8 @@ export interface Forwarded {
   readonly ip?: string | null | undefined;
   /** The HTTP version, which a Fetch API `Request` doesn't expose. */
   readonly httpVersion?: string | undefined;
+  /** The request's ID in your log, which is used if the request has no `X-Request-Id`. */
+  readonly requestId?: unknown;
 }
 
 /** Adapts a `node:http`, `node:https`, or `node:http2` request. */
@@ -45,6 +49,7 @@ export function fromNode(request: IncomingMessage & { originalUrl?: string }, fo
     ip: forwarded.ip ?? socket?.remoteAddress ?? null,
     path: (request.originalUrl ?? request.url)?.split("?")[0],
     httpVersion: request.httpVersion,
+    id: forwarded.requestId,
   };
 }
 
@@ -59,12 +64,21 @@ export function fromFetch(request: Request, forwarded: Forwarded = {}): WebReque
     ip: forwarded.ip ?? null,
     path: url.pathname,
     httpVersion: forwarded.httpVersion,
+    id: forwarded.requestId,
   };
 }
 
 /** Avoids `instanceof`, because some frameworks and test runners define their own `Request` class. */
 export function isFetchRequest(request: IncomingMessage | Request): request is Request {
   return typeof request.headers.get === "function";
+}
+
+/** Returns the headers by which a node's log refers to this request, or `null` if it has none that are valid. */
+export function traceHeaders({ header, id }: WebRequest): Record<string, string> | null {
+  const requestId = header("x-request-id") ?? (typeof id === "string" || typeof id === "number" ? String(id) : "");
+  const headers = Object.entries({ traceparent: header("traceparent") ?? "", "x-request-id": requestId });
+  const valid = headers.filter(([, value]) => /^[\x21-\x7e]{1,128}$/.test(value));
+  return valid.length === 0 ? null : Object.fromEntries(valid);
 }
 
 export function isHandshake({ header }: WebRequest): boolean {

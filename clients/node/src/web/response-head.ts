@@ -45,18 +45,23 @@ interface SessionUsage {
   /** Whether the response changes a cookie or contains a token, in which case no cache may store it. */
   readonly hasCredential: boolean;
   readonly wasRead: boolean;
+  /** Whether the request had a login or may have session data. */
   readonly hadUser: boolean;
+  readonly hadLogin: boolean;
   readonly error: CurfewError | null;
 }
 
 export function headChanges(
   { status, header }: Head,
-  { cookies, hasCredential, wasRead, hadUser, error }: SessionUsage,
+  { cookies, hasCredential, wasRead, hadUser, hadLogin, error }: SessionUsage,
 ): HeadChanges {
   const headers: Record<string, string | null> = {};
   const cacheControl = header("cache-control");
   if (wasRead) headers.vary = varyOnCredentials(header("vary"));
-  if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
+  // A stored page would reappear if the user pressed Back after a logout.
+  if (hadLogin && cacheControl === null && isHtml(header("content-type")))
+    headers["cache-control"] = "private, no-store";
+  else if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
     headers["cache-control"] = asPrivate(cacheControl);
   if (error !== null && (status === 500 || status === error.status)) {
     for (const [name, value] of Object.entries(errorHeaders(error)))
@@ -81,6 +86,10 @@ export function isPublic(cacheControl: string | null, wasRead: boolean): boolean
 
 export function isEventStream(contentType: string | null): boolean {
   return contentType?.toLowerCase().startsWith("text/event-stream") === true;
+}
+
+function isHtml(contentType: string | null): boolean {
+  return /^(?:text\/html|application\/xhtml\+xml)/i.test(contentType ?? "");
 }
 
 /** Overrides `public`, because Express and Fastify set it on every static file by default. */

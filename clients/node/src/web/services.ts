@@ -3,8 +3,9 @@ import type { Verifier } from "../verifier/verifier.js";
 import type { SessionChecker } from "./identity/checker.js";
 import type { CrossSitePolicy } from "./cookies/cross-site.js";
 import type { SessionCookie } from "./cookies/session-cookie.js";
+import type { Lifetimes } from "./lifetimes.js";
 
-/** Dependencies shared by all requests. */
+/** Dependencies shared by all requests. A request with trace headers has its own `client`. */
 export interface Services {
   readonly client: Client;
   readonly verifier: Verifier;
@@ -13,6 +14,7 @@ export interface Services {
   readonly refreshCookie: SessionCookie;
   readonly browserCookie: SessionCookie;
   readonly crossSite: CrossSitePolicy;
+  readonly lifetimes: Lifetimes;
   /** Whether requests to this path don't count as activity. */
   readonly isPassive: (path: string | undefined) => boolean;
   /** Sets the audience of new sessions if the application uses a custom one. */

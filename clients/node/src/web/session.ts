@@ -1,12 +1,13 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import type { StartedSession } from "../client/client.js";
 import { idTokenField } from "../client/id-token.js";
-import { CurfewError, hasCode, LoginRequired, Refused, Unavailable } from "../errors.js";
+import { CurfewError, type EndReason, hasCode, LoginRequired, Refused, toEndReason, Unavailable } from "../errors.js";
 import type { Claims } from "../index.js";
 import { CrossSiteRequest, toUserError, fromRefused } from "../problem.js";
-import { checkOptions } from "./arguments.js";
-import type { ActiveSession, Login } from "./identity/checker.js";
-import { lifetimeAttributes } from "./cookies/cookie-expiry.js";
+import { checkOptions } from "../options.js";
+import { lifetimeFields } from "./lifetimes.js";
+import type { ActiveSession, Login, ProvisionalLogin } from "./identity/login.js";
+import { endsWithBrowser, lifetimeAttributes, maxAgeOf } from "./cookies/cookie-expiry.js";
 import type { CookieState } from "./cookies/cookie-state.js";
 import type { Cookie } from "./cookies/cookies.js";
 import { DELIVERY_ATTRIBUTE, readRefreshToken } from "./cookies/refresh-tokens.js";
@@ -38,7 +39,15 @@ import { SessionWatch } from "./identity/watch.js";
 /** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
 export interface LoginOptions extends Omit<
   StartRequest,
-  "user_id" | "actor" | "factors" | "replaces_token" | "browser_id" | "inherit_data" | "id_token" | "rotation"
+  | "user_id"
+  | "actor"
+  | "factors"
+  | "replaces_token"
+  | "browser_id"
+  | "inherit_data"
+  | "id_token"
+  | "rotation"
+  | "provisional"
 > {
   /**
    * Enables refresh token rotation. Return `jwt` to the client. With `cookie`, the refresh token is stored in an
@@ -50,7 +59,7 @@ export interface LoginOptions extends Omit<
    * session.
    */
   idToken?: string | undefined;
-  /** If `false`, the browser deletes the cookie when it closes. The session's TTL is unaffected. Default: `true`. */
+  /** If `false`, the browser deletes the cookie when it closes. The session's TTL is unaffected. Default: the setting. */
   remember?: boolean | undefined;
   /** The authentication factors that you have verified, such as `["pwd", "otp"]`. */
   factors?: readonly (string | FactorRequest)[] | undefined;
@@ -69,12 +78,21 @@ export interface SessionChanges {
   apply?: ChangeRequest["apply"] | undefined;
 }
 
+/** Without this check, `logoutEverywhere("bob")` would log out the caller. */
+const OWN_USER_HINT = ". It acts for the user of this request; for another user, use a Client";
+
 /** The session of one HTTP request. It identifies the logged-in user and provides login and logout methods. */
 export class RequestSession {
   readonly #services: Services;
   readonly #request: WebRequest;
   readonly #cookies: CookieState;
   #login: Login | null;
+  #provisional: ProvisionalLogin | null;
+  /** Repeats this request's login, which had this cookie lifetime. */
+  #started: { readonly cookieSeconds: number | null | undefined; readonly repeat: () => Promise<void> } | null = null;
+  /** The session whose cookie the response sends again. */
+  #rolled: SessionShape | null = null;
+  #endReason: EndReason | null = null;
   /** All of the request's credentials, including unused and rejected ones. */
   #presented: readonly PresentedCredential[];
   /** Why the request's credential was rejected or couldn't be checked. */
@@ -86,6 +104,7 @@ export class RequestSession {
   #hasIssuedTokens = false;
   /** Whether the response may be specific to a user or to an anonymous session. */
   #hadUser: boolean;
+  #hadLogin: boolean;
   /** Long-lived connections track session changes. Ordinary requests keep their initial identity. */
   #isLongLived = false;
   #watch: SessionWatch | null = null;
@@ -101,16 +120,18 @@ export class RequestSession {
     services: Services,
     request: WebRequest,
     cookies: CookieState,
-    { login, rejection, presented }: Identity,
+    { login, provisional, rejection, presented }: Identity,
   ) {
     this.#services = services;
     this.#request = request;
     this.#cookies = cookies;
     this.#login = login;
+    this.#provisional = provisional ?? null;
     this.#rejection = rejection;
+    if (rejection instanceof LoginRequired) this.#recordEnd(rejection);
     this.#presented = presented;
     // An unchecked request may have a user, so caches must not store its response as the anonymous page.
-    this.#hadUser = login !== null || rejection instanceof Unavailable;
+    this.#hadUser = this.#hadLogin = this.anyLogin !== null || rejection instanceof Unavailable;
   }
 
   /** The ID of the logged-in user, or `null`. */
@@ -158,6 +179,11 @@ export class RequestSession {
     return this.#readLogin() === null && this.#rejection instanceof Unavailable;
   }
 
+  /** Why the request's credential was rejected or its session has ended since, or `null`. It is meant for your log. */
+  get endReason(): EndReason | null {
+    return this.#endReason;
+  }
+
   /** A signal that aborts when the session ends. `userId` and `claims` keep their values. */
   get ended(): AbortSignal {
     this.#ended ??= new AbortController();
@@ -174,13 +200,17 @@ export class RequestSession {
   withStore<Result>(action: (store: DataStore) => Promise<Result>, isQuiet = false): Promise<Result> {
     return this.#withErrorHandling(() => {
       if (!isQuiet) this.markAsRead();
-      if (this.#login === null) {
+      if (this.anyLogin === null) {
         this.#requireCheckedCredentials();
         // A client with an outdated JWT must refresh it instead of writing to an anonymous session.
         if (this.#rejection !== null && this.#presented.some(({ isCookie }) => !isCookie)) throw this.#rejection;
       }
-      const isPassive = this.#services.isPassive(this.#request.path);
-      this.#store ??= new DataStore(this.#services, this.#cookies, isPassive, () => this.#login?.credential ?? null);
+      this.#store ??= new DataStore(
+        this.#services,
+        this.#cookies,
+        this.isPassive,
+        () => this.anyLogin?.credential ?? null,
+      );
       if (this.#isLongLived) this.#store.clearCache();
       return action(this.#store);
     });
@@ -204,15 +234,23 @@ export class RequestSession {
    * which prevents session fixation.
    */
   login(userId: string, options: LoginOptions = {}): Promise<void> {
+    return this.start(userId, options, false);
+  }
+
+  /** @internal Like `login`, but can also start a provisional session. */
+  start(userId: string, options: LoginOptions, isProvisional: boolean): Promise<void> {
     return this.#withErrorHandling(async () => {
-      const { checker, crossSite, loginDefaults } = this.#services;
+      const { checker, crossSite, lifetimes, loginDefaults } = this.#services;
       if (typeof userId !== "string" || userId === "")
         throw new TypeError("login: the user ID must be a non-empty string");
       if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
+      if ("provisional" in options) throw new TypeError("login has no option provisional");
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.assertWritable();
       this.#requireCheckedCredentials();
-      const { actor, factors = [], idToken, remember, rotation, ...fields } = options;
+      const cookieSeconds = this.#cookies.lifetimeSeconds?.();
+      const { actor, factors = [], idToken, remember = this.#cookies.isRemembered, rotation, ...fields } = options;
+      if (actor !== undefined) checkOptions("login: actor", actor, ["reason"]);
       if (![undefined, "cookie", "body"].includes(rotation))
         throw new TypeError('login: rotation must be "cookie" or "body"');
       const { browser, refresh, retired } = this.#cookies;
@@ -230,13 +268,14 @@ export class RequestSession {
           : {};
       const request = {
         ...loginDefaults,
+        ...lifetimeFields(lifetimes, cookieSeconds),
         ...fields,
         ...carried,
         ...idTokenField(idToken),
         ...(rotation && { rotation: true }),
         user_id: userId,
         attributes,
-        factors: factors.map(toFactor),
+        ...(isProvisional ? { provisional: true } : { factors: factors.map(toFactor) }),
       };
       // A partitioned refresh cookie applies to one site, but the browser ID applies to all of them.
       const hasBrowser = rotation === undefined || (rotation === "cookie" && !isThirdPartyScript(this.#request));
@@ -255,7 +294,9 @@ export class RequestSession {
         ).catch(ignoreMissingScope);
       }
       await revokePresented(this.#services, retired.map(fromToken), NEW_LOGIN_REASON);
-      if (hasBrowser && remember === false) browser.endWithBrowser();
+      if (hasBrowser && !remember) browser.remember(false);
+      const repeat = (): Promise<void> => this.start(userId, { ...options, data: null }, isProvisional);
+      this.#started = actor === undefined && rotation === undefined ? { cookieSeconds, repeat } : null;
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
         this.#cookies.remove();
@@ -263,15 +304,14 @@ export class RequestSession {
         this.#presented = [];
         this.#setRotatingLogin(readJwt(started.session_jwt));
       } else {
-        this.#setLogin(started.session_token, checker.cacheJwt(started.session_token, started));
-        this.#presented = [
-          {
-            credential: { kind: "token", value: started.session_token },
-            isCookie: true,
-            state: "active",
-            sessionId: this.sessionId,
-          },
-        ];
+        const credential = { kind: "token", value: started.session_token } as const;
+        const sessionId = started.session.session_id;
+        if (isProvisional) {
+          this.#forgetLogin();
+          this.#provisional = { credential, session: { isProvisional, userId, sessionId } };
+          this.#hadUser = this.#hadLogin = true;
+        } else this.#setLogin(credential.value, checker.cacheJwt(credential.value, started));
+        this.#presented = [{ credential, isCookie: true, state: "active", sessionId }];
         this.#setCookie(started.session_token, started.session);
       }
     });
@@ -288,7 +328,7 @@ export class RequestSession {
       if (crossSite.isForged({ ...this.#request, method: "POST" })) throw new CrossSiteRequest();
       this.#cookies.assertWritable();
       if (token == null) return this.#refreshFromCookie();
-      const { active, successor } = await checker.refresh(readRefreshToken(token));
+      const { active, successor } = await checker.refresh(readRefreshToken(token), this.#services.client);
       this.#cookies.refresh.bodyToken = successor;
       this.#setRotatingLogin(active);
     });
@@ -300,7 +340,7 @@ export class RequestSession {
    */
   logout(options: { refreshToken?: string | null | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(() => {
-      checkOptions("logout", options, ["refreshToken"]);
+      checkOptions("logout", options, ["refreshToken"], OWN_USER_HINT);
       if (options.refreshToken != null)
         this.#presented = [...this.#presented, fromToken(readRefreshToken(options.refreshToken))];
       return this.#logOut(null);
@@ -310,13 +350,13 @@ export class RequestSession {
   /** Revokes the user's sessions on every device, or on every other device with `keepThis`. An impersonator gets 403. */
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
-      checkOptions("logoutEverywhere", options, ["keepThis"]);
+      checkOptions("logoutEverywhere", options, ["keepThis"], OWN_USER_HINT);
       const {
         credential,
         session: { userId: user_id, sessionId },
       } = this.#requireLogin();
       this.#rejectImpersonation();
-      await this.#services.checker.confirm(credential);
+      await this.#services.checker.confirm(credential, this.#services.client);
       const reason = "logout everywhere";
       if (!options.keepThis) return this.#logOut({ user_id, reason });
       await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
@@ -366,7 +406,59 @@ export class RequestSession {
       const token = this.#login.credential.value;
       this.#cookies.extend(token, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
     }
+    const [login, rolled] = [this.anyLogin, this.#rolled];
+    // A late cookie of a session that has ended would overwrite a newer login's cookie.
+    if (rolled !== null && !isShared && login !== null && !this.#services.checker.isRejected(login))
+      this.#cookies.extend(login.credential.value, () => maxAgeOf(rolled));
     return [...this.#cookies.otherChanges, this.#cookies.finalize(isShared)].filter((cookie) => cookie !== null);
+  }
+
+  /** @internal Makes logins and cookies follow the lifetime of the framework's session object. */
+  followLifetime(cookieSeconds: () => number | null): void {
+    this.#cookies.lifetimeSeconds = cookieSeconds;
+  }
+
+  /** @internal Restarts the lifetime of the session cookie, unless it ends with the browser. */
+  rollCookie(): void {
+    const session = this.#store?.session ?? null;
+    if (session !== null && !endsWithBrowser(session) && this.#started === null) this.#rolled = session;
+  }
+
+  /** @internal Applies a change to the session object's lifetime. */
+  changeLifetime(): Promise<void> {
+    return this.#withErrorHandling(async () => {
+      const login = this.anyLogin;
+      if (this.#cookies.hasBegun) return;
+      this.#cookies.browser.remember(this.#cookies.isRemembered);
+      // Only a login can set the idle timeout.
+      if (this.#started !== null)
+        return this.#started.cookieSeconds === this.#cookies.lifetimeSeconds?.() ? undefined : this.#started.repeat();
+      if (login === null || !this.#isInCookie(login.session.sessionId)) return;
+      const attributes = { cookie_lifetime: null, ...lifetimeAttributes(this.#cookies.isRemembered) };
+      const { session } = await this.#services.client.change(login.session.sessionId, { attributes });
+      this.#setCookie(login.credential.value, session);
+    });
+  }
+
+  /** @internal Whether a logout's response could still give the browser a new ID. */
+  get canLogOutBrowser(): boolean {
+    return !this.#cookies.hasBegun && !this.#isLongLived;
+  }
+
+  /** @internal Revokes the request's sessions. Unlike `logout`, this neither retires the browser ID nor needs a response. */
+  revoke(reason: string): Promise<void> {
+    return this.#withErrorHandling(async () => {
+      this.#requireCheckedCredentials();
+      await revokePresented(this.#services, this.#presented, reason);
+      const { sessionId, userId } = this.anyLogin?.session ?? {};
+      this.#endReason = toEndReason("session_revoked", {
+        cause: "revoked",
+        reason,
+        session_id: sessionId,
+        user_id: userId,
+      });
+      this.#forgetLogin();
+    });
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
@@ -385,6 +477,7 @@ export class RequestSession {
       hasCredential,
       wasRead: this.#wasRead,
       hadUser: this.#hadUser,
+      hadLogin: this.#hadLogin,
       error: this.#error,
     });
   }
@@ -405,9 +498,14 @@ export class RequestSession {
     return this.#cookies.isWritable ? this.#cookies.browser.ensure() : this.#cookies.browser.id;
   }
 
-  /** @internal Unlike `userId`, this doesn't mark the response as session-dependent. */
-  get currentLogin(): ActiveSession | null {
-    return this.#login?.session ?? null;
+  /** @internal The login, even if it is provisional. This doesn't mark the response as session-dependent. */
+  get anyLogin(): Login | ProvisionalLogin | null {
+    return this.#login ?? this.#provisional;
+  }
+
+  /** @internal Whether the request doesn't count as activity. */
+  get isPassive(): boolean {
+    return this.#services.isPassive(this.#request.path);
   }
 
   /** @internal Unlike `userId`, this doesn't mark the response as session-dependent. */
@@ -487,17 +585,29 @@ export class RequestSession {
 
   #change(changes: SessionChanges & { add_factor?: { method: string } }): Promise<void> {
     return this.#withErrorHandling(async () => {
-      checkOptions("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"]);
+      checkOptions("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"], OWN_USER_HINT);
       const { credential, session } = this.#requireLogin();
       if ("add_factor" in changes) this.#cookies.assertWritable();
       const previousToken = this.sessionToken;
-      await this.#services.checker.confirm(credential);
+      await this.#services.checker.confirm(credential, this.#services.client);
       // Other processes accept a replaced token for as long as its cached JWT is valid.
-      const request = changes.add_factor && previousToken !== null ? { ...changes, apply: "now" } : changes;
+      const request = {
+        ...changes,
+        ...(changes.add_factor && previousToken !== null && { apply: "now" }),
+        ...(!changes.add_factor && previousToken === null && { replaces_jwt: credential.value }),
+      };
       const changed = await this.#services.client.change(session.sessionId, request as ChangeRequest);
       if (changed.refresh_token != null) return this.#finishStepUp(changed.refresh_token, changed.session);
       const token = changed.session_token ?? previousToken;
-      if (token === null) return;
+      if (token === null) {
+        // A step-up gets here only if the policy keeps the token. The node then exchanges the outdated JWT.
+        const jwt =
+          changed.session_jwt ??
+          (await this.#services.client.authenticate({ session_jwt: credential.value, consistency: "strict" }))
+            .session_jwt;
+        this.#setRotatingLogin(readJwt(jwt));
+        return;
+      }
       if (token !== previousToken) {
         if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced", STEP_UP_MESSAGE);
         // The old token is now invalid, so set the cookie before the reload, which can fail.
@@ -508,7 +618,7 @@ export class RequestSession {
         // With only a JWT, it wasn't known until now that the session has a token to replace.
         if (previousToken === null) await this.#services.client.change(session.sessionId, { apply: "now" });
       }
-      this.#setLogin(token, await this.#services.checker.reload(token));
+      this.#setLogin(token, await this.#services.checker.reload(token, this.#services.client));
     });
   }
 
@@ -520,7 +630,7 @@ export class RequestSession {
     });
     for (const { name, token } of this.#cookies.refresh.found) {
       try {
-        const { active, session, successor } = await this.#services.checker.refresh(token);
+        const { active, session, successor } = await this.#services.checker.refresh(token, this.#services.client);
         if (successor !== null) this.#cookies.refresh.replace(name, successor, session);
         this.#setRotatingLogin(active);
         return;
@@ -537,7 +647,7 @@ export class RequestSession {
     this.#hasIssuedTokens = true;
     this.#cookies.refresh.deliver(token, session);
     try {
-      const { active, successor } = await this.#services.checker.refresh(token);
+      const { active, successor } = await this.#services.checker.refresh(token, this.#services.client);
       if (successor !== null) this.#cookies.refresh.deliver(successor, session);
       this.#setRotatingLogin(active);
     } catch (error) {
@@ -596,9 +706,21 @@ export class RequestSession {
       session,
     };
     if (this.#inFlight !== null) this.#inFlight.login = this.#login;
-    this.#hadUser = true;
+    this.#provisional = null;
+    this.#hadUser = this.#hadLogin = true;
     if (this.#ended?.signal.aborted === true) this.#ended = null;
     if (this.#ended !== null) this.#startWatch();
+  }
+
+  #forgetLogin(): void {
+    this.#login = this.#provisional = this.#rejection = null;
+    if (this.#inFlight !== null) this.#inFlight.login = null;
+    this.#presented = [];
+    this.#wasRead = true;
+  }
+
+  #recordEnd({ code, endReason }: CurfewError): void {
+    this.#endReason = endReason ?? toEndReason(code);
   }
 
   /** Applies `revocation`, if any, and then revokes the request's sessions. */
@@ -627,11 +749,8 @@ export class RequestSession {
       const rejection = kept.length > 0 && jwt?.state === "rejected" ? this.#rejection : null;
       if (rejection !== null && !hasCode(rejection, "session_revoked", "session_expired")) throw rejection;
     });
-    this.#login = null;
-    if (this.#inFlight !== null) this.#inFlight.login = null;
-    this.#rejection = null;
-    this.#presented = [];
-    this.#wasRead = true;
+    this.#forgetLogin();
+    this.#started = null;
     if (isForBrowser) browser.replace();
     refresh.clear(kept);
     this.#cookies.remove();
@@ -659,7 +778,10 @@ export class RequestSession {
       onRenew: (session) => {
         this.#renewed = { credential, session };
       },
-      onEnd: (reason) => this.#ended?.abort(reason),
+      onEnd: (reason) => {
+        this.#recordEnd(reason);
+        this.#ended?.abort(reason);
+      },
     });
   }
 
@@ -722,6 +844,7 @@ export class RequestSession {
 
   #recordError(error: unknown): unknown {
     if (!(error instanceof CurfewError)) return error;
+    if (error.endReason !== null) this.#recordEnd(error);
     this.#error = toUserError(this.#adaptError?.(error) ?? error);
     return this.#error;
   }

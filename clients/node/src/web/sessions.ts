@@ -9,15 +9,17 @@ import { resolveSettings, type Settings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
 import { Verifier } from "../verifier/verifier.js";
 import { SessionChecker } from "./identity/checker.js";
-import { CookieState, type WebResponse } from "./cookies/cookie-state.js";
+import { CookieState } from "./cookies/cookie-state.js";
+import type { WebResponse } from "./cookies/cookies.js";
 import { CrossSitePolicy, type CrossSiteSettings } from "./cookies/cross-site.js";
+import { type LifetimeSettings, readLifetimes } from "./lifetimes.js";
 import { matchPassivePaths } from "./passive-paths.js";
 import { warnAboutRuntime } from "./truncation-warning.js";
 import { handleFetch } from "./handlers/handle-fetch.js";
 import { handleNode } from "./handlers/handle-node.js";
 import { handleUpgrade } from "./handlers/handle-upgrade.js";
 import { identify } from "./identity/identify.js";
-import { type Forwarded, fromFetch, fromNode, isFetchRequest, type WebRequest } from "./request.js";
+import { type Forwarded, fromFetch, fromNode, isFetchRequest, traceHeaders, type WebRequest } from "./request.js";
 import type { Services } from "./services.js";
 import { RequestSession } from "./session.js";
 import { type CookieSettings, SessionCookie } from "./cookies/session-cookie.js";
@@ -26,7 +28,7 @@ import { mustBeAwaited } from "./unawaited.js";
 const currentFetchSession = new AsyncLocalStorage<RequestSession>();
 
 /** Settings for the web integrations. All have defaults, and most can be set in the environment. */
-export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings {
+export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings, LifetimeSettings {
   /**
    * Whether to follow the revocation feed in the background. Without it, a node checks every request. Default: `true`,
    * except on AWS Lambda and Cloudflare Workers.
@@ -65,6 +67,7 @@ export class Sessions {
     const refreshCookie = new SessionCookie(settings, crossSite, "refresh");
     const browserCookie = new SessionCookie(settings, crossSite, "browser");
     const isPassive = matchPassivePaths(settings.passivePaths);
+    const lifetimes = readLifetimes(settings);
     const client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(client, verifier, resolved);
@@ -77,6 +80,7 @@ export class Sessions {
       refreshCookie,
       browserCookie,
       crossSite,
+      lifetimes,
       isPassive,
       loginDefaults: audience === "curfew" ? {} : { audience: [audience] },
     };
@@ -109,12 +113,14 @@ export class Sessions {
   async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
     // This may be a nested request, such as SvelteKit's `event.fetch`.
     currentFetchSession.getStore()?.markAsRead();
-    const cookies = new CookieState(this.#services, request, response);
+    const trace = traceHeaders(request);
+    const services = trace === null ? this.#services : { ...this.#services, client: this.client.withTrace(trace) };
+    const cookies = new CookieState(services, request, response);
     try {
-      return new RequestSession(this.#services, request, cookies, await identify(this.#services, request, cookies));
+      return new RequestSession(services, request, cookies, await identify(services, request, cookies));
     } catch (error) {
       if (error instanceof Unavailable && this.#continuesOnOutage && !this.#services.crossSite.isForged(request)) {
-        return new RequestSession(this.#services, request, cookies, { login: null, rejection: error, presented: [] });
+        return new RequestSession(services, request, cookies, { login: null, rejection: error, presented: [] });
       }
       throw error instanceof CurfewError ? toUserError(error) : error;
     }

@@ -4,6 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { ApiKeyRefused, Client, SettingsError } from "../../src/index.js";
+import { devices } from "../../src/express.js";
+import { startNode } from "../../src/testing/node.js";
 import { resolveSettings, type Settings } from "../../src/settings.js";
 
 const apiKey = "cfk_1";
@@ -55,15 +57,19 @@ test("the CA is read from CURFEW_CA_FILE", () => {
   assert.throws(read, /CURFEW_CA_FILE.*ENOENT/);
 });
 
-test("an unknown setting emits one warning", (context) => {
-  const warn = context.mock.method(process, "emitWarning", () => undefined);
-  const settings = { apiKey, secure: true, audiance: "shop" };
-  resolveSettings(settings, {});
-  resolveSettings(settings, {});
-  assert.deepEqual(
-    warn.mock.calls.map((call) => String(call.arguments[0]).includes("audiance")),
-    [true],
-  );
+test("an unknown setting or option is an error", async () => {
+  const typo = { audiance: "shop" } as object;
+  assert.throws(() => resolveSettings({ apiKey, ...typo }, {}), /no setting audiance/);
+  const client = new Client({ apiKey });
+  for (const attempt of [
+    () => client.revoke({ user_id: "ada" }, typo),
+    () => client.changeClaims("ada", {}, typo),
+    () => client.list("ada", typo).next(),
+    () => client.request({ method: "GET", path: "/livez", ...typo }),
+    () => startNode(typo),
+  ])
+    await assert.rejects(attempt, /no option audiance/);
+  assert.throws(() => devices(typo), /no option audiance/);
 });
 
 test("errors for invalid settings include a hint and omit secrets", () => {

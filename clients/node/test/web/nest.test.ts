@@ -75,7 +75,7 @@ test("perSession caches pages separately for each session", async (t) => {
     assert.deepEqual(pages, ["ada admin 1", "bob undefined 2", "null undefined 3", "ada admin 1", "null undefined 3"]);
     cluster.change(ada, { claims: { role: "buyer" } });
     const { text, headers } = await browser.get("/", ada.headers);
-    assert.deepEqual([text, headers["cache-control"]], ["ada buyer 4", "private"]);
+    assert.deepEqual([text, headers["cache-control"]], ["ada buyer 4", "private, no-store"]);
     const anonymous = { cookie: `__Host-session-browser=${"a".repeat(32)}` };
     for (const calls of [5, 6]) assert.equal((await browser.get("/", anonymous)).text, `null undefined ${calls}`);
   }

@@ -7,6 +7,7 @@ import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import type express from "express";
 import { curfew, type ExpressSession } from "../../src/express.js";
+import { type Handler, Visitor } from "./support/session-libraries.js";
 
 interface Passport {
   serializeUser(convert: (user: string, done: (error: null, id: string) => void) => void): void;
@@ -139,3 +140,46 @@ for (const name of ["express", "express4"]) {
     assert.deepEqual([response.status, ((await response.json()) as { code: string }).code], [401, "session_revoked"]);
   });
 }
+
+test("during an outage, a logout or a save fails, and other pages work", async (t) => {
+  cluster.reset();
+  const visitor = await Visitor.of(t, [curfew({ session: true, userKey: "user", onOutage: "continue" })]);
+  await visitor.store({ user: "ada" });
+  cluster.setAvailable(false);
+  assert.equal(await visitor.run(({ session }) => delete session.flash), true);
+  for (const handler of [
+    ({ session }) => delete session.user,
+    ({ session }) => (session.user = undefined),
+    ({ session }) => (session.user = null),
+    ({ session }) => void session.destroy(),
+    ({ session }) => void session.regenerate(),
+    (request) => void Object.assign(request, { session: {} }),
+    (request) => Reflect.deleteProperty(request, "session"),
+  ] as Handler[])
+    assert.equal(await visitor.run(handler), 503, handler.toString());
+  cluster.setAvailable(true);
+  assert.deepEqual(await visitor.values(), { user: "ada" });
+});
+
+test("the fake cluster has provisional sessions", async (t) => {
+  cluster.reset();
+  const visitor = await Visitor.of(t, [curfew({ session: true, cookie: { maxAge: 60_000 } })]);
+  await visitor.store({ userId: "ada" });
+  assert.deepEqual(
+    [await visitor.values(), await visitor.run((request) => request.curfew.jwt)],
+    [{ userId: "ada" }, null],
+  );
+  cluster.revoke("ada");
+  assert.equal(await visitor.run((request) => request.curfew.endReason?.cause), "revoked");
+});
+
+test("a save encodes only the keys that the handler used", async (t) => {
+  cluster.reset();
+  const visitor = await Visitor.of(t, [curfew({ session: true })]);
+  await visitor.store({ large: { text: "untouched" } });
+  const stringify = t.mock.method(JSON, "stringify");
+  await visitor.store({ count: 1 });
+  assert.ok(
+    !stringify.mock.calls.some(({ arguments: [value] }) => (value as { text?: string } | null)?.text === "untouched"),
+  );
+});

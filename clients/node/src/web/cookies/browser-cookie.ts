@@ -15,12 +15,19 @@ export class BrowserCookie {
   readonly #send: (cookie: Cookie) => void;
   readonly #name: string | undefined;
   #id: string | undefined;
+  readonly #isRemembered: () => boolean;
 
-  constructor({ browserCookie, crossSite }: Services, request: WebRequest, send: (cookie: Cookie) => void) {
+  constructor(
+    { browserCookie, crossSite }: Services,
+    request: WebRequest,
+    isRemembered: () => boolean,
+    send: (cookie: Cookie) => void,
+  ) {
     this.isUsable = crossSite.mayActForBrowser(request);
     this.#cookie = browserCookie;
     this.#request = request;
     this.#send = send;
+    this.#isRemembered = isRemembered;
     const [found] = browserCookie.find(request);
     this.#name = found?.name;
     if (this.isUsable) this.#id = found?.token;
@@ -53,12 +60,12 @@ export class BrowserCookie {
     if (this.isExpected) this.#set(newBrowserId());
   }
 
-  /** Makes the browser delete the cookie when it closes. */
-  endWithBrowser(): void {
-    if (this.#id !== undefined) this.#set(this.#id, true);
+  /** Sets the cookie again, to change whether the browser keeps it when it closes. */
+  remember(isRemembered: boolean): void {
+    if (this.#id !== undefined) this.#set(this.#id, !isRemembered);
   }
 
-  #set(token: string, endsWithBrowser = false): void {
+  #set(token: string, endsWithBrowser = !this.#isRemembered()): void {
     if (!this.isUsable) return;
     const name = this.#name ?? this.#cookie.nameFor(this.#request);
     this.#send({ ...this.#cookie.withMaxAge(this.#request, { name, token }, MAX_AGE_SECONDS), endsWithBrowser });

@@ -1,21 +1,11 @@
 import type { SessionShape } from "../../client/api.js";
 import { CurfewError } from "../../errors.js";
 import { BrowserCookie } from "./browser-cookie.js";
-import type { Cookie } from "./cookies.js";
+import type { Cookie, WebResponse } from "./cookies.js";
 import type { WebRequest } from "../request.js";
 import type { Services } from "../services.js";
 import { RefreshTokens } from "./refresh-tokens.js";
 import type { FoundCookie, SessionCookie } from "./session-cookie.js";
-
-/** A framework-independent view of a response. */
-export interface WebResponse {
-  /** Whether the headers have been sent, after which no cookie can be set. */
-  readonly hasBegun: () => boolean;
-  /** Sets a cookie immediately, for frameworks that have no hook before the headers are sent. */
-  readonly setCookie?: (cookie: Cookie) => void;
-  /** Whether `setCookie` may throw, as it does while Next.js renders a page. */
-  readonly mayBeReadOnly?: boolean;
-}
 
 /** A response that exceeds either limit must not delete the cookie, because the browser may have logged in again. */
 const MAX_HANDLER_MS = 100;
@@ -30,6 +20,8 @@ export class CookieState {
   /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
+  /** Returns the lifetime that the framework's session object has, or `null` if it has none. */
+  lifetimeSeconds: (() => number | null) | undefined;
   readonly #services: Services;
   #browser: BrowserCookie | null = null;
   #browserChange: Cookie | null = null;
@@ -59,12 +51,22 @@ export class CookieState {
     return this.#found;
   }
 
+  /** Whether new cookies outlast the browser. */
+  get isRemembered(): boolean {
+    return this.#services.lifetimes.remember || this.lifetimeSeconds?.() != null;
+  }
+
   /** Parsed on first use, because most requests don't need it. */
   get browser(): BrowserCookie {
-    return (this.#browser ??= new BrowserCookie(this.#services, this.#request, (cookie) => {
-      this.#response.setCookie?.(cookie);
-      this.#browserChange = cookie;
-    }));
+    return (this.#browser ??= new BrowserCookie(
+      this.#services,
+      this.#request,
+      () => this.isRemembered,
+      (cookie) => {
+        this.#response.setCookie?.(cookie);
+        this.#browserChange = cookie;
+      },
+    ));
   }
 
   /** The cookies that the response sets before the session cookie. */
@@ -131,9 +133,10 @@ export class CookieState {
    */
   finalize(isPublic: boolean): Cookie | null {
     this.#hasBegun = true;
-    const [found] = this.#found;
-    if (this.#pendingCookie !== null || this.#endedMs === null || isPublic || found === undefined)
-      return this.#pendingCookie;
+    const [pending, found] = [this.#pendingCookie, this.#found[0]];
+    if (pending !== null)
+      return { ...pending, maxAgeSeconds: Math.min(pending.maxAgeSeconds, this.lifetimeSeconds?.() ?? Infinity) };
+    if (this.#endedMs === null || isPublic || found === undefined) return null;
     const isTimely =
       this.#endedMs - this.#openedMs <= MAX_CHECK_MS && performance.now() - this.#endedMs <= MAX_HANDLER_MS;
     return isTimely && this.#cookie.loginCount === this.#initialLoginCount

@@ -9,8 +9,18 @@ export interface Cookie {
   readonly secure: boolean;
   readonly domain: string | null;
   /** Default: `lax`. */
-  readonly sameSite?: "lax" | "none";
+  readonly sameSite?: "strict" | "lax" | "none";
   readonly partitioned?: boolean;
+}
+
+/** A framework-independent view of a response. */
+export interface WebResponse {
+  /** Whether the headers have been sent, after which no cookie can be set. */
+  readonly hasBegun: () => boolean;
+  /** Sets a cookie immediately, for frameworks that have no hook before the headers are sent. */
+  readonly setCookie?: (cookie: Cookie) => void;
+  /** Whether `setCookie` may throw, as it does while Next.js renders a page. */
+  readonly mayBeReadOnly?: boolean;
 }
 
 /** Returns the unquoted values of all cookies with this name, in header order. */
@@ -31,7 +41,7 @@ export function serializeCookie(cookie: Cookie): string {
   const domain = cookie.domain === null ? "" : `; Domain=${cookie.domain}`;
   const maxAge = cookie.endsWithBrowser === true ? "" : `; Max-Age=${cookie.maxAgeSeconds}`;
   const secure = cookie.secure ? "; Secure" : "";
-  const sameSite = cookie.sameSite === "none" ? "None" : "Lax";
+  const sameSite = { strict: "Strict", lax: "Lax", none: "None" }[cookie.sameSite ?? "lax"];
   const partitioned = cookie.partitioned === true ? "; Partitioned" : "";
   return `${cookie.name}=${cookie.value}; Path=/${domain}${maxAge}; HttpOnly${secure}; SameSite=${sameSite}${partitioned}`;
 }

@@ -15,18 +15,19 @@ export interface CrossSiteSettings {
    */
   crossSitePaths?: readonly string[] | undefined;
   /** The cookie's `SameSite` attribute. Default: `none` if a trusted origin is on another site, otherwise `lax`. */
-  sameSite?: "lax" | "none" | undefined;
+  sameSite?: "strict" | "lax" | "none" | undefined;
 }
 
 /** Protects against cross-site request forgery (CSRF). */
 export class CrossSitePolicy {
-  readonly sameSite: "lax" | "none" | null;
+  readonly sameSite: "strict" | "lax" | "none" | null;
   readonly #origins: ReadonlySet<string>;
   readonly #sites: readonly string[];
   readonly #paths: readonly string[];
 
   constructor({ trustedOrigins = [], crossSitePaths = [], sameSite }: CrossSiteSettings) {
-    if (![undefined, "lax", "none"].includes(sameSite)) throw new SettingsError('sameSite must be "lax" or "none"');
+    if (![undefined, "strict", "lax", "none"].includes(sameSite))
+      throw new SettingsError('sameSite must be "strict", "lax", or "none"');
     this.sameSite = sameSite ?? null;
     this.#origins = new Set(readList("trustedOrigins", trustedOrigins).map(readOrigin));
     this.#sites = [...this.#origins].map((origin) => siteOf(hostnameOf(origin)));

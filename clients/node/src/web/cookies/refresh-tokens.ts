@@ -1,8 +1,7 @@
 import type { SessionShape } from "../../client/api.js";
 import { LoginRequired } from "../../errors.js";
 import type { WebRequest } from "../request.js";
-import type { WebResponse } from "./cookie-state.js";
-import type { Cookie } from "./cookies.js";
+import type { Cookie, WebResponse } from "./cookies.js";
 import { type FoundCookie, isRefreshToken, type SessionCookie } from "./session-cookie.js";
 
 /** The session attribute that records a login's `rotation` option. */

@@ -137,8 +137,8 @@ export class SessionCookie {
     const isForCallback = this.#suffix === SUFFIXES.browser && this.#crossSite.hasExemptPaths;
     const mayBeSecure = environment !== "development" || (isForCallback && trustsLocalhost(request));
     const secure = this.#secure ?? (mayBeSecure || name.startsWith("__"));
-    const sameSite =
-      secure && mayBeSecure && (isForCallback || this.#crossSite.needsSameSiteNone(request)) ? "none" : "lax";
+    const isForOtherSites = secure && mayBeSecure && (isForCallback || this.#crossSite.needsSameSiteNone(request));
+    const sameSite = isForOtherSites ? "none" : this.#crossSite.sameSite === "strict" ? "strict" : "lax";
     const partitioned = name !== this.name && name === this.#partitioned(this.name);
     return {
       name,

@@ -1,9 +1,9 @@
 import { sleep } from "../../builtins.js";
-import type { AuthenticateRequest, SessionAnswer } from "../../client/api.js";
+import type { AuthenticateRequest, SessionAnswer, SessionShape } from "../../client/api.js";
 import { CurfewError, hasCode, LoginRequired } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
 import type { CookieState } from "../cookies/cookie-state.js";
-import type { Credential } from "../identity/checker.js";
+import type { Credential } from "../identity/login.js";
 import type { Services } from "../services.js";
 import { decodeEntries, type Entries } from "./entries.js";
 import { conflictError, throwDataError } from "./errors.js";
@@ -21,6 +21,8 @@ interface WriteOptions {
 
 /** Reads and writes one request's session data, which belongs to its login or otherwise to its browser. */
 export class DataStore {
+  /** The session that the last read found, or `null` if it found none. */
+  session: SessionShape | null = null;
   readonly #services: Services;
   readonly #cookies: CookieState;
   readonly #isPassive: boolean;
@@ -100,6 +102,7 @@ export class DataStore {
         ? { browser_id: owner ?? null }
         : { ...credentialField(login), ...(this.#isPassive && { touch: false }) };
     const stored = owner === undefined ? null : await this.#fetch(request, login !== null);
+    this.session = stored?.session ?? null;
     this.#cache = { owner, entries: decodeEntries(stored?.data) };
     return this.#cache.entries;
   }

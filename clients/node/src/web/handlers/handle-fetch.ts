@@ -4,11 +4,11 @@ import { warnAboutMissingReset } from "../truncation-warning.js";
 import { type Forwarded, fromFetch, isHandshake } from "../request.js";
 import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
-import type { Sessions } from "../sessions.js";
+import type { SessionOpener } from "./opener.js";
 
 /** See `Sessions.fetch`. */
 export async function handleFetch(
-  sessions: Sessions,
+  sessions: SessionOpener,
   request: Request,
   handler: (session: RequestSession) => Response | Promise<Response>,
   forwarded?: Forwarded,

@@ -4,17 +4,18 @@ import { type Answer, NODE_STATUS_HEADER, reportProblem } from "../../problem.js
 import { warnAboutMissingReset } from "../truncation-warning.js";
 import { closeWithSession } from "./handle-upgrade.js";
 import { hasBegun } from "./hold-response.js";
+import { refuseOtherLogins } from "../object/other-logins.js";
 import { type Forwarded, fromNode, isHandshake } from "../request.js";
 import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
-import type { Sessions } from "../sessions.js";
+import type { SessionOpener } from "./opener.js";
 
 /** How long to keep renewing a JWT after the client has disconnected, because the handler may never respond. */
 const ABANDONED_HANDLER_MS = 300_000;
 
 /** See `Sessions.handle`. */
 export async function handleNode<Result>(
-  sessions: Sessions,
+  sessions: SessionOpener,
   request: IncomingMessage,
   response: ServerResponse,
   next: (session: RequestSession) => Result | Promise<Result>,
@@ -23,6 +24,8 @@ export async function handleNode<Result>(
   try {
     const session = await sessions.open(request, forwarded, { hasBegun: () => hasBegun(response) });
     attachSession(request, response, session);
+    // Koa keeps its session object in the context.
+    if (forwarded !== undefined && "session" in forwarded) refuseOtherLogins(response, forwarded);
     return await next(session);
   } catch (error) {
     if (!(error instanceof CurfewError) || response.headersSent) throw error;

@@ -6,14 +6,14 @@ import { type Answer, reportProblem } from "../../problem.js";
 import { GRACE_PERIOD_MS } from "../response-head.js";
 import type { Forwarded } from "../request.js";
 import type { RequestSession } from "../session.js";
-import type { Sessions } from "../sessions.js";
+import type { SessionOpener } from "./opener.js";
 
 /** A WebSocket frame that closes the connection with the code 1008, "policy violation". */
 const CLOSE_FRAME = Buffer.from([0x88, 2, 0x03, 0xf0]);
 
 /** See `Sessions.upgrade`. */
 export async function handleUpgrade(
-  sessions: Sessions,
+  sessions: SessionOpener,
   request: IncomingMessage,
   socket: Duplex,
   forwarded?: Forwarded,

@@ -1,15 +1,16 @@
 import type { AuthenticateRequest, SessionShape } from "../../client/api.js";
 import type { AuthenticatedSession, Client } from "../../client/client.js";
-import { CurfewError, LoginRequired, Refused, SettingsError, Unavailable } from "../../errors.js";
+import { CurfewError, LoginRequired, Refused, SettingsError, toEndReason, Unavailable } from "../../errors.js";
 import { fromRefused } from "../../problem.js";
 import { isServerless } from "../../runtime.js";
 import { checkNodeVerdict } from "../../verifier/node-verdict.js";
-import type { VerifiedSession, Verifier } from "../../verifier/verifier.js";
+import type { Verifier } from "../../verifier/verifier.js";
 import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
 import { CircuitBreaker } from "./circuit-breaker.js";
 import { type InFlightRequest, InFlightRequests } from "./in-flight.js";
 import { JwtCache, cacheKey } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
+import type { ActiveSession, Credential, Login, ProvisionalLogin, ProvisionalSession } from "./login.js";
 import { OutageFallback } from "./outage-fallback.js";
 import { RejectionCache } from "./rejection-cache.js";
 import {
@@ -27,24 +28,16 @@ const CHECK_TIMEOUT_MS = 3000;
 /** A node's message suggests that the session is gone, but it stays active after a step-up. */
 const UNKNOWN_TOKEN_MESSAGE = "the session token is unknown or was replaced; log in again";
 
-/** What caused a check. Only `request` counts as activity. Streams and passive paths use `passive`. */
-export type Trigger = "request" | "passive" | "handler";
-
-export interface Credential {
-  readonly kind: "token" | "jwt";
-  readonly value: string;
+/** What caused a check. */
+export interface Trigger {
+  /** Only `request` counts as activity. Streams and passive paths use `passive`. */
+  readonly kind: "request" | "passive" | "handler";
+  /** The client that sends the request's trace headers. */
+  readonly client?: Client;
 }
 
-/** An active session and its JWT. */
-export interface ActiveSession extends VerifiedSession {
-  readonly jwt: string;
-}
-
-/** A session and the credential that authenticated it. */
-export interface Login {
-  readonly credential: Credential;
-  readonly session: ActiveSession;
-}
+/** `null` means that the session is anonymous or belongs to another application. */
+type Checked = ActiveSession | ProvisionalSession | null;
 
 /** The result of a refresh. `successor` is `null` if the client must keep its current token. */
 export interface RefreshResult {
@@ -66,7 +59,7 @@ export class SessionChecker {
   readonly #audience: string;
   readonly #jwts = new JwtCache();
   readonly #rejections = new RejectionCache();
-  readonly #pending = new Map<string, Promise<ActiveSession | null>>();
+  readonly #pending = new Map<string, Promise<Checked>>();
   /** Keyed by the hash of a session token, or by the session ID of a bearer JWT. */
   readonly #schedule = new Schedule();
   readonly #fallback: OutageFallback;
@@ -88,10 +81,9 @@ export class SessionChecker {
   }
 
   /**
-   * Returns the session, or `null` if it is anonymous or belongs to another application. Throws `LoginRequired` if the
-   * session has ended, and `Unavailable` if no node can check it.
+   * Throws `LoginRequired` if the session has ended, and `Unavailable` if no node can check it.
    */
-  check(credential: Credential, trigger: Trigger = "request"): Promise<ActiveSession | null> {
+  check(credential: Credential, trigger: Trigger): Promise<Checked> {
     if (this.#verifier.hasFeed) return this.#check(credential, trigger);
     return this.#check(credential, trigger).catch(async (error: unknown) => {
       // An API key without `sessions:read` can check JWTs only with the feed.
@@ -103,11 +95,11 @@ export class SessionChecker {
   }
 
   /** Checks a token with a quorum before a write by session ID or user ID, because the cache may hold a replaced token. */
-  async confirm({ kind, value }: Credential): Promise<void> {
+  async confirm({ kind, value }: Credential, client: Client): Promise<void> {
     if (kind !== "token") return;
     try {
       await this.breaker.runWrite((options) =>
-        this.#client.authenticate({ session_token: value, consistency: "strict" }, options),
+        client.authenticate({ session_token: value, consistency: "strict" }, options),
       );
     } catch (error) {
       this.#recordRejection(cacheKey(value), error);
@@ -121,20 +113,21 @@ export class SessionChecker {
     this.#jwts.delete(key);
     // After a step-up, the session is still active, so this rejection can change.
     if (error.code === "session_not_found" && error.isReplaced === true) return;
-    this.#rejections.add(key, { code: error.code, message: error.message, isReplaced: error.isReplaced });
+    const { code, status, message, isReplaced, endReason } = error;
+    this.#rejections.add(key, { code, status, message, isReplaced, endReason });
   }
 
-  async #check(credential: Credential, trigger: Trigger): Promise<ActiveSession | null> {
+  async #check(credential: Credential, trigger: Trigger): Promise<Checked> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value, trigger);
     const key = cacheKey(credential.value);
     const rejection = this.#rejections.get(key);
-    if (rejection !== null) throw new LoginRequired(rejection.message, { ...rejection, status: 401 });
+    if (rejection !== null) throw new LoginRequired(rejection.message, rejection);
     const jwt = this.#jwts.get(key);
     const result = jwt === undefined ? null : this.#verify(jwt);
     const nowMs = this.#verifier.core.verifiedAtMs;
     if (result === null || result instanceof Refused || nowMs >= usableUntilMs(result.claims))
       return this.#renewShared(key, credential.value, trigger);
-    if (trigger === "request" && this.#schedule.claim(key, nowMs)) {
+    if (trigger.kind === "request" && this.#schedule.claim(key, nowMs)) {
       // A later request retries. It also reports a rejection, which `#renew` has cached.
       const call = this.#renew(key, credential.value, trigger).catch(() => {
         this.#reschedule(key, 0);
@@ -145,11 +138,11 @@ export class SessionChecker {
   }
 
   /** Renews a stream's JWT even if it is valid, unless a request or another stream has already replaced `current`. */
-  async renew(token: string, current: ActiveSession): Promise<ActiveSession | null> {
+  async renew(token: string, current: ActiveSession): Promise<Checked> {
     const key = cacheKey(token);
     return this.#jwts.get(key) === current.jwt
-      ? this.#renewShared(key, token, "passive")
-      : this.check({ kind: "token", value: token }, "passive");
+      ? this.#renewShared(key, token, { kind: "passive" })
+      : this.check({ kind: "token", value: token }, { kind: "passive" });
   }
 
   /** Keeps the cached JWT of a request current while its handler runs. */
@@ -178,7 +171,7 @@ export class SessionChecker {
     const key = cacheKey(credential.value);
     if (this.#rejections.get(key) !== null || nowMs < renewalMs(readJwt(this.#jwts.get(key) ?? session.jwt).claims))
       return;
-    await this.#coalesce(`handler${key}`, () => this.#renew(key, credential.value, "handler"));
+    await this.#coalesce(`handler${key}`, () => this.#renew(key, credential.value, { kind: "handler" }));
   }
 
   /** Returns a login's JWT, or its cached replacement if the handler has outlasted it. */
@@ -188,9 +181,9 @@ export class SessionChecker {
   }
 
   /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
-  async refresh(token: string): Promise<RefreshResult> {
+  async refresh(token: string, client: Client): Promise<RefreshResult> {
     const { session, session_jwt, refresh_token } = await this.breaker.runWrite((options) =>
-      this.#client.refresh({ refresh_token: token }, options),
+      client.refresh({ refresh_token: token }, options),
     );
     const active = this.#requireCurrent(session_jwt);
     if (active === null)
@@ -215,8 +208,11 @@ export class SessionChecker {
   }
 
   /** Fetches a new JWT with a quorum read after the session has changed. */
-  async reload(token: string): Promise<ActiveSession> {
-    return this.cacheJwt(token, await this.#authenticate({ session_token: token, consistency: "strict" }, "request"));
+  async reload(token: string, client: Client): Promise<ActiveSession> {
+    return this.cacheJwt(
+      token,
+      await this.#authenticate({ session_token: token, consistency: "strict" }, { kind: "request", client }),
+    );
   }
 
   /** Records a local revocation or token replacement, which the verifier would learn about late or not at all. */
@@ -225,10 +221,20 @@ export class SessionChecker {
     this.#jwts.delete(key);
     this.#fallback.exclude(tokenOrSessionId);
     this.cookieExpiries.forget(key);
-    this.#rejections.add(key, { code: "session_revoked", message, isReplaced: reason === "replaced" });
+    const code = "session_revoked";
+    const endReason = toEndReason(code, { cause: "revoked", reason });
+    this.#rejections.add(key, { code, status: 401, message, isReplaced: reason === "replaced", endReason });
   }
 
-  async #checkJwt(jwt: string, trigger: Trigger): Promise<ActiveSession | null> {
+  /** Whether this process has learned since the request's check that its token is no longer valid. */
+  isRejected({ credential, session }: Login | ProvisionalLogin): boolean {
+    return (
+      this.#rejections.get(cacheKey(credential.value)) !== null ||
+      ("claims" in session && this.#verifier.core.revocations.revocationReason(session.claims) !== null)
+    );
+  }
+
+  async #checkJwt(jwt: string, trigger: Trigger): Promise<Checked> {
     if (!this.#isForThisApplication(jwt)) return null;
     const result = this.#verify(jwt);
     if (result instanceof Refused && result.code !== "verifier_stale") throw fromRefused(result);
@@ -236,7 +242,7 @@ export class SessionChecker {
       throw fromRefused(new Refused("session_revoked", "the session was revoked"));
     }
     if (result instanceof Refused) {
-      return this.#coalesce(trigger + cacheKey(jwt), () => this.#verifyRemotely(jwt, trigger)).catch(
+      return this.#coalesce(trigger.kind + cacheKey(jwt), () => this.#verifyRemotely(jwt, trigger)).catch(
         (error: unknown) => {
           this.#fallback.recordRejection(jwt, error);
           // The verifier may have learned the issuer meanwhile.
@@ -245,21 +251,21 @@ export class SessionChecker {
       );
     }
     if (
-      trigger === "request" &&
+      trigger.kind === "request" &&
       this.#canReportJwts &&
       this.#schedule.claim(result.sessionId, this.#verifier.core.verifiedAtMs, firstTouchMs(result.claims))
     ) {
-      const call = this.#reportJwt(result);
+      const call = this.#reportJwt(result, trigger);
       if (this.#awaitsBackgroundCalls) await call;
     }
     return result;
   }
 
   /** Resets the idle timeout for a request that carries only a JWT. */
-  async #reportJwt({ jwt, sessionId }: ActiveSession): Promise<void> {
+  async #reportJwt({ jwt, sessionId }: ActiveSession, trigger: Trigger): Promise<void> {
     const laterMs = this.#verifier.core.nowMs() + DEFAULT_TOUCH_INTERVAL_MS;
     try {
-      const { session } = await this.#authenticate({ session_jwt: jwt }, "request");
+      const { session } = await this.#authenticate({ session_jwt: jwt }, trigger);
       this.#reschedule(sessionId, nextTouchMs(session) ?? laterMs);
     } catch (error) {
       const code = error instanceof CurfewError ? error.code : null;
@@ -300,27 +306,29 @@ export class SessionChecker {
   }
 
   /** Each trigger has its own shared call, because only some calls count as activity. */
-  #renewShared(key: string, token: string, trigger: Trigger): Promise<ActiveSession | null> {
-    return this.#coalesce(trigger + key, () => this.#renew(key, token, trigger)).catch((error: unknown) => {
+  #renewShared(key: string, token: string, trigger: Trigger): Promise<Checked> {
+    return this.#coalesce(trigger.kind + key, () => this.#renew(key, token, trigger)).catch((error: unknown) => {
       const session = this.#fallback.accept(this.#jwts.get(key), error);
       if (this.#verifier.core.nowMs() >= session.expiresAt.getTime()) throw error;
       return session;
     });
   }
 
-  async #renew(key: string, token: string, trigger: Trigger): Promise<ActiveSession | null> {
+  async #renew(key: string, token: string, trigger: Trigger): Promise<Checked> {
     const previousJwt = this.#jwts.get(key);
     const session = await this.#exchange(token, trigger).catch((error: unknown) => {
       this.#recordRejection(key, error);
       throw error;
     });
     // Don't overwrite the result of a concurrent change or logout.
-    if (session !== null && this.#jwts.get(key) === previousJwt) this.#jwts.set(key, session.jwt);
+    if (session !== null && "jwt" in session && this.#jwts.get(key) === previousJwt) this.#jwts.set(key, session.jwt);
     return session;
   }
 
-  async #exchange(token: string, trigger: Trigger): Promise<ActiveSession | null> {
+  async #exchange(token: string, trigger: Trigger): Promise<Checked> {
     const first = await this.#authenticate({ session_token: token }, trigger);
+    const { provisional_user_id: userId, session_id: sessionId, audience } = first.session;
+    if (userId != null) return audience.includes(this.#audience) ? { isProvisional: true, userId, sessionId } : null;
     const result = this.#checkIssued(first.session_jwt);
     if (!(result instanceof Refused)) return result;
     // The verifier already knows of a revocation or a change that has not reached this node.
@@ -373,9 +381,9 @@ export class SessionChecker {
   }
 
   async #authenticate(request: AuthenticateRequest, trigger: Trigger): Promise<AuthenticatedSession> {
-    const body = trigger === "request" ? request : { ...request, touch: false };
+    const body = trigger.kind === "request" ? request : { ...request, touch: false };
     const response = await this.breaker
-      .run((options) => this.#client.authenticate(body, options))
+      .run((options) => (trigger.client ?? this.#client).authenticate(body, options))
       .catch((error: unknown) => {
         if (error instanceof LoginRequired && error.code === "session_not_found" && request.session_token != null)
           error.message = UNKNOWN_TOKEN_MESSAGE;
@@ -384,12 +392,12 @@ export class SessionChecker {
     if (request.session_token != null) {
       const key = cacheKey(request.session_token);
       this.cookieExpiries.observe(key, response.session);
-      if (trigger === "request") this.#scheduleRenewal(key, response);
+      if (trigger.kind === "request") this.#scheduleRenewal(key, response);
     }
     return response;
   }
 
-  #coalesce(key: string, load: () => Promise<ActiveSession | null>): Promise<ActiveSession | null> {
+  #coalesce(key: string, load: () => Promise<Checked>): Promise<Checked> {
     // Without the feed, a shared response could predate a revocation. Workers also can't share I/O between requests.
     if (!this.#verifier.hasFeed) return load();
     const pending = this.#pending.get(key);

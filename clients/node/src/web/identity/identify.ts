@@ -1,7 +1,8 @@
 /** Authenticates a request from its cookies and `Authorization` header. */
 import { LoginRequired, type Unavailable } from "../../errors.js";
 import { CrossSiteRequest } from "../../problem.js";
-import type { Credential, Login, SessionChecker, Trigger } from "./checker.js";
+import type { SessionChecker, Trigger } from "./checker.js";
+import type { Credential, Login, ProvisionalLogin } from "./login.js";
 import type { CookieState } from "../cookies/cookie-state.js";
 import { peekClaims } from "./jwt.js";
 import { explainNewerLogin } from "./replaced-cookie.js";
@@ -25,6 +26,7 @@ export interface PresentedCredential {
 
 export interface Identity {
   readonly login: Login | null;
+  readonly provisional?: ProvisionalLogin;
   /** Why the request's credential was rejected or couldn't be checked. */
   readonly rejection: LoginRequired | Unavailable | null;
   /** Cookies come before the bearer credential. */
@@ -39,9 +41,9 @@ const ANONYMOUS: CheckResult = { login: null, rejection: null, presented: [] };
 
 /** Throws `CrossSiteRequest` for a forged request with the user's cookie, and `Unavailable` if no node can check it. */
 export async function identify(services: Services, request: WebRequest, cookies: CookieState): Promise<Identity> {
-  const { checker, crossSite } = services;
+  const { checker, client, crossSite } = services;
   const isForged = crossSite.isForged(request);
-  const trigger = services.isPassive(request.path) ? "passive" : "request";
+  const trigger = { kind: services.isPassive(request.path) ? "passive" : "request", client } as const;
   const [cookie, bearer] = await Promise.all([
     checkCookies(checker, cookies, trigger),
     check(checker, bearerCredential(request), trigger, false),
@@ -52,7 +54,7 @@ export async function identify(services: Services, request: WebRequest, cookies:
   // Keep the credentials, so that a login from an identity provider still replaces the previous session.
   if (isForged && crossSite.isExempt(request)) return { ...ANONYMOUS, presented };
   if (!isForged && cookies.found.length > 0 && crossSite.violatesLax(request)) return ANONYMOUS;
-  if (cookie.login !== null && isForged) throw new CrossSiteRequest();
+  if ((cookie.login ?? cookie.provisional) !== undefined && isForged) throw new CrossSiteRequest();
   if (cookie.rejection === null) return { ...cookie, presented };
   if (cookies.isNavigation && cookie.presented.every(({ isDeletable }) => isDeletable)) cookies.markSessionEnded();
   return { login: null, rejection: explainNewerLogin(cookie.rejection, request), presented };
@@ -64,8 +66,9 @@ async function checkCookies(checker: SessionChecker, { found }: CookieState, tri
   let last = ANONYMOUS;
   for (const { token } of found) {
     const credential = { kind: "token", value: token } as const;
-    if (last.login !== null) {
-      if (token !== last.login.credential.value)
+    const winner = last.login ?? last.provisional;
+    if (winner !== undefined) {
+      if (token !== winner.credential.value)
         presented.push({ credential, isCookie: true, state: "unknown", sessionId: null });
       continue;
     }
@@ -87,7 +90,9 @@ async function check(
     const session = await checker.check(credential, trigger);
     if (session === null) return ANONYMOUS;
     return {
-      login: { credential, session },
+      ...("isProvisional" in session
+        ? { login: null, provisional: { credential, session } }
+        : { login: { credential, session } }),
       rejection: null,
       presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }],
     };

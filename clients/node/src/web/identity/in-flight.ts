@@ -1,5 +1,5 @@
 import { Unavailable } from "../../errors.js";
-import type { Login } from "./checker.js";
+import type { Login } from "./login.js";
 
 const SWEEP_INTERVAL_MS = 1000;
 

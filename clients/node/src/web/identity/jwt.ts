@@ -1,6 +1,6 @@
 import { LoginRequired } from "../../errors.js";
 import { type Claims, isSessionId } from "../../verifier/tokens/jwt.js";
-import type { ActiveSession } from "./checker.js";
+import type { ActiveSession } from "./login.js";
 
 /** Decodes a JWT without verifying it. Use it only for JWTs that a node has issued or validated. */
 export function readJwt(jwt: string): ActiveSession {

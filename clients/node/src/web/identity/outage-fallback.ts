@@ -1,6 +1,6 @@
 import { CurfewError, Refused, Unavailable } from "../../errors.js";
 import type { Core } from "../../verifier/core.js";
-import type { ActiveSession } from "./checker.js";
+import type { ActiveSession } from "./login.js";
 import { cacheKey } from "./jwt-cache.js";
 import { readJwt } from "./jwt.js";
 

@@ -1,3 +1,5 @@
+import type { CurfewError } from "../../errors.js";
+
 /** The revocation reason for a session that a new login replaces. */
 export const NEW_LOGIN_REASON = "new login in the same browser";
 /** Distinguishes a token that this process has replaced from one whose session was revoked. */
@@ -7,11 +9,7 @@ const MAX_ENTRIES = 10_000;
 /** Revocation and expiration are permanent, but other rejections may come from a lagging node. */
 const TTL_MS = { ended: 60_000, other: 1000 };
 
-export interface Rejection {
-  readonly code: string;
-  readonly message: string;
-  readonly isReplaced: boolean | null;
-}
+export type Rejection = Pick<CurfewError, "code" | "status" | "message" | "isReplaced" | "endReason">;
 
 /** Caches rejections, so that an invalid cookie doesn't cause a request to a node every time. */
 export class RejectionCache {

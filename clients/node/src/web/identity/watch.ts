@@ -1,6 +1,7 @@
 import { type CurfewError, LoginRequired } from "../../errors.js";
 import type { Verifier } from "../../verifier/verifier.js";
-import type { ActiveSession, Login, SessionChecker } from "./checker.js";
+import type { SessionChecker } from "./checker.js";
+import type { ActiveSession, Login } from "./login.js";
 
 /** How often a watch checks the verifier's local state. */
 const POLL_INTERVAL_MS = 500;
@@ -86,8 +87,8 @@ export class SessionWatch {
         throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
       const session = await (isRenewalDue
         ? this.#checker.renew(value, this.#session)
-        : this.#checker.check(this.#credential, "passive"));
-      if (session === null)
+        : this.#checker.check(this.#credential, { kind: "passive" }));
+      if (session === null || "isProvisional" in session)
         throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
       if (this.#isClosed) return;
       this.#track(session);

@@ -1,0 +1,17 @@
+import type { SessionShape } from "../client/api.js";
+import type { Rotation } from "./rotation.js";
+
+export interface SessionRecord {
+  readonly session: SessionShape;
+  /** Never revealed if the session rotates. */
+  token: string;
+  rotation: Rotation | null;
+  /** Credentials that a step-up has replaced. They can only revoke the session. */
+  readonly replaced: Pick<SessionRecord, "token" | "rotation">[];
+  readonly browserId: string | undefined;
+  /** The log index at which the session started. */
+  readonly rev: number;
+  /** The log index of the last change that was applied immediately. */
+  changeIndex: number;
+  data: { readonly bytes: Buffer; readonly version: number } | null;
+}

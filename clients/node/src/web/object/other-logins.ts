@@ -1,0 +1,72 @@
+/** Keeps other libraries from holding a login that a revocation wouldn't end. */
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { SettingsError } from "../../errors.js";
+import { holdResponse } from "../handlers/hold-response.js";
+import { guessUser, type Values } from "./users.js";
+
+const REMEMBER_COOKIE = /^\s*remember[-_]?(?:me|token)?=/i;
+
+/** The session object of express-session, cookie-session, koa-session, or a Fastify plugin. */
+interface OtherSession extends Values {
+  readonly destroy?: unknown;
+  readonly data?: unknown;
+}
+
+/** Fails the request if `holder.session` has a login, now or when the response starts. */
+export function refuseOtherLogins(response: ServerResponse, holder: object): void {
+  const check = (): null => {
+    takeRememberCookies(response);
+    const { session } = holder as { session?: OtherSession | null };
+    const key = typeof session === "object" && session !== null ? loginKey(session) : undefined;
+    if (session == null || key === undefined) return null;
+    Reflect.deleteProperty(session, key);
+    if (typeof session.destroy === "function") session.destroy.call(session, () => undefined);
+    if (!response.headersSent) response.removeHeader("set-cookie");
+    throw new SettingsError(
+      `another session library keeps a login in the key "${key}", where a revocation can't end it; remove that library, ` +
+        "and use `curfew({ session: true })` in Express, or Curfew's `login` elsewhere",
+    );
+  };
+  check();
+  holdResponse(response, check);
+}
+
+function loginKey(session: OtherSession): string | undefined {
+  const values = typeof session.data === "function" ? (session.data.call(session) as Values) : session;
+  const { passport } = values;
+  const hasPassportUser =
+    passport != null && (typeof passport !== "object" || Object.values(passport).some((value) => value != null));
+  return hasPassportUser ? "passport" : guessUser(values)?.key;
+}
+
+/** Hides remember-me cookies from the application, which would use them to log a revoked user in again. */
+export function hideRememberCookies(request: IncomingMessage & { cookies?: object; signedCookies?: object }): void {
+  const { headers, cookies = {}, signedCookies = {} } = request;
+  if (headers.cookie === undefined || !/remember/i.test(headers.cookie)) return;
+  headers.cookie = headers.cookie
+    .split(";")
+    .filter((pair) => !REMEMBER_COOKIE.test(pair))
+    .join(";");
+  for (const parsed of [cookies, signedCookies])
+    for (const name of Object.keys(parsed)) if (REMEMBER_COOKIE.test(`${name}=`)) Reflect.deleteProperty(parsed, name);
+}
+
+/** Removes the remember-me cookies that a response sets, and returns the lifetime that they had in milliseconds. */
+export function takeRememberCookies(response: ServerResponse): number | null {
+  if (response.headersSent || response.getHeader("set-cookie") === undefined) return null;
+  const lines = [response.getHeader("set-cookie")].flat().map(String);
+  const taken = lines.filter((line) => REMEMBER_COOKIE.test(line) && (lifetimeMs(line) ?? 1) > 0);
+  if (taken[0] === undefined) return null;
+  response.setHeader(
+    "set-cookie",
+    lines.filter((line) => !taken.includes(line)),
+  );
+  return lifetimeMs(taken[0]);
+}
+
+function lifetimeMs(line: string): number | null {
+  const [, maxAge] = /;\s*max-age=(-?\d+)/i.exec(line) ?? [];
+  const [, expires = ""] = /;\s*expires=([^;]+)/i.exec(line) ?? [];
+  const ms = maxAge === undefined ? Date.parse(expires) - Date.now() : Number(maxAge) * 1000;
+  return Number.isNaN(ms) ? null : ms;
+}
