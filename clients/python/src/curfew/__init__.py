@@ -4,6 +4,7 @@ from .client import AsyncClient, Client
 from .errors import (
     ApiKeyRefused,
     CurfewError,
+    EndReason,
     LoginRequired,
     Refused,
     RequestRefused,
@@ -21,6 +22,7 @@ __all__ = [
     "AsyncClient",
     "Client",
     "CurfewError",
+    "EndReason",
     "LoginRequired",
     "Refused",
     "RequestRefused",

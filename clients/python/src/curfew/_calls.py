@@ -18,7 +18,8 @@ from urllib.parse import quote, urlencode
 
 from . import _process
 from ._http import NodeError, Request, Response
-from .errors import ApiKeyRefused, CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
+from ._tracing import trace_headers
+from .errors import ApiKeyRefused, CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from .settings import STAND_IN_KEY, key_is_missing
 
 if TYPE_CHECKING:
@@ -211,7 +212,7 @@ def _authorize(
 def _headers(call: Call) -> dict[str, str]:
     if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
         raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
-    headers = {"Accept": "application/json"}
+    headers = {"Accept": "application/json", **trace_headers()}
     if call.body is not None:
         headers["Content-Type"] = "application/json"
     if call.is_write:
@@ -260,6 +261,8 @@ def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewEr
         retry_after=_parse_retry_after(response.headers.get("Retry-After")),
     )
     error.is_replaced = problem.get("replaced")
+    if isinstance(ended := problem.get("ended"), dict):
+        error.end_reason = EndReason(code, *map(ended.get, EndReason._fields[1:]))
     return error
 
 

@@ -12,13 +12,16 @@ import sys
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, overload
 from urllib.parse import quote
 
+from ._tracing import traced
 from .errors import CurfewError, Unavailable
 from .settings import wrong_setting
 from .web import AsyncSession, Web, WebRequest, answer_to, litestar_cache
+from .web._asgi_session import MAX_AGE_SECONDS, AsgiSession, ForeignSession
+from .web.app import check_seconds
 from .web.asgi_response import Response, Socket, close_socket, send_answer, send_with_cors
-from .web.asgi_routes import refuse_unreachable_guards
+from .web.asgi_routes import refuse_other_sessions, refuse_unreachable_guards
 from .web.connection import can_cut_asgi, reset_asgi
-from .web.data._session_object import SessionObject, read_user_key
+from .web.data._user_keys import check_session_options
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, decorate, has_its_name
@@ -46,13 +49,22 @@ class CurfewMiddleware:
     Args:
         session: Whether Curfew stores ``request.session``, which then shares its keys with ``data``.
         user_key: The key of ``request.session`` that holds the user. Storing or removing it is a login or a logout.
-            The default is ``_user_id``.
+        max_age: How many seconds ``request.session`` lasts after its last change, as in Starlette. With ``None``, it
+            ends with the browser.
     """
 
     def __init__(
-        self, app: App, *, session: bool = False, user_key: str | None = None, **options: Unpack[WebOptions]
+        self,
+        app: App,
+        *,
+        session: bool = False,
+        user_key: str | None = None,
+        max_age: int | None = MAX_AGE_SECONDS,
+        **options: Unpack[WebOptions],
     ) -> None:
-        self._user_key = read_user_key(session, user_key)
+        self._stores_session = session
+        self._user_key = user_key
+        self._max_age = max_age
         self._app = app
         self._options = options
         self._has_patched_litestar = False
@@ -60,21 +72,36 @@ class CurfewMiddleware:
 
     @functools.cached_property
     def _web(self) -> Web:
-        return Web(**self._options)
+        check_session_options(self._stores_session, self._user_key)
+        if check_seconds("max_age", self._max_age) != MAX_AGE_SECONDS and not self._stores_session:
+            raise wrong_setting("max_age requires session=True; use lifetime_seconds instead")
+        options = self._options.copy()
+        if self._max_age is None:
+            if options.get("remember"):
+                raise wrong_setting("max_age=None contradicts remember=True; remove one of them")
+            options["remember"] = False
+        return Web(**options)
+
+    def _check_app(self, scope: Scope) -> None:
+        refuse_unreachable_guards(self._app, scope.get("app"))
+        if self._stores_session:
+            refuse_other_sessions(self._app, scope.get("app"))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles an HTTP request, a WebSocket, or the application's lifespan events."""
         if scope["type"] == "lifespan":
             await self._serve_lifespan(scope, receive, send)
         elif scope["type"] in ("http", "websocket"):
-            await self._serve(scope, receive, send)
+            request = _request(scope)
+            with traced(request.header):
+                await self._serve(request, scope, receive, send)
         else:
             await self._app(scope, receive, send)
 
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
             web = self._web
-            refuse_unreachable_guards(self._app, scope.get("app"))
+            self._check_app(scope)
             await self._patch_litestar()
         except CurfewError as error:  # A setting is invalid. The server reports the error and exits.
             await receive()
@@ -91,32 +118,33 @@ class CurfewMiddleware:
                 await litestar_cache.prove()
             self._has_patched_litestar = True
 
-    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _serve(self, request: WebRequest, scope: Scope, receive: Receive, send: Send) -> None:
         await self._patch_litestar()
         if not self._has_checked_routes:  # Lifespan events may be disabled, or their handlers may add routes.
-            refuse_unreachable_guards(self._app, scope.get("app"))
+            self._check_app(scope)
             self._has_checked_routes = True
-        request = _request(scope)
         try:
             state = await self._web.enter(request, self._web.async_nodes)
             session = AsyncSession(self._web, state, self._web.async_nodes)
+            scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
             session_object = await self._load_session_object(session, scope)
         except CurfewError as error:
             await self._reject(error, request, scope, receive, send)
             return
-        scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
-        if session_object is not None:
-            scope["session"] = session_object.values
         if scope["type"] == "http":
             self._web.begin_handler(state)
             try:
                 await Response(session, self._app, scope, receive, send, session_object).serve()
+                await session_object.save_logout()
             finally:
                 self._web.end_handler(state)
             return
-        socket = Socket(session, send)
+        socket = Socket(session, send, session_object.save_logout)
         try:
-            await self._app(scope, receive, socket.send)
+            try:
+                await self._app(scope, receive, socket.send)
+            finally:
+                await session_object.save_logout()
         except Exception as error:
             if socket.is_cut:
                 return
@@ -129,12 +157,10 @@ class CurfewMiddleware:
         finally:
             socket.close()
 
-    async def _load_session_object(self, session: AsyncSession, scope: Scope) -> SessionObject | None:
-        if self._user_key is None:
-            return None
-        if "session" in scope:
-            raise wrong_setting("another middleware has already set request.session; remove SessionMiddleware")
-        session_object = SessionObject(session, self._user_key)
+    async def _load_session_object(self, session: AsyncSession, scope: Scope) -> AsgiSession | ForeignSession:
+        if not self._stores_session:
+            return ForeignSession(scope)
+        session_object = AsgiSession(session, scope, self._user_key, self._max_age)
         await session_object.load()
         return session_object
 

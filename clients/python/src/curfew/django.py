@@ -24,6 +24,7 @@ from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.debug import sensitive_variables
 
+from ._tracing import traced
 from .errors import CurfewError
 from .settings import wrong_setting
 from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to, django_cache
@@ -116,7 +117,15 @@ class CurfewMiddleware:
     def __call__(self, request: HttpRequest) -> HttpResponseBase | Awaitable[HttpResponseBase]:
         """Serves a request."""
         if self._is_async:
-            return self._serve(request)
+            return self._serve_traced(request)
+        with traced(request.headers.get):
+            return self._serve_blocking(request)
+
+    async def _serve_traced(self, request: HttpRequest) -> HttpResponseBase:
+        with traced(request.headers.get):
+            return await self._serve(request)
+
+    def _serve_blocking(self, request: HttpRequest) -> HttpResponseBase:
         try:
             curfew_request = self._attach_session(request, run(self._web.enter(_request(request), self._web.nodes)))
         except CurfewError as error:
@@ -192,7 +201,7 @@ class CurfewMiddleware:
         needs_watch = isinstance(response, StreamingHttpResponse) and (
             state.was_read or "Content-Length" not in response
         )
-        if needs_watch and state.identity is not None:
+        if needs_watch and state.has_login:
             stream = cast("Any", response)
             until_ended = session.for_asyncio.until_ended if stream.is_async else session.until_ended
             stream.streaming_content = until_ended(stream.streaming_content)

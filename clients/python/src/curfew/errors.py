@@ -2,6 +2,24 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
+
+class EndReason(NamedTuple):
+    """Why a credential was rejected. It is meant for your log, so don't show it to the user.
+
+    Only ``code`` is set unless a node reported the session's end.
+    """
+
+    code: str
+    cause: str | None = None
+    """``revoked``, ``limit_eviction``, ``idle``, or ``absolute``."""
+    reason: str | None = None
+    """The reason that was given for the revocation."""
+    session_id: str | None = None
+    user_id: str | None = None
+    at: str | None = None
+
 
 class CurfewError(Exception):
     """The base class of all errors in this package.
@@ -15,6 +33,8 @@ class CurfewError(Exception):
 
     is_replaced: bool | None = None
     """Whether a newer login or a step-up replaced the rejected token. ``None`` if the node didn't say."""
+    end_reason: EndReason | None = None
+    """How the session ended, if a node reported it."""
 
     def __init__(
         self,

@@ -16,16 +16,18 @@ import weakref
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
 from flask import Response, current_app, g, has_request_context, request
+from flask import session as flask_session
 from flask.sessions import SecureCookieSessionInterface
 
+from ._tracing import request_header, traced
 from .errors import CurfewError
 from .settings import wrong_setting
 from .web import LoginState, Session, Web, WebRequest, answer_to, flask_cache
-from .web._flask_session import FlaskSessions
-from .web._other_logins import warn_once
+from .web._flask_config import has_flask_login, read_cookie, read_lifetime
+from .web._flask_interface import FlaskSessions, is_socket_event
 from .web.app import WebSettings
 from .web.connection import can_cut_wsgi, reset_wsgi
-from .web.data._session_object import read_user_key
+from .web.data._user_keys import check_session_options, refuse_foreign_login
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, decorate, describe_guard_above_route, has_its_name, is_below_a_guard
@@ -40,6 +42,7 @@ if TYPE_CHECKING:
     from ._typing import Unpack
     from .types import AcrName
     from .web import Answer, WebOptions
+    from .web.cookie import SessionCookie
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -56,22 +59,29 @@ class Curfew:
     """The extension: ``Curfew(app)``, or ``curfew = Curfew()`` and later ``curfew.init_app(app)``.
 
     Args:
-        session: Whether Curfew stores ``flask.session``, which then shares its keys with ``data``.
+        session: Whether Curfew stores ``flask.session``, which then shares its keys with ``data`` and follows
+            Flask's cookie settings. By default, it does if the application uses Flask-Login.
         user_key: The key of ``flask.session`` that holds the user. Storing or removing it is a login or a logout.
-            The default is Flask-Login's key, ``_user_id``.
+            Flask-Login's key needs no setting.
     """
 
     def __init__(
         self,
         app: Flask | None = None,
         *,
-        session: bool = False,
+        session: bool | None = None,
         user_key: str | None = None,
         **options: Unpack[WebOptions],
     ) -> None:
         # Validate the settings now. The API key may be provided later.
-        self._user_key = read_user_key(session, user_key)
-        self._needs_cache_check = WebSettings(options.copy()).check_caches
+        check_session_options(session, user_key)
+        settings = WebSettings(options.copy())
+        self._session_option = session
+        self._user_key = user_key
+        self._remember = settings.remember
+        self._cookie = dataclasses.replace(settings.cookie, local_name=LOCAL_COOKIE)
+        self._needs_cache_check = settings.check_caches
+        self._webs: dict[tuple[SessionCookie, bool | None], Web] = {}
         self._checked_apps: weakref.WeakSet[Flask] = weakref.WeakSet()
         self._options = options
         self._web_instance: Web | None = None
@@ -91,8 +101,9 @@ class Curfew:
         app.teardown_request(_disconnect_rejected_socket)
         app.after_request(self._after_request)
         app.register_error_handler(CurfewError, self._handle_error)
-        if self._user_key is not None:
-            app.session_interface = FlaskSessions(self._enter, self._finish, self._user_key)
+        if self._session_option or type(app.session_interface) in (SecureCookieSessionInterface, FlaskSessions):
+            app.session_interface = FlaskSessions(self, self._user_key, self._remember)
+        self._read_config(app)
 
     def close(self) -> None:
         """Closes the connections to the nodes, for example after a test. A later request opens new ones."""
@@ -101,10 +112,34 @@ class Curfew:
 
     def _web(self) -> Web:
         if self._web_instance is None:
-            web = Web(**self._options)
-            web.cookie = dataclasses.replace(web.cookie, local_name=LOCAL_COOKIE)
-            self._web_instance = web
+            self._web_instance = Web(**self._options)
         return self._web_instance
+
+    def _web_of(self, app: Flask) -> Web:
+        cookie, remember = config = self._read_config(app)
+        if config not in self._webs:
+            self._webs[config] = self._web().with_cookie(cookie, remember=remember)
+        return self._webs[config]
+
+    def _stores_session(self, app: Flask) -> bool:
+        return has_flask_login(app) if self._session_option is None else self._session_option
+
+    def _read_config(self, app: Flask) -> tuple[SessionCookie, bool | None]:
+        """Runs for every request too, because an application can change its configuration after ``init_app``."""
+        if not self._stores_session(app):
+            if has_flask_login(app):
+                raise wrong_setting(
+                    "Curfew can revoke Flask-Login's logins only if it stores them; remove session=False"
+                )
+            return self._cookie, self._remember
+        if not isinstance(app.session_interface, FlaskSessions):
+            raise wrong_setting(
+                "another extension has replaced flask.session, so Curfew cannot revoke its logins; remove it"
+            )
+        if getattr(app.extensions.get("socketio"), "manage_session", False):
+            raise wrong_setting("Flask-SocketIO's copy of the session outlives a revocation; pass manage_session=False")
+        read_lifetime(app, self._remember)
+        return read_cookie(app, self._cookie), bool(self._remember)
 
     def _check_cache(self) -> None:
         if self._needs_cache_check and "flask_caching" in sys.modules:
@@ -118,28 +153,27 @@ class Curfew:
         flask_cache.keep_pages_of_users_out(app)
         if app not in self._checked_apps:
             _reject_guard_above_route(app)
-            if self._user_key is not None and not isinstance(app.session_interface, FlaskSessions):
-                raise wrong_setting("another extension has replaced flask.session; remove it, or remove session=True")
-            if hasattr(app, "login_manager") and isinstance(app.session_interface, SecureCookieSessionInterface):
-                warn_once("Flask-Login keeps its login in a cookie, which Curfew cannot revoke; use session=True")
             self._checked_apps.add(app)
 
-    def _enter(self, own_request: Request) -> Session:
+    def _enter(self, app: Flask, own_request: Request) -> Session:
         """Authenticates a request once. An earlier hook may read ``flask.session``, which is empty if this fails."""
         cache = vars(own_request)
         if "_curfew_session" not in cache:
-            web, web_request = self._web(), _request(own_request)
+            web, web_request = self._web_of(app), _request(own_request)
             try:
-                state = run(web.enter(web_request, web.nodes))
+                with traced(web_request.header):
+                    state = run(web.enter(web_request, web.nodes))
             except CurfewError as error:
                 state = LoginState(web_request, outage=error)
                 cache["_curfew_error"] = error
+            state.login_defaults = cache.get("_curfew_login_defaults", dict)
             cache["_curfew_session"] = Session(web, state)
         return cast("Session", cache["_curfew_session"])
 
     def _before_request(self) -> None:
         self._check_app()
-        session = self._enter(request)
+        session = self._enter(current_app, cast("Any", request)._get_current_object())
+        _check_foreign_session()
         if "_curfew_error" in vars(request):
             raise vars(request)["_curfew_error"]
         g.curfew = session
@@ -149,6 +183,7 @@ class Curfew:
         # Nested requests can share `g`, so the request itself records what its teardown must end.
         vars(request).setdefault("_curfew_handlers", []).append((self._web(), state))
         self._web().begin_handler(state)
+        request_header.set(state.request.header)
 
     def _session(self, app_globals: Any) -> Session:
         """Implements ``g.curfew``. Flask-SocketIO events reuse the handshake request and skip ``before_request``."""
@@ -157,7 +192,7 @@ class Curfew:
         event = cast("Any", request)
         if not hasattr(event, "curfew"):
             self._check_app()
-            web = self._web()
+            web = self._web_of(current_app)
             handshake = dataclasses.replace(_request(request), method=WEBSOCKET)
             try:
                 state = run(web.enter(handshake, web.nodes))
@@ -171,7 +206,8 @@ class Curfew:
 
     def _after_request(self, response: Response) -> Response:
         session: Session | None = g.get("curfew")
-        if session is not None and not isinstance(current_app.session_interface, FlaskSessions):
+        if session is not None and not self._stores_session(current_app):
+            _check_foreign_session()
             self._finish(session, response, None)
         return response
 
@@ -195,7 +231,7 @@ class Curfew:
         for cookie in cookies:
             response.headers.add("Set-Cookie", cookie)
         # Don't wrap files that are the same for all users, so that the server can use its fast path.
-        if response.is_streamed and state.identity is not None and (state.was_read or response.content_length is None):
+        if response.is_streamed and state.has_login and (state.was_read or response.content_length is None):
             chunks = cast("Any", response.response)
             response.call_on_close(getattr(chunks, "close", bool))  # A HEAD response never iterates over the body.
             response.response = session.until_ended(chunks)
@@ -212,18 +248,31 @@ def _prepare_request(*_: object) -> None:
     """Runs before every ``before_request`` hook."""
     # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
     g.pop("curfew", None)
+    request_header.set(request.headers.get)
+    if not current_app.extensions["curfew"]._stores_session(current_app):
+        # Flask adds `Vary: Cookie` once the session is accessed, which Curfew's own checks shouldn't cause.
+        values = vars(request)["_curfew_foreign"] = cast("Any", flask_session)._get_current_object()
+        values.accessed = False
     # The devices page has no token for Flask-WTF, and relies on Curfew's own cross-site check.
     if current_app.view_functions.get(request.endpoint or "") is devices and "csrf" in current_app.extensions:
         current_app.extensions["csrf"].exempt(devices)
 
 
+def _check_foreign_session() -> None:
+    if (values := vars(request).get("_curfew_foreign")) is not None:
+        was_accessed = values.accessed
+        refuse_foreign_login(values)
+        values.accessed = was_accessed
+
+
 def _end_handlers(_error: BaseException | None) -> None:
+    request_header.set(None)
     for web, state in vars(request).pop("_curfew_handlers", ()):
         web.end_handler(state)
 
 
 def _is_socket_event() -> bool:
-    return has_request_context() and hasattr(request, "sid") and hasattr(request, "event")
+    return has_request_context() and is_socket_event(request)
 
 
 def _disconnect_rejected_socket(_error: BaseException | None) -> None:

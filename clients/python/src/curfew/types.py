@@ -60,6 +60,9 @@ class StartRequest(TypedDict):
     browser_id: NotRequired[str | None]
     """The browser's random ID. The login replaces the browser's other sessions in the same write, and
     inherits their data unless you send `data`. Replacing a login requires `sessions:revoke`."""
+    cap_lifetimes: NotRequired[bool | None]
+    """If `true`, `ttl_seconds` and `idle_timeout_seconds` are lowered to the policy's maximums instead of
+    being rejected."""
     claims: NotRequired[dict[str, Any] | None]
     """Custom claims to include in every JWT, up to 4,096 bytes. The node rejects reserved claim names."""
     data: NotRequired[str | None]
@@ -79,6 +82,11 @@ class StartRequest(TypedDict):
     concurrent write is lost. That session must be an active login of the same user and application, and
     the token must not predate a step-up. You can also send `visitor_token`, whose session takes
     precedence. If neither session qualifies, `data` applies."""
+    provisional: NotRequired[bool | None]
+    """If `true`, the session is revoked with the user's other sessions, but doesn't authenticate the user.
+    Use it if a second factor may still be missing. The session has no JWT, `authenticate` returns its
+    user only as `provisional_user_id`, and `forward-auth` and `introspect` reject it. To complete the
+    login, replace it with `replaces_token`."""
     replaces_token: NotRequired[str | None]
     """The session token or refresh token from the browser's previous login. That session is revoked in the
     same write and does not count toward the session limit. If the node rejects the request, that
@@ -119,6 +127,8 @@ class AuthenticateRequest(TypedDict):
 
     browser_id: NotRequired[str | None]
     """Without a credential, returns this browser's anonymous session. It never finds a login."""
+    cap_lifetimes: NotRequired[bool | None]
+    """If `true`, `extend_seconds` is lowered to the policy's maximum instead of being rejected."""
     consistency: NotRequired[Consistency | None]
     """The default is `local`."""
     extend_seconds: NotRequired[int | None]
@@ -175,6 +185,9 @@ class ChangeRequest(TypedDict):
     confirm: NotRequired[Confirm]
     """How far the change must propagate before the node responds. The default is `quorum`, which is the
     only value that `"apply": "next_jwt"` allows."""
+    replaces_jwt: NotRequired[str | None]
+    """A JWT of this session. Unless it has expired, the response contains a JWT with the new claims, the
+    same factors, and no later expiry. Not allowed with `add_factor`."""
 
 
 class RevokeRequest(TypedDict):
@@ -339,6 +352,8 @@ class Session(TypedDict):
     """When the session expires if it is not used again, or `null` if it has no idle timeout."""
     last_seen_at: str
     """When the session was last used. Use is recorded at intervals, so this time can lag."""
+    provisional_user_id: NotRequired[str]
+    """The user of a provisional session, who has not been authenticated."""
     revoked: NotRequired[Revoked]
     """Included only if the session was revoked."""
     rotation: bool
@@ -348,7 +363,7 @@ class Session(TypedDict):
     status: str
     """`active`, `expired` or `revoked`."""
     user_id: str | None
-    """`null` for an anonymous session."""
+    """`null` for an anonymous session, and when you create or authenticate a provisional one."""
     version: int
     """The version that is returned in `ETag`, for use with `If-Match`."""
 
@@ -378,7 +393,7 @@ class SessionAnswer(TypedDict):
     is a successor; otherwise, keep the current token."""
     session: Session
     session_jwt: NotRequired[str]
-    """A short-lived JWT to send to your services. Omitted for an anonymous session."""
+    """A short-lived JWT to send to your services. Omitted for an anonymous or provisional session."""
     session_token: NotRequired[str]
     """The secret to store in the user's cookie. Included only when the session is created or when a new
     factor replaces the token."""

@@ -8,17 +8,22 @@ from typing import TYPE_CHECKING, Any
 import flask_login  # type: ignore[import-untyped]
 import pytest
 from flask import Flask, flash, g, get_flashed_messages, redirect, request, session
+from flask.sessions import SessionInterface
+from flask_socketio import SocketIO  # type: ignore[import-untyped]
 from flask_wtf import CSRFProtect  # type: ignore[import-untyped]
+from litestar import Litestar
+from litestar.middleware.session.client_side import CookieBackendConfig
+from quart import Quart
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
+from starlette.middleware.sessions import SessionMiddleware
 from starlette.responses import JSONResponse
-from starlette.routing import Route
+from starlette.routing import Route, WebSocketRoute
 
 from curfew import Client, SettingsError
 from curfew.asgi import CurfewMiddleware
-from curfew.flask import Curfew, devices
+from curfew.flask import Curfew, devices, login_required
 from curfew.testing.routes import Routes
-from curfew.web._other_logins import warn_once
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
@@ -26,6 +31,7 @@ with warnings.catch_warnings():
 
 if TYPE_CHECKING:
     from starlette.requests import Request
+    from starlette.websockets import WebSocket
 
     from curfew._calls import Call
     from curfew.testing import StandIn
@@ -48,7 +54,6 @@ def calls(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> list[Call]:
         return answer(routes, call, body, audience)
 
     monkeypatch.setattr(Routes, "answer", record)
-    warn_once.cache_clear()
     return made
 
 
@@ -67,6 +72,22 @@ def blog(**options: Any) -> Any:
     def logout() -> str:
         flask_login.logout_user()
         flash("Goodbye")
+        return ""
+
+    @app.post("/leave/<how>")
+    def leave(how: str) -> Any:
+        steps: dict[str, Any] = {
+            "clear": session.clear,
+            "pop": lambda: session.pop("user_id", None),
+            "logout_user": flask_login.logout_user,
+            "guarded": flask_login.login_required(logout),
+        }
+        steps[how]()
+        return "", int(request.args.get("status", 200))
+
+    @app.get("/curfew")
+    @login_required
+    def guarded() -> str:
         return ""
 
     @app.post("/store")
@@ -118,16 +139,16 @@ def test_next_user_gets_a_fresh_login_and_no_data(curfew: StandIn) -> None:
     assert not curfew.sessions("ada")
 
 
-def test_only_changed_keys_are_written_in_one_call(calls: list[Call]) -> None:
+def test_only_assigned_and_changed_keys_are_written_in_one_call(calls: list[Call]) -> None:
     client = blog(session=True)
     client.post("/login/ada")
-    client.post("/store", json={"theme": "dark", "size": 1})
+    client.post("/store", json={"theme": "dark", "size": 1, "tabs": [{}]})
     calls.clear()
     assert "Set-Cookie" not in client.get("/").headers
     assert [call.path for call in calls] == ["/v1/sessions/authenticate"]
     client.post("/store", json={"theme": "dark", "size": 2})
     writes = [call.body["set"] for call in calls if call.path == WRITE and call.body]
-    assert writes == [{"size": "2", "cart": '["tea","tea"]'}]
+    assert writes == [{"theme": '"dark"', "size": "2", "cart": '["tea","tea"]'}]
 
 
 def test_rejected_save_replaces_the_response() -> None:
@@ -165,21 +186,117 @@ def test_session_transaction_logs_a_test_client_in() -> None:
     assert client.get("/").json["user"] == "ada"
 
 
+@pytest.mark.parametrize("how", ["clear", "pop", "logout_user", "guarded", "clear?status=401"])
+def test_logout_fails_during_an_outage(curfew: StandIn, how: str) -> None:
+    client = blog(on_outage="continue", feed=False)
+    client.post("/login/ada")
+    curfew.is_available = False
+    assert client.post(f"/leave/{how}").status_code == 503
+    assert client.get("/missing").status_code == 404
+    curfew.is_available = True
+    assert client.get("/").json["user"] == "ada"
+
+
+@pytest.mark.parametrize("how", ["clear", "logout_user"])
+def test_logout_ends_a_login_that_the_object_does_not_hold(curfew: StandIn, how: str) -> None:
+    client = blog()
+    login = curfew.login("ada", client)
+    client.post(f"/leave/{how}")
+    assert not login.is_active
+
+
+def test_guessed_user_is_revocable_but_passes_no_guard(curfew: StandIn) -> None:
+    client = blog()
+    client.post("/store", json={"user_id": "ada"})
+    [guessed] = curfew.sessions("ada")
+    with client:
+        assert client.get("/curfew").status_code == 401
+        assert (g.curfew.user_id, g.curfew.jwt, g.curfew.session_token, session["user_id"]) == (None, None, None, "ada")
+    assert client.post("/leave/pop", headers={"Sec-Fetch-Site": "cross-site"}).status_code == 403
+    client.post("/login/ada")
+    assert client.get("/curfew").status_code == 200
+    assert guessed["session_id"] not in [each["session_id"] for each in curfew.sessions("ada")]
+
+
+def test_user_in_anonymous_data_is_ignored() -> None:
+    client = blog()
+    client.application.add_url_rule("/set", "set", lambda: str(g.curfew.data.set("user_id", "ada")))
+    client.get("/set")
+    with client.session_transaction() as values:
+        assert "user_id" not in values
+
+
+def test_login_without_its_data_sets_no_cookie() -> None:
+    client = blog()
+    assert client.post("/store", json={"_user_id": "ada", "needs_code": "x" * 70_000}).status_code == 500
+    assert client.get("/curfew").status_code == 401
+
+
+def test_rejected_login_leaves_the_previous_one_active(curfew: StandIn) -> None:
+    client = blog()
+    client.post("/login/ada")
+    assert client.post(f"/login/{'x' * 256}", buffered=True).json["code"] == "user_id_invalid"
+    assert curfew.sessions("ada")
+
+
+def test_flask_settings_apply_to_an_explicit_login(curfew: StandIn) -> None:
+    app = Flask(__name__)
+    app.config["PERMANENT_SESSION_LIFETIME"] = 600
+    Curfew(app, session=True)
+
+    @app.post("/login")
+    def login() -> str:
+        options: Any = request.json
+        g.curfew.login("ada", **options)
+        session.permanent = "permanent" in request.args
+        return ""
+
+    for query, options, max_age in (("", {}, None), ("permanent", {}, 600), ("permanent", {"remember": False}, None)):
+        client = app.test_client()
+        client.post(f"/login?{query}", json=options)
+        cookie = client.get_cookie("curfew_session")
+        assert cookie
+        assert cookie.max_age == max_age
+    assert all(each["idle_expires_at"] for each in curfew.sessions("ada"))
+
+
+def test_cookie_of_a_revoked_session_is_not_sent_again() -> None:
+    client = blog()
+    client.application.add_url_rule("/slow", "slow", lambda: {**session, "revoked": Client().revoke(user_id="ada")})
+    client.post("/store", json={"_user_id": "ada", "_permanent": True, "_fresh": False})
+    assert "Set-Cookie" in client.get("/").headers
+    assert "Set-Cookie" not in client.get("/slow").headers
+
+
 @pytest.mark.parametrize(
-    ("options", "path", "warning"),
+    ("options", "extend", "problem"),
     [
-        ({}, "/login/ada", "Flask-Login keeps its login in a cookie"),
-        ({"session": True}, "/login/ada?remember", "remember-me cookie"),
-        ({"session": True, "user_key": "account"}, "/login/ada", 'key "_user_id" looks like a login'),
+        ({"session": False}, lambda _: None, "session=False"),
+        ({}, lambda app: setattr(app, "session_interface", SessionInterface()), "replaced flask.session"),
+        ({}, SocketIO, "manage_session"),
     ],
 )
-def test_login_that_cannot_be_revoked_is_reported(
-    options: dict[str, Any], path: str, warning: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    blog(session=True).post("/login/ada")
-    assert not caplog.text
-    blog(**options).post(path)
-    assert warning in caplog.text
+def test_flask_refuses_a_login_that_it_cannot_store(options: dict[str, Any], extend: Any, problem: str) -> None:
+    app = Flask(__name__)
+    flask_login.LoginManager(app)
+    extend(app)
+    with pytest.raises(SettingsError, match=problem):
+        Curfew(app, **options)
+
+
+def test_login_in_the_cookie_of_flask_is_refused() -> None:
+    app = Flask(__name__)
+    app.secret_key = "for this test only"
+    Curfew(app)
+    app.add_url_rule("/<key>", "store", lambda key: str(session.setdefault(key, "ada")))
+    app.add_url_rule("/", "home", lambda: "")
+    client = app.test_client()
+    assert [client.get(path).status_code for path in ("/theme", "/user_id")] == [200, 500]
+    assert not client.get("/").vary
+    with client.session_transaction() as values:
+        assert "user_id" not in values
+        values["user_id"] = "ada"
+    assert client.get("/").status_code == 500
 
 
 def test_invalid_settings_are_rejected() -> None:
@@ -211,3 +328,50 @@ def test_starlette_session_follows_the_user_key(curfew: StandIn) -> None:
         client.post("/?clear", json={})
         assert not curfew.sessions("ada")
         assert client.post("/", json={}).json() == {}
+
+
+def starlette(*middleware: Middleware) -> Starlette:
+    return Starlette(routes=[Route("/", change, methods=["POST"]), WebSocketRoute("/", chat)], middleware=middleware)
+
+
+async def chat(socket: WebSocket) -> None:
+    await socket.accept()
+    await socket.receive()
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_login_in_the_cookie_of_starlette_is_refused(order: int) -> None:
+    layers = [Middleware(CurfewMiddleware), Middleware(SessionMiddleware, secret_key="test", session_cookie="own")]
+    with TestClient(starlette(*layers[::order]), raise_server_exceptions=False) as client:
+        assert client.post("/", json={"state": 1}).status_code == 200
+        assert client.post("/", json={"user": "ada"}).status_code == 500
+        assert "user" not in client.post("/", json={}).json()
+
+
+@pytest.mark.parametrize(
+    "app",
+    [
+        starlette(Middleware(SessionMiddleware, secret_key="test")),
+        Litestar(middleware=[CookieBackendConfig(secret=bytes(16)).middleware], logging_config=None),
+        Quart(__name__).asgi_app,
+    ],
+)
+def test_second_session_library_prevents_the_start(app: Any) -> None:
+    with pytest.raises(SettingsError, match="remove"), TestClient(CurfewMiddleware(app, session=True)):
+        pass
+
+
+def test_websocket_of_a_guessed_user_closes_after_a_revocation(curfew: StandIn) -> None:
+    with TestClient(starlette(Middleware(CurfewMiddleware, session=True))) as client:
+        client.post("/", json={"user_id": "ada"})
+        with client.websocket_connect("/") as socket:
+            curfew.revoke("ada")
+            assert socket.receive()["code"] == 1008
+
+
+def test_starlette_logout_fails_during_an_outage(curfew: StandIn) -> None:
+    middleware = Middleware(CurfewMiddleware, session=True, user_key="user", on_outage="continue", feed=False)
+    with TestClient(starlette(middleware)) as client:
+        client.post("/", json={"user": "ada"})
+        curfew.is_available = False
+        assert [client.post(path, json={}).status_code for path in ("/", "/?clear")] == [200, 503]

@@ -16,12 +16,13 @@ from .._http import Response
 from ..errors import CurfewError, Unavailable
 from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequest
 from ..web.cookie import is_refresh_token
+from ..web.data._entries import encode_value
 from ..web.guard import Guard
 from ..web.identity import REPLACED
 from ._browsers import Browsers
 from .feeds import ISSUER, encode
 from .rotation import TokenReused
-from .store import SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
+from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -35,8 +36,11 @@ RESERVED_CLAIMS = re.compile(
 )
 LACKING_MEMBERS = frozenset({"application", "issued_before"})
 ACTING_SECONDS = 3600
+_OBJECTS = ("claims", "attributes")
 ANONYMOUS_TTL_SECONDS = 14 * 86400
 DATA_MAX_BYTES = 65_536
+OBJECT_MAX_BYTES = 4096
+USER_ID_MAX_BYTES = 255
 
 
 class Asked(NamedTuple):
@@ -83,10 +87,19 @@ class Routes:
         if "id_token" in members and "user_id" not in members:
             raise _problem(400, "invalid_field", "id_token is for a login; send it with user_id")
         ttl_seconds = members.get("ttl_seconds", SESSION_TTL_SECONDS)
+        if members.get("cap_lifetimes"):
+            ttl_seconds = min(ttl_seconds, SESSION_TTL_SECONDS)
         if not isinstance(ttl_seconds, int) or not 0 < ttl_seconds <= SESSION_TTL_SECONDS:
             raise _problem(400, "invalid_field", f"ttl_seconds must be from 1 to {SESSION_TTL_SECONDS}")
         if not isinstance(members.get("user_id", "a visitor"), str):
             raise _problem(400, "invalid_field", "user_id must be a string")
+        if not 0 < len((user_id := members.get("user_id", "a visitor")).encode()) <= USER_ID_MAX_BYTES or re.search(
+            "[\x00-\x1f\x7f-\x9f]", user_id
+        ):
+            raise _problem(400, "user_id_invalid", "user_id is empty, is too long, or contains control characters")
+        if members.get("provisional") and members.keys() & {"factors", "claims", "rotation", "actor"}:
+            raise _problem(400, "invalid_field", "provisional excludes factors, claims, rotation, and actor")
+        _check_objects(members)
         if members.get("rotation") and ("user_id" not in members or members.keys() & {"actor", "session_token"}):
             raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
         if (inherits := members.get("inherit_data")) and "replaces_token" not in members:
@@ -102,7 +115,7 @@ class Routes:
             raise _problem(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor")
         data = base64.b64decode(members.get("data", "") + "==")  # Nodes don't require padding.
         if len(data) > DATA_MAX_BYTES:
-            raise _problem(400, "invalid_field", "data exceeds session_data_max_bytes")
+            raise _problem(400, "session_data_too_large", "data exceeds session_data_max_bytes")
         if "user_id" not in members:
             ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
             self._release_token(members.get("session_token"))
@@ -119,6 +132,8 @@ class Routes:
             "version": 1,
             "rotation": bool(members.get("rotation")),
         }
+        if members.get("provisional"):
+            session["provisional_user_id"] = members["user_id"]
         if actor := members.get("actor"):
             staff = self._find_active_session(actor).session
             session["actor"] = {
@@ -139,7 +154,8 @@ class Routes:
         self.store.records[session["session_id"]] = record
         if limit is not None:
             active = [other for other in self.store.of_user(members["user_id"]) if other.is_active]
-            self.store.end([other for other in active if "actor" not in other.session][:-limit], "session limit")
+            counted = [other for other in active if other.is_provisional == record.is_provisional]
+            self.store.end([other for other in counted if "actor" not in other.session][:-limit], EVICTED)
         return record
 
     def _replace_sessions(self, members: dict[str, Any], session: dict[str, Any]) -> Record | None:
@@ -223,8 +239,7 @@ class Routes:
         session = record.session
         rotated = {}
         previous_claims = session["claims"]
-        for name in ("claims", "attributes"):
-            session[name] = _merge_patch(session[name], fields.get(name, {}))
+        session |= _check_objects({name: _merge_patch(session[name], fields.get(name, {})) for name in _OBJECTS})
         session["version"] += 1
         if "add_factor" in fields:
             session["factors"].append(_factor(fields["add_factor"]))
@@ -235,7 +250,7 @@ class Routes:
         if fields.get("apply", default_apply) == "now":
             self.store.publish("change", record)
             record.change = self.store.index
-        return {"session": record.shown(), **rotated}
+        return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.shown(), **rotated}
 
     def _get_data(self, request: Asked) -> Any:
         record = self._find_session({"session_id": request.name})
@@ -309,6 +324,8 @@ class Routes:
 
     def _current_and_other_sessions(self, request: Asked) -> tuple[Record, list[Record]]:
         current = self._find_active_session({"session_token": request.bearer})
+        if current.is_provisional:
+            raise _problem(401, "session_not_found", "there is no such session")
         return current, [
             record
             for record in self.store.of_user(current.session["user_id"])
@@ -316,8 +333,8 @@ class Routes:
         ]
 
     def _with_jwt(self, record: Record, request: Asked, jwt: str | None = None) -> dict[str, Any]:
-        if record.session["user_id"] is None:
-            return {"session": record.shown()}
+        if record.session["user_id"] is None or record.is_provisional:
+            return {"session": record.shown() | {"user_id": None}}
         jwt = jwt or self.store.sign(record, request.audience)
         seconds = (self.store.feeds.read(jwt) or {})["exp"] - seconds_of(moment())
         return {"session": record.shown(), "session_jwt": jwt, "jwt_expires_at": moment(seconds)}
@@ -364,7 +381,9 @@ _ROUTES = {
 def _require_active(record: Record) -> Record:
     if not record.is_active:
         replaced = record.session.get("revoked", {}).get("reason") == REPLACED
-        raise _problem(401, f"session_{record.status}", "the session has ended", replaced=replaced)
+        raise _problem(
+            401, f"session_{record.status}", "the session has ended", replaced=replaced, ended=record.ended()
+        )
     return record
 
 
@@ -376,6 +395,13 @@ def _check_size(data: bytes) -> bytes:
     if len(data) > DATA_MAX_BYTES:
         raise _problem(413, "body_too_large", "the body exceeds session_data_max_bytes")
     return data
+
+
+def _check_objects(fields: dict[str, Any]) -> dict[str, Any]:
+    for name in _OBJECTS:
+        if len(encode_value(fields.get(name)).encode()) > OBJECT_MAX_BYTES:
+            raise _problem(400, f"{name}_too_large", f"{name} may have at most {OBJECT_MAX_BYTES} bytes as JSON")
+    return fields
 
 
 def _parse_entries(data: bytes) -> dict[str, str]:
@@ -400,8 +426,8 @@ def _unsupported_error(feature: str) -> NotImplementedError:
     return NotImplementedError(f"the fake cluster in curfew.testing does not support {feature}; test with a real node")
 
 
-def _problem(status: int, code: str, detail: str, *, replaced: bool | None = None) -> CurfewError:
-    return error_from_response(Response(status, {}, b""), {"code": code, "detail": detail, "replaced": replaced})
+def _problem(status: int, code: str, detail: str, **fields: object) -> CurfewError:
+    return error_from_response(Response(status, {}, b""), {"code": code, "detail": detail, **fields})
 
 
 def _factor(raw_fields: dict[str, str]) -> dict[str, str]:

@@ -17,6 +17,7 @@ from .rotation import Rotation
 
 SESSION_TTL_SECONDS = 30 * 86400
 JWT_TTL_SECONDS = 300
+EVICTED = "session limit"
 LEVELS = {
     "aal3": ("hwk pin", "hwk user", "pwd hwk"),
     "aal2": ("mfa", "pwd otp", "pwd sms", "pwd swk", "pwd hwk", "swk pin", "swk user"),
@@ -78,6 +79,21 @@ class Record:
     def shown(self) -> Any:
         """Returns the session's API representation."""
         return {**copy.deepcopy(self.session), "status": self.status}
+
+    def ended(self) -> dict[str, Any]:
+        """Describes the end of the session, for a rejection."""
+        session, revoked = self.session, self.session.get("revoked", {})
+        expired_at = min(filter(None, (session["expires_at"], session["idle_expires_at"])))
+        cause = "absolute" if expired_at == session["expires_at"] else "idle"
+        if revoked:
+            cause = "limit_eviction" if revoked["reason"] == EVICTED else "revoked"
+        ids = {name: session[name] for name in ("session_id", "user_id")}
+        return {**ids, "at": revoked.get("at", expired_at), "cause": cause, "reason": revoked.get("reason")}
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether the session's user was guessed."""
+        return "provisional_user_id" in self.session
 
     def touch(self) -> None:
         """Records activity and restarts the idle timeout."""

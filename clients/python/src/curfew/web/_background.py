@@ -8,6 +8,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any
 
 from .. import _process
+from .._tracing import trace_headers, traced
 from .nodes import run
 
 if TYPE_CHECKING:
@@ -30,7 +31,7 @@ class BackgroundCalls:
     def __init__(self, nodes: BlockingNodes | None) -> None:
         # A serverless platform would freeze the threads, and a test may remove its fake cluster before they run.
         self._nodes = None if _process.is_serverless() or _process.fake_cluster else nodes
-        self._queue: deque[Call] = deque(maxlen=QUEUE_MAX)
+        self._queue: deque[tuple[Call, dict[str, str]]] = deque(maxlen=QUEUE_MAX)
         self._lock = threading.Lock()
         self._thread_count = 0
 
@@ -40,7 +41,7 @@ class BackgroundCalls:
             await call(request_nodes)
             return
         with self._lock:
-            self._queue.append(call)
+            self._queue.append((call, trace_headers()))
             if self._thread_count == THREADS_MAX:
                 return
             self._thread_count += 1
@@ -57,8 +58,9 @@ class BackgroundCalls:
                 if not self._queue:
                     self._thread_count -= 1
                     return
-                call = self._queue.popleft()
+                call, headers = self._queue.popleft()
             try:
-                run(call(nodes))
+                with traced(headers.get):
+                    run(call(nodes))
             except Exception:
                 logging.getLogger("curfew").exception("cannot renew a session in the background")

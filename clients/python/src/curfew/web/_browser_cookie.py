@@ -29,12 +29,19 @@ class BrowserCookie:
     """Reads a request's browser ID on first use, and records the changes for its response."""
 
     def __init__(
-        self, cookie: SessionCookie, request: WebRequest, cross_site_paths: Collection[str], login_url: str | None
+        self,
+        cookie: SessionCookie,
+        request: WebRequest,
+        cross_site_paths: Collection[str],
+        login_url: str | None,
+        *,
+        remember: bool,
     ) -> None:
         self._cookie = _derive_cookie(cookie, is_for_callback=bool(cross_site_paths))
         self._request = request
         self._cross_site_paths = cross_site_paths
         self._login_url = login_url
+        self._remember = remember
         self._sent_id: str | None = None
         self._header: str | None = None
 
@@ -68,11 +75,17 @@ class BrowserCookie:
             self.set(new_browser_id())
         return self.id
 
-    def set(self, browser_id: str, max_age_seconds: int | None = MAX_AGE_SECONDS) -> None:
+    def set(self, browser_id: str, *, remember: bool | None = None) -> None:
         if self.is_usable:
+            max_age_seconds = MAX_AGE_SECONDS if (self._remember if remember is None else remember) else None
             name = next(iter(self.found.values()), None)
             self._header = self._cookie.set(self._request, browser_id, max_age_seconds, name)
             self._sent_id = browser_id
+
+    def match_login(self, *, remember: bool) -> None:
+        """Makes an existing ID end with the browser, or outlast it, like the session cookie."""
+        if self.id is not None and not (remember and self._remember):
+            self.set(self.id, remember=remember)
 
     def finish(self, location: str | None) -> list[str]:
         """Returns the ``Set-Cookie`` values for a response that has this ``Location``."""

@@ -2,89 +2,66 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
-from flask.sessions import SessionInterface, SessionMixin, session_json_serializer
+from flask.sessions import SessionMixin, session_json_serializer
 
 from ..errors import CurfewError
-from ._other_logins import warn_about_remember_me
-from .data._session_object import SessionObject, SessionValues
+from .data._session_object import SessionObject
+from .data._values import SessionValues
 from .nodes import run
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from flask import Flask, Request, Response
+    from collections.abc import Callable
 
     from .blocking import Session
+    from .data._lifetime import Lifetime
 
 
-class FlaskSession(SessionMixin):
-    """Loads its values on first use."""
+class FlaskSession(SessionValues, SessionMixin):
+    """A dict that loads its values on first use."""
 
-    def __init__(self, enter: Callable[[], Session], user_key: str) -> None:
+    def __init__(self, enter: Callable[[], tuple[Session, Lifetime]], user_key: str | None) -> None:
+        super().__init__({"": None})  # The JSON encoder skips an empty dict without calling any of its methods.
         self.enter = enter
         self.loaded: SessionObject | None = None
         self._user_key = user_key
 
-    @property
-    def _values(self) -> SessionValues:
+    def load(self) -> SessionObject:
         if self.loaded is None:
+            session, lifetime = self.enter()
+            dict.clear(self)
             serializer = session_json_serializer
-            self.loaded = SessionObject(self.enter().steps, self._user_key, serializer.dumps, serializer.loads)
+            self.loaded = SessionObject(
+                session.steps, self, self._user_key, lifetime, serializer.dumps, serializer.loads
+            )
             run(self.loaded.load())
-        return self.loaded.values
+        return self.loaded
 
-    def __getitem__(self, key: str) -> Any:
-        return self._values[key]
+    def login_options(self) -> dict[str, Any]:
+        with contextlib.suppress(CurfewError):  # A login doesn't require readable data.
+            self.load()
+        return self.load().login_options()
 
-    def __setitem__(self, key: str, value: Any) -> None:
-        self._values[key] = value
-
-    def __delitem__(self, key: str) -> None:
-        del self._values[key]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._values)
-
-    def __len__(self) -> int:
-        return len(self._values)
-
-    def clear(self) -> None:
-        self._values.clear()
-
-    def copy(self) -> dict[str, Any]:
-        return dict(self._values)
+    @classmethod
+    def fromkeys(cls, *arguments: Any) -> Any:
+        return dict.fromkeys(*arguments)
 
 
-class FlaskSessions(SessionInterface):
-    """Flask saves the session after every ``after_request`` hook, so Curfew's headers are also set then."""
+def _load_first(method: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(method)
+    def call(session: FlaskSession, /, *arguments: Any, **options: Any) -> Any:
+        session.load()
+        return method(session, *arguments, **options)
 
-    def __init__(
-        self,
-        enter: Callable[[Request], Session],
-        finish: Callable[[Session, Response, CurfewError | None], None],
-        user_key: str,
-    ) -> None:
-        self._enter = enter
-        self._finish = finish
-        self._user_key = user_key
+    return call
 
-    def open_session(self, app: Flask, request: Request) -> FlaskSession:
-        return FlaskSession(functools.partial(self._enter, request), self._user_key)
 
-    def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
-        session = cast("FlaskSession", session)
-        name = app.config.get("REMEMBER_COOKIE_NAME", "remember_token")
-        pairs = [cookie.partition(";")[0].partition("=") for cookie in response.headers.getlist("Set-Cookie")]
-        is_remembered = any(key == name and value for key, _, value in pairs)
-        if is_remembered:
-            warn_about_remember_me()
-        failure = None
-        try:
-            if session.loaded is not None:
-                run(session.loaded.save(remember=is_remembered or bool(session.permanent)))
-        except CurfewError as error:
-            failure = error if response.status_code < 400 else None
-        self._finish(session.enter(), response, failure)
+_DICT_METHODS = (
+    "__contains__ __delitem__ __eq__ __getitem__ __ior__ __iter__ __len__ __ne__ __or__ __repr__ __reversed__ __ror__ "
+    "__setitem__ clear copy get items keys pop popitem setdefault update values"
+)
+for _name in _DICT_METHODS.split():
+    setattr(FlaskSession, _name, _load_first(getattr(SessionValues, _name)))

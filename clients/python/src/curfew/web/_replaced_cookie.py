@@ -25,7 +25,13 @@ def explain_rejection(rejection: LoginRequired, request: WebRequest) -> LoginReq
     if not rejection.is_replaced:
         return rejection
     if rejection.code == "session_not_found":
-        return CookieReplaced(STEP_UP_MESSAGE, code=rejection.code, status=401)
+        return _reworded(rejection, STEP_UP_MESSAGE)
     signs = ("sec-fetch-user",) if request.is_safe else ("origin", "sec-fetch-dest")
     may_be_logout = any(map(request.header, signs))
-    return CookieReplaced(NEW_LOGIN_MESSAGE, code=rejection.code, status=401) if may_be_logout else rejection
+    return _reworded(rejection, NEW_LOGIN_MESSAGE) if may_be_logout else rejection
+
+
+def _reworded(rejection: LoginRequired, message: str) -> CookieReplaced:
+    error = CookieReplaced(message, code=rejection.code, status=401)
+    error.end_reason = rejection.end_reason
+    return error

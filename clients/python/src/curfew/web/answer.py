@@ -16,12 +16,23 @@ if TYPE_CHECKING:
     from .request import WebRequest
 
 LOGIN_PAGE_DELAY_SECONDS = 10
-TITLES = {401: "Log in first", 403: "Not allowed here", 500: "Too much session data", 503: "Try again soon"}
+TITLES = {401: "Log in first", 403: "Not allowed here", 500: "The session cannot be stored", 503: "Try again soon"}
 CONFLICT_TITLES = {
     "session_limit_reached": "End another session first",
     "logged_out_at_provider": "Log in again",
     "browser_logged_out": "Log in again",
 }
+USER_DATA_CODES = frozenset(
+    {
+        "attributes_too_large",
+        "authentication_too_old",
+        "body_too_large",
+        "claims_too_large",
+        "session_data_too_large",
+        "user_id_invalid",
+    }
+)
+"""The rejections that depend on one user's data."""
 
 
 @dataclass
@@ -55,7 +66,7 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         status = 403
     elif error.code in CONFLICT_TITLES:
         status = 409
-    elif error.code == "session_data_too_large":
+    elif error.code in USER_DATA_CODES:
         status = 500
     else:
         return None

@@ -5,13 +5,14 @@ Internal, except for :class:`WebOptions`.
 
 from __future__ import annotations
 
+import copy
 import functools
 import logging
 import re
 import sys
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Literal, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from .. import _process
 from .._process import PerProcess, is_lambda, is_serverless
@@ -53,8 +54,14 @@ class WebOptions(SettingsOptions, total=False):
     """Other sites whose pages may send forms and open WebSockets here, such as ``https://app.example.com``."""
     secure: bool | None
     """Whether the cookie is ``Secure``. Enabled by default, except in development."""
-    same_site: Literal["lax", "none"] | None
+    same_site: Literal["strict", "lax", "none"] | None
     """By default ``lax``, and ``none`` if a trusted origin is on another site."""
+    lifetime_seconds: int | None
+    """The longest that a login lasts. It is capped at the policy's maximum."""
+    idle_timeout_seconds: int | None
+    """How long a login can go unused. It is capped at the policy's maximum."""
+    remember: bool | None
+    """Whether the cookies outlast the browser. By default they do, unless the framework's session settings differ."""
     cross_site_paths: Iterable[str]
     """Paths to which any site may post a login, such as the callback of a provider."""
     passive_paths: Iterable[str]
@@ -93,6 +100,14 @@ class WebSettings:
             same_site=options.pop("same_site", None),
             trusted_origins=self.trusted_origins,
         )
+        self.remember = options.pop("remember", None)
+        if not isinstance(self.remember, (bool, type(None))):
+            raise wrong_setting("remember must be True or False")
+        lifetimes = {
+            "ttl_seconds": check_seconds("lifetime_seconds", options.pop("lifetime_seconds", None)),
+            "idle_timeout_seconds": check_seconds("idle_timeout_seconds", options.pop("idle_timeout_seconds", None)),
+        }
+        self.lifetimes = {name: seconds for name, seconds in lifetimes.items() if seconds is not None}
         self.login_url = options.pop("login_url", None)
         if not isinstance(self.login_url, (str, type(None))):
             raise wrong_setting("login_url must be a string")
@@ -109,6 +124,11 @@ class WebSettings:
             raise wrong_setting('on_outage must be "reject" or "continue"')
         check_options(options)
 
+    def login_defaults(self, state: LoginState) -> dict[str, Any]:
+        """Returns the defaults for a login. Of the middleware's and the framework's lifetimes, the shorter applies."""
+        defaults = {"remember": self.remember is not False, **state.login_defaults()}
+        return defaults | {name: min(seconds, defaults.get(name, seconds)) for name, seconds in self.lifetimes.items()}
+
     def is_passive(self, request: WebRequest) -> bool:
         """Whether the request doesn't count as activity."""
         return any(
@@ -119,7 +139,9 @@ class WebSettings:
     def browser_of(self, state: LoginState) -> BrowserCookie:
         """Returns the request's browser ID cookie."""
         if state.browser is None:
-            state.browser = BrowserCookie(self.cookie, state.request, self.cross_site_paths, self.login_url)
+            state.browser = BrowserCookie(
+                self.cookie, state.request, self.cross_site_paths, self.login_url, remember=self.remember is not False
+            )
         return state.browser
 
 
@@ -141,6 +163,12 @@ class Web(WebSettings):
         self._in_flight = PerProcess(InFlightRequests)
         self.async_nodes = AsyncNodes(flights, client_options)
         self._truncation_warning = CutWarning()
+
+    def with_cookie(self, cookie: SessionCookie, *, remember: bool | None) -> Web:
+        """Returns a copy that shares the connections and caches."""
+        web = copy.copy(self)
+        web.cookie, web.remember = cookie, remember
+        return web
 
     @property
     def verifier(self) -> LazyVerifier:
@@ -224,8 +252,9 @@ class Web(WebSettings):
             state.refused = explain_rejection(state.refused, request)
         if state.by_cookie and self._is_forgeable(request):
             self.refuse_cross_site(request)
-            state.identity = None  # This path accepts logins from any site.
+            state.identity = state.provisional_token = None  # This path accepts logins from any site.
             state.by_cookie = False
+        state.had_login = state.has_login
         state.entered_at = time.monotonic()
         return state
 
@@ -237,8 +266,10 @@ class Web(WebSettings):
             except TokenRefused as rejection:
                 state.refused = rejection
                 all_ended = all_ended and rejection.is_over
+                if rejection.is_provisional and state.provisional_token is None:
+                    state.provisional_token, state.by_cookie = token, True
             else:
-                state.identity = identity
+                state.identity, state.provisional_token = identity, None
                 state.by_cookie = True
                 state.refused = None
                 state.tokens = {token: name, **state.tokens}
@@ -278,7 +309,7 @@ class Web(WebSettings):
                 return
             state.refused = None
             state.bearer = bearer
-        state.identity = identity
+        state.identity, state.provisional_token = identity, None
         state.by_cookie = False
         state.set_cookie = None
 
@@ -318,6 +349,13 @@ def cross_site_error() -> RequestRefused:
         code="cross_site_request",
         status=403,
     )
+
+
+def check_seconds(setting: str, seconds: object) -> int | None:
+    """Validates an optional lifetime."""
+    if seconds is None or (type(seconds) is int and seconds > 0):
+        return seconds
+    raise wrong_setting(f"{setting} must be a whole number of seconds, and at least 1")
 
 
 def _string_list(setting: str, option: object) -> list[str]:

@@ -1,4 +1,4 @@
-"""Internal. Finds the guards of an ASGI application that no request can reach."""
+"""Internal. Checks an ASGI application for unreachable guards and competing session middleware."""
 
 from __future__ import annotations
 
@@ -22,6 +22,21 @@ def refuse_unreachable_guards(*apps: object) -> None:
             raise wrong_setting(describe_guard_above_route(view))
         if dependant is not None:
             _reject_dependency_as_input(dependant)
+
+
+def refuse_other_sessions(*apps: Any) -> None:
+    """Raises if a session middleware or Quart would keep a session that the application expects Curfew to store."""
+    for app in apps:
+        for _ in range(LAYERS_MAX):
+            app = getattr(app, "__self__", app)
+            if hasattr(app, "session_interface"):
+                raise wrong_setting("Curfew cannot store quart.session; remove session=True")
+            layers = [type(app), *(layer.cls for layer in getattr(app, "user_middleware", ()))]
+            if isinstance(litestar_layers := getattr(app, "middleware", None), list):
+                layers += [getattr(layer, "middleware", None) for layer in litestar_layers]
+            if any(base.__name__ == "SessionMiddleware" for layer in layers for base in getattr(layer, "__mro__", ())):
+                raise wrong_setting("with session=True, Curfew stores request.session; remove SessionMiddleware")
+            app = getattr(app, "app", None)
 
 
 def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:

@@ -20,6 +20,12 @@ def is_public(cache_control: str) -> bool:
     return not _PUBLIC.isdisjoint(_names(cache_control))
 
 
+def is_page_without_policy(header: Callable[[str], str | None]) -> bool:
+    """Whether the response is HTML for which the application has set no ``Cache-Control``."""
+    media_type = (header("content-type") or "").partition(";")[0].strip().lower()
+    return media_type in ("text/html", "application/xhtml+xml") and not header("cache-control")
+
+
 def depends_on_session(header: Callable[[str], str | None], *, is_private: bool) -> dict[str, str | None]:
     """Returns the header changes for a response that depends on the session."""
     vary = header("vary") or ""

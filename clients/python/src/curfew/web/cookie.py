@@ -67,8 +67,8 @@ class SessionCookie:
             raise wrong_setting("a __Host- cookie cannot have a domain; remove the domain or choose another name")
         if not isinstance(self.secure, (bool, type(None))):
             raise wrong_setting("secure must be True or False")
-        if self.same_site not in (None, "lax", "none"):
-            raise wrong_setting('same_site must be "lax" or "none"')
+        if self.same_site not in (None, "strict", "lax", "none"):
+            raise wrong_setting('same_site must be "strict", "lax", or "none"')
         if self.secure is False and (self.same_site == "none" or (self.own_name or "").startswith(_PREFIXES)):
             raise wrong_setting("browsers reject this cookie without Secure; remove secure=False")
 
@@ -130,7 +130,9 @@ class SessionCookie:
         name = name or self.name(request)
         is_partitioned = name != self.name(request) and name == self._partitioned(self.name(request))
         is_plain = not is_partitioned and (self._is_development(request) or name != self.name(request))
-        same_site = "None" if self.crosses_sites(request) and (self.is_for_callback or not is_plain) else "Lax"
+        same_site = "Strict" if self.same_site == "strict" else "Lax"
+        if self.crosses_sites(request) and (self.is_for_callback or not is_plain):
+            same_site = "None"
         max_age = "" if max_age_seconds is None else f"; Max-Age={max_age_seconds}"
         header = f"{name}={token}; Path=/{max_age}; HttpOnly; SameSite={same_site}"
         allows_secure = self.secure is None and not request.names_its_origin and request.accepts_secure_at_localhost

@@ -56,16 +56,21 @@ class CookieEnds:
             self._expiries.pop(key, None)
 
 
-def lifetime_attributes(remember: object) -> dict[str, str]:
-    """Returns the attributes that record a login's ``remember`` option, so that every process honors it."""
+def lifetime_attributes(remember: object, seconds: int | None = None) -> dict[str, str]:
+    """Returns the attributes that record the lifetime of a login's cookie, so that every process honors it."""
     if not isinstance(remember, bool):
         raise TypeError("remember must be True or False")
-    return {} if remember else {"cookie_lifetime": "browser"}
+    if not remember:
+        return {"cookie_lifetime": "browser"}
+    return {} if seconds is None else {"cookie_lifetime": str(seconds)}
 
 
 def cookie_max_age(session: Session) -> int | None:
     """Returns ``None`` if the session's cookie ends with the browser."""
-    return None if session["attributes"].get("cookie_lifetime") == "browser" else max_age_of(session)
+    lifetime = str(session["attributes"].get("cookie_lifetime"))
+    if lifetime == "browser":
+        return None
+    return min(max_age_of(session), int(lifetime)) if lifetime.isdecimal() else max_age_of(session)
 
 
 def max_age_of(session: Session) -> int:

@@ -13,7 +13,7 @@ from ..errors import SettingsError
 from ..settings import wrong_setting
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
     from types import FrameType
 
     from ..types import AcrName
@@ -26,7 +26,13 @@ _BELOW_A_GUARD: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 class UnknownOption(SettingsError, TypeError):
-    """A guard received an unknown option. It is a ``TypeError``, like any unexpected argument."""
+    """A guard or method received an unknown option. It is a ``TypeError``, like any unexpected argument."""
+
+
+def reject_unknown(method: str, options: Iterable[str], known: Iterable[str]) -> None:
+    """Raises if a method would not use one of the options."""
+    if unknown := set(options).difference(known):
+        raise UnknownOption(f"{method} has no option {min(unknown)}; correct its name", code="invalid_settings")
 
 
 class Guard(NamedTuple):

@@ -56,9 +56,16 @@ class TokenRefused(LoginRequired):
     def __init__(self, refusal: Refusal) -> None:
         is_unknown = refusal.code == "session_not_found"
         cause = "the session token is unknown or was replaced" if is_unknown else "the session has ended"
+        cause = "the login is not complete" if refusal.is_provisional else cause
         super().__init__(f"{cause}; log in again", code=refusal.code, status=401)
         self.is_over = refusal.is_over
         self.is_replaced = refusal.is_replaced
+        self.is_provisional = refusal.is_provisional
+        self.end_reason = refusal.end_reason
+
+
+class _Provisional(LoginRequired):
+    """The session has a guessed user."""
 
 
 class Identifier:
@@ -224,6 +231,10 @@ class Identifier:
             self.memory.forget(key_of(identity.token))
             raise
 
+    async def check_provisional(self, nodes: Nodes, token: str) -> None:
+        """Raises unless a provisional session is active. It has no JWT, so only a node can tell."""
+        await nodes.once(key_of(token), functools.partial(self._authenticate, nodes, touch=False, session_token=token))
+
     def fresh(self, token: str | None, answer: SessionAnswer) -> Identity:
         """Builds and caches the identity from a response that a node just returned."""
         jwt = answer.get("session_jwt")
@@ -307,7 +318,7 @@ class Identifier:
             code = "session_revoked" if is_revoked else error.code
             if previous is not None and previous.jwt:
                 self.fallback.record_rejection(previous.jwt, session_id_in(previous.jwt), code)
-            rejection = Refusal(code, error.is_replaced)
+            rejection = Refusal(code, error.is_replaced, error.end_reason, isinstance(error, _Provisional))
             if code == "session_not_found" and error.is_replaced:
                 self.memory.forget(key_of(token))  # The session is active, so this rejection can change.
             else:
@@ -320,6 +331,8 @@ class Identifier:
 
     def _accept(self, response: SessionAnswer, token: str | None) -> Identity | None:
         jwt = response.get("session_jwt")
+        if response["session"].get("provisional_user_id"):
+            raise _Provisional(code="token_missing", status=401)
         if jwt is None:  # The session is anonymous.
             raise _credential_error("token_missing")
         if token is not None:

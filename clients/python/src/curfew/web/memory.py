@@ -6,7 +6,10 @@ import hashlib
 import threading
 import time
 from collections import OrderedDict
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from ..errors import EndReason
 
 SESSIONS_MAX = 10_000
 REFUSAL_SECONDS = 60.0
@@ -19,6 +22,9 @@ class Refusal(NamedTuple):
     code: str
     is_replaced: bool | None
     """Whether a newer login or a step-up replaced the token, if that is known."""
+    end_reason: EndReason | None = None
+    is_provisional: bool = False
+    """Whether the session was active, but has a guessed user and therefore no JWT."""
 
     @property
     def is_over(self) -> bool:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
+from ..types import ChangeRequest, StartRequest
 from ._browser_cookie import new_browser_id
 from .app import cross_site_error
 from .calls import Noted
@@ -21,7 +22,7 @@ from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
-from .guard import Guard
+from .guard import Guard, reject_unknown
 from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
 from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_token
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator, Coroutine, Iterable, Mapping
 
     from .._typing import Unpack
-    from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer
+    from ..types import AcrName, FactorRequest, SessionAnswer
     from .app import Web
     from .identity import Identity
     from .nodes import Nodes
@@ -43,6 +44,8 @@ RENEW_AFTER = 0.75
 """The fraction of a JWT's lifetime after which an open stream renews it. The rest allows for outages."""
 LOOK_SECONDS = 1.0
 """How often an open connection checks for changed claims."""
+_LIFETIME_OPTIONS = frozenset({"remember", "ttl_seconds", "idle_timeout_seconds", "rotation"})
+"""With any of these, a login's cookie doesn't get the framework's lifetime."""
 
 
 class LoginOptions(TypedDict, total=False):
@@ -69,6 +72,9 @@ class LoginOptions(TypedDict, total=False):
     idle_timeout_seconds: int
     sessions_per_user_max: int
     """Lowers the policy's limit on the user's concurrent sessions for this login."""
+
+
+_LOGIN_OPTIONS = frozenset({*LoginOptions.__annotations__, *StartRequest.__annotations__})
 
 
 class AsyncSession(Visitor):
@@ -104,10 +110,11 @@ class AsyncSession(Visitor):
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         if not isinstance(user_id, str) or not user_id:
             raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
+        reject_unknown("login", options, _LOGIN_OPTIONS)
         self.web.refuse_cross_site(self.state.request)
         self._require_unsent_headers()
         self.state.require_checked_credentials()
-        fields = self._login_fields(options)
+        fields, remember = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
         browser = self.web.browser_of(self.state)
         replaced_id = None
@@ -132,15 +139,21 @@ class AsyncSession(Visitor):
         # These sessions would otherwise become usable again if `domain` were changed back.
         while self.state.retired_tokens:
             await self._nodes.client.revoke(session_token=self.state.retired_tokens.pop(), reason=REPLACED)
-        if browser_id is not None and options.get("remember") is False:
-            browser.set(browser_id, None)
+        if browser_id is not None:
+            browser.match_login(remember=remember)
+        self.state.login_changes += 1
+        self.state.follows_framework = _LIFETIME_OPTIONS.isdisjoint(options)
+        self.state.provisional_token = None
         if "refresh_token" in response:
             if self.state.tokens:
                 self.web.delete_cookie(self.state)
             self._refresh_tokens.deliver(response["refresh_token"], response["session"])
             self._set_rotating_identity(self.web.identifier.fresh(None, response))
         else:
-            self.state.identity = self.web.identifier.fresh(response["session_token"], response)
+            if fields.get("provisional"):
+                self.state.identity, self.state.provisional_token = None, response["session_token"]
+            else:
+                self.state.identity = self.web.identifier.fresh(response["session_token"], response)
             self.state.by_cookie = True
             self.state.end = None
             self._set_cookie(response)
@@ -157,8 +170,8 @@ class AsyncSession(Visitor):
         bearer = self.state.bearer
         if identity is not None and self.state.by_cookie:
             return identity.token
-        cookies = (*self._refresh_tokens.revocable, *self.state.tokens)
-        return next(iter(cookies), bearer if bearer and is_session_token(bearer) else None)
+        cookies = (self.state.provisional_token, *self._refresh_tokens.revocable, *self.state.tokens)
+        return next(filter(None, cookies), bearer if bearer and is_session_token(bearer) else None)
 
     async def _start(
         self, user_id: str, fields: Any, previous_token: str | None, browser_id: str | None
@@ -211,7 +224,7 @@ class AsyncSession(Visitor):
 
     def _set_rotating_identity(self, identity: Identity) -> None:
         state = self.state
-        state.identity = identity
+        state.identity, state.provisional_token = identity, None
         state.by_cookie = False
         state.end = None
         state.has_issued_tokens = True
@@ -231,7 +244,7 @@ class AsyncSession(Visitor):
         state.require_checked_credentials()
         identity = state.read()
         refresh_cookies = self._refresh_tokens.revocable
-        cookies = [*state.tokens, *state.retired_tokens, *refresh_cookies]
+        cookies = [*filter(None, [state.provisional_token]), *state.tokens, *state.retired_tokens, *refresh_cookies]
         bearers = [refresh_token, state.bearer, state.rejected_bearer]
         is_cross_site = self.web.is_forged(state.request, is_login=False) or not browser.is_usable
         # A client that sends only a bearer credential orders its logins itself.
@@ -260,6 +273,7 @@ class AsyncSession(Visitor):
             raise rejection
         state.retired_tokens, state.rejected_bearer = [], None
         self._refresh_tokens.clear(kept)
+        state.login_changes += 1
         self.forget()
         if is_for_browser and browser.is_expected:
             browser.set(new_browser_id())
@@ -347,7 +361,10 @@ class AsyncSession(Visitor):
 
         Changing or removing a claim invalidates the session's earlier JWTs, unless you pass ``apply="next_jwt"``.
         """
+        reject_unknown("change", changes, ChangeRequest.__annotations__)
         identity = self.state.logged_in()
+        if identity.token is None and "claims" in changes and not changes.get("add_factor"):
+            changes["replaces_jwt"] = identity.jwt
         if changes.get("add_factor"):
             self._require_unsent_headers()
             if identity.token is not None:
@@ -358,6 +375,9 @@ class AsyncSession(Visitor):
         if "refresh_token" in response:
             await self._finish_step_up(response)
             return
+        if "session_jwt" in response:
+            self.state.identity = self.web.identifier.fresh(None, response)
+            return
         if "session_token" in response and identity.token is not None:
             self.web.identifier.memory.forget(key_of(identity.token))
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
@@ -366,7 +386,7 @@ class AsyncSession(Visitor):
         elif "session_token" in response:
             # With only a JWT, it wasn't known until now that the session has a token to replace.
             await self._nodes.client.change(identity.session.session_id, apply="now")
-        await self._reload_jwt(response.get("session_token") or identity.token)
+        await self._reload_jwt(response.get("session_token") or identity.token, is_required="claims" in changes)
 
     async def _finish_step_up(self, changed: SessionAnswer) -> None:
         """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
@@ -379,6 +399,8 @@ class AsyncSession(Visitor):
 
     async def ended(self) -> None:
         """Waits until the session ends, keeping its JWT and claims up to date in the meantime."""
+        while self.state.provisional_token is not None and await self.goes_on():  # noqa: ASYNC110
+            await asyncio.sleep(LOOK_SECONDS)
         while (identity := self.state.identity) is not None:
             if await self._wait_for_revocation(identity) and self.state.identity is identity:
                 self.state.end = LoginRequired(
@@ -417,6 +439,12 @@ class AsyncSession(Visitor):
         """Internal. Whether the session is active. During an outage, it stays active until its JWT expires."""
         state = self.state
         identity = self.state.identity
+        if state.provisional_token is not None and state.end is None:
+            try:
+                await self.web.identifier.check_provisional(self._nodes, state.provisional_token)
+            except CurfewError as error:
+                state.end = error
+            return state.end is None
         if identity is None or state.end is not None:
             return False
         now = self.web.request_verifier.now
@@ -453,13 +481,52 @@ class AsyncSession(Visitor):
             unwatch()
         return bool(codes)
 
-    async def _reload_jwt(self, token: str | None) -> None:
-        """Fetches a JWT that reflects the change. If no node responds, the next request fetches it."""
+    async def _reload_jwt(self, token: str | None, *, is_required: bool) -> None:
+        """Fetches a JWT that reflects the change. Unless it is required, an outage leaves that to the next request."""
         if token is not None:
             self.web.identifier.memory.forget(key_of(token))
-            with contextlib.suppress(Unavailable):
+            with contextlib.suppress(*(() if is_required else (Unavailable,))):
                 response = await self._nodes.client.authenticate(session_token=token)
                 self.state.identity = self.web.identifier.fresh(token, response)
+
+    @property
+    def cookie_token(self) -> str | None:
+        """Internal. The token of the login in the session cookie."""
+        state = self.state
+        return (state.identity.token if state.identity else state.provisional_token) if state.by_cookie else None
+
+    async def expire(self) -> None:
+        """Internal. Ends a login that has outlived the framework's lifetime, but keeps the browser ID."""
+        state = self.state
+        session_id = state.stored["session_id"] if state.stored else self.session_id
+        await self._nodes.client.revoke(session_id=session_id, reason="session lifetime exceeded")
+        if state.provisional_token is not None:
+            self.web.identifier.memory.forget(key_of(state.provisional_token))
+        self.forget()
+        state.is_tidying = True
+        state.refused = LoginRequired("the session has ended; log in again", code="session_expired", status=401)
+
+    async def set_cookie_lifetime(self, seconds: int | None) -> None:
+        """Internal. Changes how long the login's cookie lasts. ``None`` makes it end with the browser."""
+        stored, token = self.state.stored, self.cookie_token
+        attributes = lifetime_attributes(seconds is not None, seconds)
+        if stored and token and not attributes.items() <= stored["attributes"].items():
+            if self.state.identity is not None and not self.state.login_changes:
+                await self.web.identifier.confirm(self._nodes, self.state.identity)
+            response = await self._nodes.client.change(stored["session_id"], attributes=attributes)
+            self._set_cookie({**response, "session_token": token})
+
+    async def renew_cookie(self) -> None:
+        """Internal. Restarts a persistent cookie's lifetime, unless that could overwrite a newer login's cookie."""
+        state, token = self.state, self.cookie_token
+        if token not in state.tokens or state.stored is None or (seconds := cookie_max_age(state.stored)) is None:
+            return
+        with contextlib.suppress(CurfewError):
+            if state.identity is None:
+                await self.web.identifier.check_provisional(self._nodes, token)
+            else:
+                await self.web.identifier.by_token(self._nodes, token, touch=False)
+            state.renewed_cookie = self.web.cookie.set(state.request, token, seconds, state.tokens[token])
 
     @Noted
     async def ask(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
@@ -473,7 +540,7 @@ class AsyncSession(Visitor):
             self.web.identifier.fallback.record_rejection(identity.jwt, identity.session.session_id, "session_revoked")
         if identity is not None and identity.token is not None:
             self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_replaced=False))
-        self.state.identity = None
+        self.state.identity = self.state.provisional_token = self.state.stored = None
         self.state.bearer = None
         if self.state.by_cookie or self.state.tokens:
             self.web.delete_cookie(self.state)
@@ -484,20 +551,27 @@ class AsyncSession(Visitor):
 
     def _set_cookie(self, response: SessionAnswer) -> None:
         token = response["session_token"]
-        session = response["session"]
+        session = self.state.stored = response["session"]
         self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
         self.web.set_cookie(self.state, token, cookie_max_age(session))
 
-    def _login_fields(self, options: LoginOptions) -> Any:
+    def _login_fields(self, options: LoginOptions) -> tuple[Any, bool]:
+        """Also returns whether the cookie outlasts the browser."""
         request = self.state.request
         device = {"user_agent": (request.header("user-agent") or "")[:USER_AGENT_MAX], "ip_address": request.client}
         device_attributes = {name: value for name, value in device.items() if value}
         fields: dict[str, Any] = {**options, "attributes": {**device_attributes, **(options.get("attributes") or {})}}
-        fields["attributes"] |= lifetime_attributes(fields.pop("remember", True))
+        defaults = self.web.login_defaults(self.state)
+        remember = fields.pop("remember", defaults.pop("remember"))
+        cookie_seconds = defaults.pop("cookie_seconds", None)
+        fields["attributes"] |= lifetime_attributes(
+            remember, cookie_seconds if _LIFETIME_OPTIONS.isdisjoint(options) else None
+        )
+        if defaults.keys() - fields.keys():
+            fields = {**defaults, "cap_lifetimes": True, **fields}
         fields["audience"] = options.get("audience") or [self.web.audience]
-        fields["factors"] = [
-            {"method": factor} if isinstance(factor, str) else factor for factor in options.get("factors", ())
-        ]
+        if "factors" in options:
+            fields["factors"] = [{"method": each} if isinstance(each, str) else each for each in options["factors"]]
         if (mode := fields.pop("rotation", None)) is not None:
             if mode not in ("cookie", "body"):
                 raise ValueError('rotation must be "cookie" or "body"')
@@ -505,7 +579,7 @@ class AsyncSession(Visitor):
             fields["attributes"][DELIVERY_ATTRIBUTE] = mode
         if "actor" in options:
             fields["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
-        return fields
+        return fields, remember
 
 
 async def _next_chunk(parts: AsyncIterator[T]) -> list[T]:

@@ -9,13 +9,13 @@ import warnings
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from ..errors import CurfewError, LoginRequired, StepUpRequired
+from ..errors import CurfewError, EndReason, LoginRequired, StepUpRequired
 from . import caching
-from ._other_logins import sets_remember_me, warn_about_remember_me
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from ..types import Session
     from ._browser_cookie import BrowserCookie
     from .identity import Identity
     from .memory import JwtMemory
@@ -41,11 +41,25 @@ class LoginState:
 
     request: WebRequest
     identity: Identity | None = None
+    provisional_token: str | None = field(default=None, repr=False)
+    """The token of a session whose user was guessed. It reaches the session's data, but is not an identity."""
+    had_login: bool = False
+    """Whether the request arrived with a login."""
+    login_changes: int = 0
+    """The number of logins and logouts in this request."""
+    login_defaults: Callable[[], dict[str, Any]] = dict
+    """Returns the login options that follow from the framework's session settings."""
+    follows_framework: bool = True
+    """False after a login whose own options determine the cookie's lifetime."""
+    stored: Session | None = field(default=None, repr=False)
+    """The login as a node last described it during this request."""
     by_cookie: bool = False
     refused: LoginRequired | None = None
     """Why the credential was rejected."""
     set_cookie: str | None = None
     """The pending ``Set-Cookie`` value. See :meth:`cookie_for`."""
+    renewed_cookie: str | None = field(default=None, repr=False)
+    """A ``Set-Cookie`` value that only restarts the cookie's lifetime."""
     has_begun: bool = False
     """Whether the response has started, after which no cookie can be set."""
     calls: list[Coroutine[Any, Any, Any]] = field(default_factory=list, repr=False)
@@ -90,7 +104,13 @@ class LoginState:
     browser: BrowserCookie | None = field(default=None, repr=False)
     data_cache: tuple[str | None, dict[str, str]] | None = field(default=None, repr=False)
     """The session or browser whose data was last read, and its entries."""
+    has_written_data: bool = False
     data_lock: threading.Lock = field(default_factory=threading.Lock)
+
+    @property
+    def has_login(self) -> bool:
+        """Whether a revocation of some user would affect this request."""
+        return self.identity is not None or self.provisional_token is not None
 
     def require_checked_credentials(self) -> None:
         """Raises during an outage, in which the request may have a session that is not recorded here."""
@@ -101,7 +121,7 @@ class LoginState:
         """Returns the user and records that the response depends on the session."""
         self.was_read = True
         # An unchecked request may have a user, so caches must not store its response as the anonymous page.
-        self.was_read_for_user |= self.identity is not None or self.outage is not None
+        self.was_read_for_user |= self.has_login or self.outage is not None
         return self.identity
 
     def note_call(self, call: Coroutine[Any, Any, Any]) -> None:
@@ -143,13 +163,15 @@ class LoginState:
         if cookie is None and is_private and self.by_cookie and self.extended_cookie is not None:
             cookie = self.extended_cookie(self)
         changes = caching.depends_on_session(header, is_private=self.was_read_for_user) if self.was_read else {}
-        if sets_remember_me(header("set-cookie") or ""):
-            warn_about_remember_me()
+        if (self.had_login or self.has_login) and caching.is_page_without_policy(header):
+            changes["Cache-Control"] = "private, no-store"  # The Back button would show the page after a logout.
         cookies = [*(self.browser.finish(header("location")) if self.browser else ()), *self.refresh_cookies.values()]
         if cookie is not None:  # Some gateways keep only the last `Set-Cookie` header.
             cookies += [*self.deletions, cookie]
         if not cookies and not self.has_issued_tokens:
-            return changes, []
+            return changes, [self.renewed_cookie] if self.renewed_cookie and is_private else []
+        if cookie is None and self.renewed_cookie:
+            cookies.append(self.renewed_cookie)
         return {**changes, **caching.NEVER_STORED}, cookies
 
     def _can_delete_cookie(self) -> bool:
@@ -194,6 +216,12 @@ class Visitor:
     def is_unavailable(self) -> bool:
         """Whether ``user_id`` is ``None`` because no node could check the session. See the ``on_outage`` setting."""
         return self.state.read() is None and self.state.outage is not None
+
+    @property
+    def end_reason(self) -> EndReason | None:
+        """Why the request's credential was rejected or its stream ended, for your log. Otherwise ``None``."""
+        error = self.state.end or self.state.refused
+        return None if error is None or error.code == "token_missing" else error.end_reason or EndReason(error.code)
 
     @property
     def session_id(self) -> str | None:

@@ -10,7 +10,6 @@ import sys
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from ...errors import CurfewError
-from .._other_logins import warn_about_login_keys
 from ..answer import Answer, answer_to
 from ..asgi_routes import LAYERS_MAX as LAYERS_MAX
 from ..cut import SessionHasEnded, end_response
@@ -18,7 +17,7 @@ from ..cut import SessionHasEnded, end_response
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, MutableMapping
 
-    from ..data._session_object import SessionObject
+    from .._asgi_session import AsgiSession, ForeignSession
     from ..session import AsyncSession
 
     Message = MutableMapping[str, Any]
@@ -77,7 +76,7 @@ class Response:
         scope: Any,
         receive: Any,
         send: Send,
-        session_object: SessionObject | None = None,
+        session_object: AsgiSession | ForeignSession,
     ) -> None:
         self._session_object = session_object
         self._session = session
@@ -133,10 +132,14 @@ class Response:
             if message["status"] == 500 and await self._send_error(error, _headers(message)):
                 self._is_replaced = True
                 return
-            if not await self._save_session_object(message):
+            try:
+                message = await self._session_object.save(message)
+            except CurfewError as error:
+                if not await self._send_error(error, _headers(message)):
+                    raise
                 self._is_replaced = True
                 return
-            if self._state.identity is not None:
+            if self._state.has_login:
                 self._timer = asyncio.get_running_loop().call_later(WATCH_AFTER_SECONDS, self._watch)
         else:
             if self._state.has_unstarted_check():
@@ -146,22 +149,6 @@ class Response:
             if not message.get("more_body"):
                 self._stop_watching()
         await self._send_with_session_headers(message)
-
-    async def _save_session_object(self, message: Message) -> bool:
-        """Returns false if the save has failed, and its error was sent instead of the response."""
-        values = self._scope.get("session")
-        if isinstance(values, dict) and (self._session_object is None or values is not self._session_object.values):
-            warn_about_login_keys(values)
-        try:
-            if self._session_object is not None:
-                await self._session_object.save()
-        except CurfewError as error:
-            if message["status"] >= 400:
-                return True
-            if await self._send_error(error, _headers(message)):
-                return False
-            raise
-        return True
 
     async def _send_error(
         self, error: BaseException | None, original_headers: list[tuple[str, str]] | None = None

@@ -9,6 +9,8 @@ from ...errors import LoginRequired
 from ..cut import SessionHasEnded
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from ..session import AsyncSession
     from ._http import Message, Send
 
@@ -26,7 +28,8 @@ async def close_socket(send: Send, code: int, reason: str = "") -> None:
 class Socket:
     """Forwards an application's messages, and closes the WebSocket when the session ends."""
 
-    def __init__(self, session: AsyncSession, send: Send) -> None:
+    def __init__(self, session: AsyncSession, send: Send, save_logout: Callable[[], Awaitable[None]]) -> None:
+        self._save_logout = save_logout
         self._session = session
         self._send = send
         self._watcher: asyncio.Task[None] | None = None
@@ -36,11 +39,12 @@ class Socket:
     async def send(self, message: Message) -> None:
         if self.is_cut:
             raise SessionHasEnded
+        await self._save_logout()
         self._session.state.begin_response()
         if message["type"] == "websocket.close":
             self.close()
         await self._send(message)
-        if message["type"] == "websocket.accept" and self._session.state.identity is not None:
+        if message["type"] == "websocket.accept" and self._session.state.has_login:
             self._watcher = asyncio.create_task(self._close_when_session_ends())
 
     def close(self) -> None:

@@ -25,11 +25,15 @@ def report_data_errors() -> Iterator[None]:
         if error.code in (*_OVERTAKEN_CODES, "session_revoked", "session_expired", "session_not_found"):
             kind = CookieReplaced if error.is_replaced or error.code in _OVERTAKEN_CODES else LoginRequired
             message = "The data was not saved, because the session has ended or was replaced. Try again."
-            raise kind(message, code="session_revoked", status=401) from None
-        if error.code == "body_too_large" or "session_data_max_bytes" in str(error):
+            overtaken = kind(message, code="session_revoked", status=401, request_id=error.request_id)
+            overtaken.end_reason = error.end_reason
+            raise overtaken from None
+        if error.code in ("body_too_large", "session_data_too_large"):
             message = "the session's data is too large; store less, or raise session_data_max_bytes"
             logging.getLogger("curfew").error(message)
-            raise RequestRefused(message, code="session_data_too_large", status=500) from error
+            raise RequestRefused(
+                message, code="session_data_too_large", status=500, request_id=error.request_id
+            ) from error
         if error.code == "conflict":
             raise invalid_data_error() from error
         raise

@@ -2,164 +2,277 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 from typing import TYPE_CHECKING, Any
 
 from ...errors import CurfewError, LoginRequired
-from ...settings import wrong_setting
-from .._other_logins import warn_about_login_keys
 from ..calls import Noted
-from ._entries import check_key, decode_value, encode_entries, encode_value
+from ._entries import decode_value, encode_entries, encode_value
 from ._errors import report_data_errors
+from ._lifetime import DEADLINE_KEY, RESERVED_PREFIX, Deadlines
+from ._user_keys import find_logins, may_hold_user, parent_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from ..session import AsyncSession
-
-
-def read_user_key(session: object, user_key: object) -> str | None:
-    """Validates the ``session`` and ``user_key`` settings. Returns ``None`` if the session object is off."""
-    if not isinstance(session, bool):
-        raise wrong_setting("session must be True or False")
-    if user_key is not None and not (session and isinstance(user_key, str) and user_key):
-        raise wrong_setting("user_key must be a non-empty string, and requires session=True")
-    return str(user_key or "_user_id") if session else None
-
-
-class SessionValues(dict[str, Any]):
-    """Records what a comparison can't show."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.is_cleared = False
-        self.assigned: set[str] = set()
-        """The keys that a new login needs, even if the previous user had the same value."""
-
-    def __setitem__(self, key: str, value: Any) -> None:
-        super().__setitem__(key, value)
-        self.assigned.add(key)
-
-    def clear(self) -> None:
-        self.is_cleared |= bool(self)
-        super().clear()
+    from ._lifetime import Lifetime, Remember
+    from ._user_keys import Login
+    from ._values import SessionValues
 
 
 class SessionObject:
     def __init__(
         self,
         session: AsyncSession,
-        user_key: str,
+        values: SessionValues,
+        user_key: str | None,
+        lifetime: Lifetime,
         encode: Callable[[Any], str] = encode_value,
         decode: Callable[[str], Any] = decode_value,
     ) -> None:
         self.state = session.state
-        self.values = SessionValues()
+        self.values = values
+        self.outage: CurfewError | None = None
+        """Why the object is empty although the session may have data."""
         self._session = session
-        self._user_path = user_key.split(".")
+        self._browser = session.web.browser_of(session.state)
+        self._user_key = user_key
         self._encode = encode
         self._decode = decode
-        self._saved: dict[str, str] = {}
-        self._loaded: dict[str, Any] = {}
-        self._saved_user: str | None = None
-        self._saved_session_id = session.session_id
-        self._outage: CurfewError | None = None
-        """Why the object is empty although the session may have data."""
+        self._stored: dict[str, str] = {}
+        self._deadlines = Deadlines(lifetime, {})
+        self._remember: list[Remember | None] = []
+        self._is_saved = False
+        values.on_clear = self.request_logout
+
+    def _note_login(self) -> None:
+        """Records the state that a later save compares against."""
+        self._user_id = self._current_user_id()
+        self._user_paths = self._paths_of(self._user_id)
+        self._cookie_seconds = self._deadlines.cookie_seconds(self.values)
+        self._login_changes = self.state.login_changes
+        self._logout_requested_at: int | None = None
+        self.values.removed.clear()
+
+    def request_logout(self) -> None:
+        """Makes the save end the current login, but not one that the handler starts afterward."""
+        self._logout_requested_at = self.state.login_changes
+
+    def set_remember(self, remember: Remember | None) -> None:
+        """Notes that the response would have set a remember-me cookie, or deleted it."""
+        self._remember.append(remember)
+
+    def login_options(self) -> dict[str, Any]:
+        return self._deadlines.login_options(self.values)
+
+    def restorable_user_id(self) -> str | None:
+        """The user whom the library's remember-me cookie would name."""
+        remembered = self._deadlines.remembered
+        is_current = self._user_id == self._session.user_id and not self._has_left()
+        return self._user_id if remembered and remembered.restores and is_current else None
 
     @Noted
     async def load(self) -> None:
         """Reads the values. They contain a user only if that user is logged in."""
         try:
-            entries = await self._session.data_store.read()
+            await self._load()
         except LoginRequired:
-            return
+            pass
         except CurfewError as error:
-            self._outage = error
-            if error is self.state.outage or (error.status in (None, 503) and self._session.web.on_outage != "reject"):
+            self.outage = error
+            may_continue = error.status in (None, 503) and self._session.web.on_outage != "reject"
+            if not (error is self.state.outage or may_continue):
+                raise
+        finally:
+            self._note_login()
+
+    async def _load(self) -> None:
+        entries = await self._session.data_store.read()
+        deadlines = Deadlines(self._deadlines.lifetime, entries)
+        stored = {key: text for key, text in entries.items() if not key.startswith(RESERVED_PREFIX)}
+        values = {key: self._decode(text) for key, text in stored.items()}
+        self._drop_unbacked_users(values)
+        if deadlines.has_passed(self._browser.id, is_browser=self.state.by_cookie and self._browser.is_usable):
+            has_user = any(login.user_id == self._current_user_id() for login in find_logins(values, self._user_key))
+            if (has_user or deadlines.was_remembered) and not deadlines.remembered:
+                await self._session.expire()
                 return
-            raise
-        self.values.update({key: self._decode(text) for key, text in entries.items()})
-        holder = self._user_holder()
-        if _id_of(holder.get(self._user_path[-1])) != self._session.user_id:
-            holder.pop(self._user_path[-1], None)
-        self._loaded = dict(self.values)
-        self._saved, self._saved_user = self._entries(), self._user()
+            stored, values = {}, {}
+            deadlines.restart()
+            await self._session.data_store.write(
+                deadlines.changes, {DEADLINE_KEY: entries.get(DEADLINE_KEY)}, clear=True
+            )
+            deadlines.changes = {}
+        self._deadlines = deadlines
+        self._stored = {key: text for key, text in stored.items() if key in values}
+        self.values.fill(values)
+
+    def _drop_unbacked_users(self, values: dict[str, Any]) -> None:
+        is_full, user_id = self.state.identity is not None, self._current_user_id()
+        logins = list(find_logins(values, self._user_key))
+        for login in logins:
+            if login.user_id == user_id and (is_full or login.is_guessed):
+                return
+            if not (is_full and login.is_guessed):
+                del parent_of(values, login.path)[login.path[-1]]
 
     @Noted
-    async def save(self, *, remember: bool = True) -> None:
-        """Writes the changed keys. A failed save is not repeated."""
-        session, values = self._session, self.values
-        is_cleared, values.is_cleared = values.is_cleared, False
-        if self._saved_user not in (None, self._user()):
-            self._drop_items_of_previous_user()
-        before, entries = {} if is_cleared else self._saved, self._entries()
-        changes = {key: entries.get(key) for key in (*before, *entries) if before.get(key) != entries.get(key)}
-        self._saved = entries
-        if not changes and not is_cleared:
+    async def save(self, status: int, *, is_activity: bool = True) -> None:
+        """Saves the changes, once. It raises only if the error must replace a response that has this status."""
+        if self._is_saved:
             return
-        if self._outage is not None:
-            raise self._outage
-        previous_user, user = self._saved_user, self._user()
-        self._saved_user = user
-        # The application may have called `login` or `logout` itself.
-        is_done = session.session_id != self._saved_session_id and user in (None, session.user_id)
-        if user != previous_user:
-            changes |= {key: entries[key] for key in values.assigned & entries.keys()}
-        if is_done or (user == previous_user and not is_cleared):
-            await self._write(changes, clear=is_cleared)
-        elif user is None:
-            await session.logout()
-            # Keep only what this request has stored, such as a farewell message.
-            await self._write({key: text for key, text in changes.items() if text is not None})
-        elif is_cleared:
-            options: Any = {"data": encode_entries(entries), "remember": remember}
-            with report_data_errors():
-                await session.login(user, **options)
-        else:
-            await session.login(user, remember=remember)
-            await self._write(changes)
+        self._is_saved = True
+        has_left = self._has_left()
+        try:
+            if self.outage is None:
+                await self._save(has_left, is_activity and not self._session.web.is_passive(self.state.request))
+            elif (
+                has_left
+                or self.values.assigned
+                or any(may_hold_user(key, self._user_key) for key in self.values.removed)
+            ):
+                raise self.outage
+        except CurfewError:
+            if status < 400 or has_left:
+                raise
+        finally:
+            self._note_login()
 
-    def _drop_items_of_previous_user(self) -> None:
-        """A list or dict that was changed in place, such as Flask's messages, still holds that user's items."""
-        for key, text in self._saved.items():
-            if key != self._user_path[0] and key in self.values and self.values[key] is self._loaded.get(key):
-                self.values.update({key: _without_stored(self.values[key], self._decode(text))})
-                if self.values[key] in ([], {}):
-                    del self.values[key]
+    @Noted
+    async def save_logout(self) -> None:
+        """Applies a logout that came too late for :meth:`save`, as in a stream or a WebSocket."""
+        is_pending = self._logout_requested_at is not None or not self._user_paths <= self._paths_of(self._user_id)
+        if is_pending and self._has_left():
+            try:
+                await self._session.logout()
+            finally:
+                self._note_login()
 
-    async def _write(self, changes: dict[str, str | None], *, clear: bool = False) -> None:
-        if self.state.identity is None:
-            warn_about_login_keys(key for key, text in changes.items() if text not in (None, "null", "{}"))
-        if changes or clear:
-            await self._session.data_store.write(changes, clear=clear)
+    async def _save(self, has_left: bool, is_activity: bool) -> None:
+        state, values = self.state, self.values
+        is_new_data = has_left or self._user_id not in (None, self._current_user_id())
+        if is_new_data or values.is_cleared:
+            self._start_over()
+        login = self._new_login(has_left)
+        if has_left and login is None and (state.has_login or state.tokens or self._browser.id):
+            await self._session.logout()
+        if self._remember and (login or state.has_login):
+            self._deadlines.remember(self._remember[-1])
+        is_persistent = self._deadlines.lifetime.is_persistent(values)
+        is_rolling = is_persistent and self._deadlines.lifetime.is_rolling
+        is_renewed = is_activity and (values.modified or state.has_written_data or is_rolling)
+        changes = self._changes()
+        if (values or state.has_written_data) and (is_renewed or (changes and not self._deadlines.is_set)):
+            self._deadlines.renew()
+        if (remembered := self._deadlines.remembered) and remembered.restores and not state.has_begun:
+            self._deadlines.bind(None if is_persistent else self._browser.ensure())
+        try:
+            # A node passes no data from one user to another.
+            if login and (is_new_data or self._current_user_id() not in (None, login.user_id)):
+                await self._log_in(login, {**self._stored, **changes, **self._deadlines.changes})
+            else:
+                if login:
+                    await self._log_in(login, None)
+                await self._write(changes)
+            if not state.has_begun:
+                await self._update_cookies(is_persistent, is_renewed)
+        except BaseException:
+            if state.login_changes and state.has_login:
+                self._session.forget()  # The login may depend on a value that wasn't saved.
+            raise
 
-    def _entries(self) -> dict[str, str]:
-        return {check_key(key): self._encode(value) for key, value in self.values.items()}
+    def _has_left(self) -> bool:
+        """Whether the handler has cleared the object, or removed or replaced its user."""
+        state, user_id = self.state, self._current_user_id()
+        paths = self._paths_of(user_id)
+        if self._logout_requested_at == state.login_changes:
+            return not (state.login_changes and paths)
+        if self._login_changes != state.login_changes:
+            return False
+        login = next(find_logins(self.values, self._user_key), None)
+        if self._user_paths:
+            is_promoted = state.identity is None and login is not None and login.user_id == user_id
+            return not (self._user_paths <= paths or is_promoted)
+        if login is not None and not login.is_guessed:
+            return user_id not in (None, login.user_id)
+        # Flask-Login deletes its cookie to reject a remembered user.
+        is_rejected = self._remember[-1:] == [None] and self._deadlines.remembered is not None
+        return is_rejected or (self._user_key in self.values.removed and user_id is not None)
 
-    def _user_holder(self) -> dict[str, Any]:
-        holder: Any = self.values
-        for name in self._user_path[:-1]:
-            holder = holder[name] if isinstance(holder.get(name), dict) else {}
-        return holder  # type: ignore[no-any-return]
+    def _start_over(self) -> None:
+        """Drops the previous user's data, because the next session starts without it."""
+        if self._user_id is not None and not self.values.is_cleared:
+            self.values.drop_loaded()
+        self._stored = {}
+        self._deadlines = Deadlines(self._deadlines.lifetime, {})
 
-    def _user(self) -> str | None:
-        user = self._user_holder().get(self._user_path[-1])
-        if user is None or user is False or user == "":
+    def _new_login(self, has_left: bool) -> Login | None:
+        """Returns the login in the object, unless the current session already stands for it."""
+        state = self.state
+        login = next(find_logins(self.values, self._user_key), None)
+        if login is None or has_left:
+            return login
+        if login.is_guessed and state.identity is not None:
             return None
-        if (user_id := _id_of(user)) is None:
-            raise TypeError(f"the session's {'.'.join(self._user_path)} must be a user ID, or a dict with id or sub")
-        return user_id
+        if login.user_id != self._current_user_id() or not (login.is_guessed or state.identity):
+            return login
+        # The current session's lifetime may be too short to remember the user.
+        is_now_remembered = any(self._remember[-1:]) and not self._deadlines.remembered
+        return (
+            login if is_now_remembered and login.path[0] in self.values.assigned and not state.login_changes else None
+        )
+
+    def _changes(self) -> dict[str, str | None]:
+        values = self.values
+        changes: dict[str, str | None] = dict.fromkeys(key for key in self._stored if key not in values)
+        for key, value in values.items():
+            stored = None if key in values.assigned or key in values.defaults else self._stored.get(key)
+            if stored is not None and not isinstance(value, (dict, list, tuple)):
+                continue
+            text = self._encode(value)
+            # Another SDK may have formatted an equal value differently.
+            if stored is None or (text != stored and text != self._encode(self._decode(stored))):
+                changes[_json_key(key)] = text
+        return changes
+
+    async def _log_in(self, login: Login, entries: dict[str, str | None] | None) -> None:
+        options: Any = {"provisional": True} if login.is_guessed else {}
+        if entries is not None:
+            options["data"] = encode_entries({key: text for key, text in entries.items() if text is not None})
+        with report_data_errors():
+            await self._session.login(login.user_id, **options)
+
+    async def _write(self, changes: dict[str, str | None]) -> None:
+        # After the handler's own login, the node may have copied data that the handler has cleared.
+        clear = self.values.is_cleared and self.state.has_login
+        if changes or clear:
+            await self._session.data_store.write(changes | self._deadlines.changes, clear=clear)
+        elif self._deadlines.changes:
+            with contextlib.suppress(CurfewError):  # The next request renews the deadline instead.
+                await self._session.data_store.write(self._deadlines.changes)
+
+    async def _update_cookies(self, is_persistent: bool, is_renewed: bool) -> None:
+        state, seconds = self.state, self._deadlines.cookie_seconds(self.values)
+        if not state.follows_framework:
+            return
+        if seconds != self._cookie_seconds or state.login_changes:
+            await self._session.set_cookie_lifetime(seconds)
+            self._browser.match_login(remember=is_persistent)
+        elif is_renewed:
+            await self._session.renew_cookie()
+
+    def _current_user_id(self) -> str | None:
+        state = self.state
+        if state.provisional_token is not None and state.stored is not None:
+            return state.stored.get("provisional_user_id")
+        return state.identity.session.user_id if state.identity else None
+
+    def _paths_of(self, user_id: str | None) -> set[tuple[str, ...]]:
+        return {login.path for login in find_logins(self.values, self._user_key) if login.user_id == user_id}
 
 
-def _without_stored(value: Any, stored: Any) -> Any:
-    if isinstance(value, list) and isinstance(stored, list):
-        return [item for item in value if item not in stored]
-    if isinstance(value, dict) and isinstance(stored, dict):
-        added = {key: item for key, item in value.items() if key not in stored or item != stored[key]}
-        return {key: _without_stored(item, stored.get(key)) for key, item in added.items()}
-    return value
-
-
-def _id_of(user: object) -> str | None:
-    if isinstance(user, dict):
-        user = next((user[name] for name in ("id", "_id", "sub") if name in user), None)
-    return None if user is None or isinstance(user, (bool, dict, list)) else str(user)
+def _json_key(key: object) -> str:
+    """Converts a key such as ``1`` as the frameworks' own serializers do."""
+    return key if isinstance(key, str) else str(*json.loads(json.dumps({key: None})))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from ...errors import CurfewError, LoginRequired, Unavailable
 from ..app import cross_site_error
+from ..memory import key_of
 from ._entries import decode_entries, encode_entries
 from ._errors import conflict_error, report_data_errors
 
@@ -40,10 +41,12 @@ class DataStore:
             cached = self._cached(identity)
             return await self._load(identity) if cached is None else cached
 
-    async def write(self, changes: Mapping[str, str | None], *, clear: bool = False) -> None:
-        """Applies all changes in one call."""
+    async def write(
+        self, changes: Mapping[str, str | None], expect: Mapping[str, str | None] | None = None, *, clear: bool = False
+    ) -> None:
+        """Applies all changes in one call, unless a key doesn't have its expected value."""
         async with self._call() as identity:
-            await self._save(identity, changes, clear=clear)
+            await self._save(identity, changes, expect, clear=clear)
 
     async def update(self, key: str, change: Callable[[str | None], str | None]) -> tuple[str | None, str | None]:
         """Changes one entry, starting over if another request changes it first. Returns its text before and after."""
@@ -92,29 +95,43 @@ class DataStore:
             state.data_lock.release()
 
     def _owner(self, identity: Identity | None) -> str | None:
-        return identity.session.session_id if identity else self._browser.id
+        return identity.session.session_id if identity else self.state.provisional_token or self._browser.id
 
     def _cached(self, identity: Identity | None) -> dict[str, str] | None:
         cache = self.state.data_cache
         # A stream or a WebSocket must see later changes.
         return cache[1] if cache and cache[0] == self._owner(identity) and not self.state.has_begun else None
 
+    def _credential(self, identity: Identity | None) -> dict[str, Any]:
+        if token := identity.token if identity else self.state.provisional_token:
+            return {"session_token": token}
+        return {"session_jwt": identity.jwt} if identity else {}
+
     async def _load(self, identity: Identity | None) -> dict[str, str]:
-        owner = self._owner(identity)
-        fields = _credential(identity) or {"browser_id": owner}
-        if self._web.is_passive(self.state.request):
-            fields["touch"] = False
-        entries = decode_entries(await self._fetch(fields, is_login=identity is not None) if owner else None)
-        self.state.data_cache = (owner, entries)
+        state = self.state
+        stored = await self._fetch(identity) if self._owner(identity) else None
+        if stored is None and state.provisional_token is not None and not state.has_begun:
+            self._web.identifier.memory.forget(key_of(state.provisional_token))
+            state.provisional_token, state.by_cookie = None, False
+            return await self._load(None)
+        if stored is not None and state.has_login:
+            state.stored = stored["session"]
+        entries = decode_entries(stored)
+        state.data_cache = (self._owner(identity), entries)
         return entries
 
-    async def _fetch(self, fields: dict[str, Any], *, is_login: bool) -> SessionAnswer | None:
+    async def _fetch(self, identity: Identity | None) -> SessionAnswer | None:
         """Returns ``None`` if there is no active session."""
+        fields = self._credential(identity) or {"browser_id": self._browser.id}
+        if self._web.is_passive(self.state.request):
+            fields["touch"] = False
         try:
             async with self._web.identifier.breaker.guard(self._nodes.sleep):
                 return await self._nodes.client.authenticate(**fields, with_data=True)
         except LoginRequired as error:
-            if not is_login or error.code in ("session_revoked", "session_expired"):
+            if self.state.provisional_token is not None:
+                self.state.refused = error
+            if identity is None or error.code in ("session_revoked", "session_expired"):
                 return None
             raise
         except CurfewError:
@@ -132,11 +149,11 @@ class DataStore:
         """Returns false if a key doesn't have its expected value."""
         values = {key: text for key, text in changes.items() if text is not None}
         removed = [key for key in changes if key not in values]
-        if identity is None and values:
+        if not self.state.has_login and values:
             self._require_browser_id()
         if self._owner(identity) is None:
             return True
-        body = {**_credential(identity), "browser_id": self._browser.id, "set": values, "remove": removed}
+        body = {**self._credential(identity), "browser_id": self._browser.id, "set": values, "remove": removed}
         try:
             with report_data_errors():
                 async with self._web.identifier.breaker.guard_write(self._nodes.sleep):
@@ -145,7 +162,10 @@ class DataStore:
         except CurfewError as error:
             if error.code == "version_mismatch":
                 return False
+            if isinstance(error, LoginRequired) and self.state.provisional_token is not None:
+                self._web.identifier.memory.forget(key_of(self.state.provisional_token))
             raise
+        self.state.has_written_data = True
         if (cached := self._cached(identity)) is not None:
             kept = {key: text for key, text in cached.items() if not clear and key not in removed}
             self.state.data_cache = (self._owner(identity), kept | values)
@@ -162,9 +182,3 @@ class DataStore:
         if self._browser.id is None and not self._can_set_cookies:
             raise RuntimeError("this response can no longer set a cookie; store session data earlier")
         self._browser.ensure()
-
-
-def _credential(identity: Identity | None) -> dict[str, Any]:
-    if identity is None:
-        return {}
-    return {"session_token": identity.token} if identity.token else {"session_jwt": identity.jwt}

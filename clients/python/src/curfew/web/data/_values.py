@@ -1,0 +1,135 @@
+"""Dicts that record what a comparison can't show, such as the assignment of an equal value."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from ..._typing import Self
+
+
+class TrackedDict(dict[str, Any]):
+    """A stored dict, which can tell this request's work from the contents that it was loaded with."""
+
+    def __init__(self, *arguments: Any, **items: Any) -> None:
+        super().__init__(*arguments, **items)
+        self.assigned: set[str] = set()
+        self.defaults: dict[str, Any] = {}
+        """What ``setdefault`` would have stored under the keys that existed."""
+        self._loaded: dict[str, Any] = {}
+        self._loaded_items: dict[str, list[Any]] = {}
+
+    def fill(self, stored: Mapping[str, Any]) -> Self:
+        self._loaded = {key: TrackedDict().fill(item) if type(item) is dict else item for key, item in stored.items()}
+        self._loaded_items = {key: list(item) for key, item in stored.items() if type(item) is list}
+        dict.update(self, self._loaded)
+        return self
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        super().__setitem__(key, value)
+        self.assigned.add(key)
+
+    def update(self, *arguments: Any, **items: Any) -> None:
+        for key, value in dict(*arguments, **items).items():
+            self[key] = value
+
+    def __ior__(self, other: Any) -> Self:  # type: ignore[override,misc]
+        self.update(other)
+        return self
+
+    def setdefault(self, key: str, default: Any = None, /) -> Any:
+        if key in self:
+            self.defaults.setdefault(key, default)
+        else:
+            self[key] = default
+        return self[key]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
+
+    def drop_loaded(self) -> None:
+        """Keeps only what was assigned, and what was added to a loaded list or dict."""
+        for key, loaded in self._loaded.items():
+            if key not in self:
+                continue
+            if self[key] is loaded and isinstance(loaded, (TrackedDict, list)):
+                if isinstance(loaded, list):
+                    loaded[:] = _without(loaded, self._loaded_items[key])
+                else:
+                    loaded.drop_loaded()
+                if loaded:
+                    continue
+            if key in self.assigned:
+                continue
+            if key in self.defaults:
+                dict.__setitem__(self, key, self.defaults[key])
+            else:
+                dict.__delitem__(self, key)
+
+
+def _without(items: list[Any], loaded: list[Any]) -> list[Any]:
+    counts = Counter(map(id, loaded))
+    added = []
+    for item in items:
+        counts[id(item)] -= 1
+        if counts[id(item)] < 0:
+            added.append(item)
+    return added
+
+
+class SessionValues(TrackedDict):
+    """The framework's session object. Its flags have the same meaning as in Flask and Starlette."""
+
+    accessed = False
+    modified = False
+
+    def __init__(self, *arguments: Any, **items: Any) -> None:
+        super().__init__(*arguments, **items)
+        self.removed: set[str] = set()
+        """The keys that the handler tried to remove, even if they were missing."""
+        self.is_cleared = False
+        self.on_clear: Callable[[], None] = lambda: None
+
+    def mark_accessed(self) -> None:
+        self.accessed = True
+
+    def mark_modified(self) -> None:
+        self.accessed = self.modified = True
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        super().__setitem__(key, value)
+        self.mark_modified()
+
+    def update(self, *arguments: Any, **items: Any) -> None:
+        super().update(*arguments, **items)
+        self.mark_modified()
+
+    def __delitem__(self, key: str) -> None:
+        self._note_removal(key)
+        super().__delitem__(key)
+
+    def pop(self, key: str, /, *default: Any) -> Any:
+        self._note_removal(key)
+        return super().pop(key, *default)
+
+    def popitem(self) -> tuple[str, Any]:
+        key, value = super().popitem()
+        self._note_removal(key)
+        self.mark_modified()
+        return key, value
+
+    def clear(self) -> None:
+        super().clear()
+        self.is_cleared = True
+        self.mark_modified()
+        self.on_clear()
+
+    def _note_removal(self, key: str) -> None:
+        if key in self:
+            self.mark_modified()
+        if key in self._loaded or key not in self.assigned:
+            self.removed.add(key)
+        self.assigned.discard(key)
