@@ -52,6 +52,7 @@ class Ctfd(FormApplication):
             assert text.count(old) == 1, old
             (folder / "CTFd" / name).write_text(text.replace(old, new))
         settings = {"PYTHONPATH": str(ROOT / "clients/python/src"), "SECRET_KEY": PASSWORD, "UPDATE_CHECK": "false"}
+        settings["REDIS_URL"] = ""  # CTFd would keep its cache there.
         options = [f"--chdir={folder}", f"--bind=127.0.0.1:{port}", "--worker-class=gevent", "--timeout=120"]
         command: list[str | Path] = [source / "venv/bin/gunicorn", *options, "CTFd:create_app()"]
         self.server = site.launch_with_workers(command, {**site.variables, **settings}, port)

@@ -142,6 +142,14 @@ def test_clear_ends_a_remembered_login(site: Site) -> Iterator[object]:
 
 
 @stricter(original=["ada"], curfew=[None])
+def test_removing_a_restored_user_is_a_logout(site: Site) -> Iterator[object]:
+    site.flask(has_login=True)(remember_ada)
+    site.restart_browser()
+    site(lambda s: (status(s), s.pop("_user_id")))
+    yield site(status)[0]
+
+
+@stricter(original=["ada"], curfew=[None])
 def test_next_user_is_not_remembered(site: Site) -> Iterator[object]:
     site.flask(has_login=True)(remember_ada)
     site(lambda _: library.login_user(User("bob")))

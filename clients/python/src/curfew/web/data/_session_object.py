@@ -11,7 +11,7 @@ from ..calls import Noted
 from ._entries import decode_value, encode_entries, encode_value
 from ._errors import report_data_errors
 from ._lifetime import DEADLINE_KEY, RESERVED_PREFIX, Deadlines
-from ._user_keys import find_logins, may_hold_user, parent_of
+from ._user_keys import FLASK_LOGIN_KEY, find_logins, may_hold_user, parent_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -197,9 +197,10 @@ class SessionObject:
             return not (self._user_paths <= paths or is_promoted)
         if login is not None and not login.is_guessed:
             return user_id not in (None, login.user_id)
-        # Flask-Login deletes its cookie to reject a remembered user.
-        is_rejected = self._remember[-1:] == [None] and self._deadlines.remembered is not None
-        return is_rejected or (self._user_key in self.values.removed and user_id is not None)
+        # The object doesn't hold the user after an explicit login, or until Flask-Login restores a remembered one.
+        if self._deadlines.remembered and (FLASK_LOGIN_KEY in self.values.removed or self._remember[-1:] == [None]):
+            return True
+        return self._user_key in self.values.removed and user_id is not None
 
     def _start_over(self) -> None:
         """Drops the previous user's data, because the next session starts without it."""

@@ -130,6 +130,5 @@ class SessionValues(TrackedDict):
     def _note_removal(self, key: str) -> None:
         if key in self:
             self.mark_modified()
-        if key in self._loaded or key not in self.assigned:
-            self.removed.add(key)
+        self.removed.add(key)
         self.assigned.discard(key)
