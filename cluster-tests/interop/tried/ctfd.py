@@ -26,7 +26,11 @@ PORT = [
     ("__init__.py", "from_object(config)\n", 'from_object(config)\n        Curfew(app, session=True, user_key="id")\n'),
     ("auth.py", "session.regenerate()", ""),
     (HOOKS, "from flask import abort,", "from flask import abort, after_this_request,"),
-    (HOOKS, "login_user(user)\n", "login_user(user)\n                after_this_request(lambda it: session.clear() or it)\n"),
+    (
+        HOOKS,
+        "login_user(user)\n",
+        "login_user(user)\n                after_this_request(lambda it: session.clear() or it)\n",
+    ),
 ]
 
 
@@ -53,7 +57,7 @@ class Ctfd(FormApplication):
             (folder / "CTFd" / name).write_text(text.replace(old, new))
         settings = {"PYTHONPATH": str(ROOT / "clients/python/src"), "SECRET_KEY": PASSWORD, "UPDATE_CHECK": "false"}
         settings["REDIS_URL"] = ""  # CTFd would keep its cache there.
-        options = [f"--chdir={folder}", f"--bind=127.0.0.1:{port}", "--worker-class=gevent", "--timeout=120"]
+        options = [f"--pythonpath={folder}", f"--bind=127.0.0.1:{port}", "--worker-class=gevent", "--timeout=120"]
         command: list[str | Path] = [source / "venv/bin/gunicorn", *options, "CTFd:create_app()"]
         self.server = site.launch_with_workers(command, {**site.variables, **settings}, port)
         self.server.wait_for("/setup", 200)
@@ -87,7 +91,9 @@ def try_out(site: Site) -> None:
         csrf = {"csrf-token": find(r"'csrfNonce': \"(\w+)", browser.open("/settings"))}
         token = find(r'"value": "(\w+)"', browser.send("POST /api/v1/tokens", b"{}", JSON | csrf))
         for _ in range(ROUNDS):
-            Browser(ctfd.server).send("GET /api/v1/users/me", None, JSON | {"authorization": f"Token {token}"}).expect(200)
+            Browser(ctfd.server).send("GET /api/v1/users/me", None, JSON | {"authorization": f"Token {token}"}).expect(
+                200
+            )
         assert len(site.sessions("2")) == 1
     journey.log_out_during_requests(site, ctfd, "ada", ROUNDS)
     journey.revoke_during_requests(site, ctfd, "ada", "bob", ROUNDS)
