@@ -192,6 +192,7 @@ fn start_command(session_id: SessionId) -> Command {
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     })
 }
 

@@ -110,8 +110,12 @@ pub(crate) fn build_error_response(
     }
     let body = if is_oauth {
         oauth_error(problem, recipient, request_id)
-    } else {
+    } else if recipient == ErrorRecipient::Caller {
         problem_document(problem, status.as_u16(), request_id)
+    } else {
+        // The user may see this response, and must not learn the reason for a revocation.
+        let problem = problem.clone().with_ended(None);
+        problem_document(&problem, status.as_u16(), request_id)
     };
     response.body(body)
 }

@@ -98,6 +98,7 @@ impl ServiceCall<'_> {
             sessions_per_user_max: None,
             restrictions: Default::default(),
             browser: None,
+            is_provisional: false,
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

@@ -9,9 +9,11 @@ use super::custom_token::hash_custom_token;
 use super::jwt;
 use super::lookup::SessionWithStatus;
 use super::service::Service;
+use crate::error::document::EndedSession;
 pub(crate) use crate::error::problems::{ensure_active, unknown_credential};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
+use crate::scope::ApiScope;
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
     Acr, EndCause, EndReason, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionEnd, SessionId,
@@ -156,6 +158,7 @@ pub(crate) async fn validate(
         {
             jwt::invalid_jwt_error()
         }
+        _ if call.caller.require_scope(ApiScope::SessionsRead).is_err() => problem.with_ended(None),
         _ => problem,
     })
 }
@@ -200,9 +203,13 @@ fn validate_against_state(
             }
         })?;
     let found = SessionWithStatus::new(state, session, now);
+    let ended = || EndedSession::new(&found.session, &found.status);
     validate_against_session(&found, state.policy(), credential, step_up, now).map_err(
         |problem| match problem.kind() {
-            Kind::SessionRevoked => problem.with_replaced(is_recently_replaced(&found.status, now)),
+            Kind::SessionRevoked => problem
+                .with_replaced(is_recently_replaced(&found.status, now))
+                .with_ended(ended()),
+            Kind::SessionExpired => problem.with_ended(ended()),
             _ => problem,
         },
     )?;

@@ -30,5 +30,6 @@ pub(crate) fn session() -> Session {
         replaced_tokens: Vec::new(),
         max_age_at: None,
         browser: None,
+        is_provisional: false,
     }
 }

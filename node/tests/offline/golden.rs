@@ -101,6 +101,7 @@ fn session(ended: Option<SessionEnd>) -> Session {
         replaced_tokens: Vec::new(),
         max_age_at: None,
         browser: None,
+        is_provisional: false,
     }
 }
 
@@ -229,6 +230,7 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     }
 }
 
@@ -1706,6 +1708,10 @@ fn level_27_matches_golden_bytes() {
             selector: Selector::SessionId(start(27, "ada").session_id),
             reason: Some("logout".to_owned()),
             revoked_by: "root".to_owned(),
+        }),
+        Command::Start(Start {
+            is_provisional: true,
+            ..start(28, "ada")
         }),
     ];
     let mut lines = apply_and_encode(&mut state, commands);

@@ -289,6 +289,7 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     }
 }
 

@@ -522,6 +522,7 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     })
 }
 

@@ -83,6 +83,7 @@ pub(super) fn session() -> Session {
         replaced_tokens: Vec::new(),
         max_age_at: None,
         browser: None,
+        is_provisional: false,
     }
 }
 

@@ -56,7 +56,7 @@ pub enum MintError {
     /// The session's custom claims are not a valid and unambiguous JSON object.
     #[error("the claims of the session cannot be read: {0}")]
     Claims(JsonError),
-    /// The session is anonymous, and anonymous sessions have no JWT.
+    /// The session is anonymous or provisional, so it has no JWT.
     #[error("the session has no user")]
     NoUser,
     #[error("the session has no audience")]
@@ -102,7 +102,7 @@ impl<'a> From<&'a Session> for JwtContent<'a> {
             session_id: session.id,
             rev: session.rev,
             changed_at: session.changed_at,
-            user_id: session.user_id.as_deref(),
+            user_id: session.authenticated_user(),
             actor_id: session.actor.as_ref().map(|actor| actor.user_id.as_str()),
             client_id: &session.client_id,
             audience: &session.audience,

@@ -20,7 +20,7 @@ use curfew_model::domain::AuditRecord;
 use curfew_platform::clock::BootTime;
 use curfew_platform::random;
 use curfew_service::audit::redact_credential;
-use curfew_service::error::Problem;
+use curfew_service::error::{Kind, Problem};
 use curfew_telemetry::names;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
@@ -92,7 +92,8 @@ pub(crate) async fn handle_request(
                 .head_mut()
                 .set_connection_type(ConnectionType::Close);
         }
-        info.record_response(shared, &response);
+        let failure = audit_guard.problem.as_ref().map(Problem::kind);
+        info.record_response(shared, &response, failure);
         audit_guard.status = response.status().as_u16();
         drop(audit_guard);
         response
@@ -154,6 +155,8 @@ struct RequestInfo<'a> {
     /// The client's address, resolved through trusted proxies.
     client: Option<IpAddr>,
     is_write: bool,
+    /// Whether an application sent an ID by which an operator may look for this request.
+    is_traced: bool,
 }
 
 impl<'a> RequestInfo<'a> {
@@ -177,6 +180,10 @@ impl<'a> RequestInfo<'a> {
                 .peer_addr()
                 .map(|peer| client_address(peer, request.headers(), trusted)),
             is_write: route.is_some_and(|route| route.effect.is_write()),
+            is_traced: !is_proxy_route
+                && [&REQUEST_ID_NAME, &TRACEPARENT]
+                    .into_iter()
+                    .any(|name| request.headers().contains_key(name)),
         }
     }
 
@@ -222,9 +229,13 @@ impl<'a> RequestInfo<'a> {
         }
     }
 
-    /// Records the access log line and metrics. Writes, internal errors (500), and unknown outcomes
-    /// (504) are logged at `info`. Reads and probes are frequent, so they are logged at `debug`.
-    fn record_response(&self, shared: &ApiContext, response: &HttpResponse) {
+    /// Records the access log line and metrics. Writes, internal errors (500), unknown outcomes
+    /// (504), and traced failures are logged at `info`. Other reads are frequent, so they are logged
+    /// at `debug`. That includes `session_not_found`, the usual result for a visitor.
+    fn record_response(&self, shared: &ApiContext, response: &HttpResponse, failure: Option<Kind>) {
+        let code = failure.map(Kind::code);
+        let is_traced_failure =
+            self.is_traced && failure.is_some_and(|kind| kind != Kind::SessionNotFound);
         let status = response.status().as_u16();
         let method = &self.method;
         let elapsed_us = shared.clock.boot().us_since(self.started);
@@ -236,9 +247,9 @@ impl<'a> RequestInfo<'a> {
             let subject = extensions.get::<LogSubject>();
             subject.map(|LogSubject(id)| shared.log_key.tag(id))
         };
-        if self.is_write || matches!(status, 500 | 504) {
+        if self.is_write || is_traced_failure || matches!(status, 500 | 504) {
             self.in_span(
-                || tracing::info!(listener, %method, route, status, elapsed_us, client, about = subject(), "request"),
+                || tracing::info!(listener, %method, route, status, code, elapsed_us, client, about = subject(), "request"),
             );
         } else {
             tracing::debug!(
@@ -246,6 +257,7 @@ impl<'a> RequestInfo<'a> {
                 %method,
                 route,
                 status,
+                code,
                 elapsed_us,
                 client,
                 about = subject(),

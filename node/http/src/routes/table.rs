@@ -125,7 +125,8 @@ routes! {
         "Create a session": POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::CreateSession>,
             takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
-            or [AbovePolicyCap SessionLimit TokenTaken LoggedOut BrowserLoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
+            or [UserIdInvalid ClaimsTooLarge AttributesTooLarge DataTooLarge AuthenticationTooOld
+                AbovePolicyCap SessionLimit TokenTaken LoggedOut BrowserLoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
                 SessionNotFound SessionRevoked SessionExpired SessionChanged];
 
         /// Validates a credential and returns its session and a fresh JWT.
@@ -139,7 +140,7 @@ routes! {
             => sessions::authenticate,
             takes AuthenticateRequest, returns 200 SessionResponse<'static>,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired JwtTooOld Reauthenticate
-                SessionChanged SigningKeysUnavailable AbovePolicyCap NoLeader OutcomeUnknown Conflict
+                SessionChanged SigningKeysUnavailable ClaimsTooLarge AbovePolicyCap NoLeader OutcomeUnknown Conflict
                 IdempotencyKeyReused FirstResponseGone TooManyIdempotentWrites];
 
         /// Exchanges a refresh token for a JWT.
@@ -154,7 +155,7 @@ routes! {
             => sessions::refresh,
             takes RefreshRequest, returns 200 SessionResponse<'static>,
             or [TokenInvalid RefreshTokenReused SessionNotFound SessionRevoked SessionExpired
-                SigningKeysUnavailable NoLeader OutcomeUnknown];
+                SigningKeysUnavailable ClaimsTooLarge NoLeader OutcomeUnknown];
 
         /// To log a user out, send their `session_token`. To log them out on every device, send
         /// `user_id` instead.
@@ -197,7 +198,7 @@ routes! {
         "Update a session": PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::UpdateSession>,
             takes ChangeRequest, returns 200 SessionResponse<'static>,
-            or [UnknownSession SessionEnded VersionMismatch];
+            or [ClaimsTooLarge AttributesTooLarge DataTooLarge TokenInvalid UnknownSession SessionEnded VersionMismatch];
 
         /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
         "Revoke a session by ID": DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]

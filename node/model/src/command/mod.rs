@@ -326,6 +326,9 @@ pub struct Start {
     pub restrictions: LoginRestrictions,
     #[serde(with = "Since::<26>")]
     pub browser: Option<BrowserHash>,
+    /// Whether `user_id` only makes the session revocable, and doesn't authenticate that user.
+    #[serde(with = "Since::<27>")]
+    pub is_provisional: bool,
 }
 
 /// The restrictions of the API key that requested a login.

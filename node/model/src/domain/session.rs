@@ -71,6 +71,9 @@ pub struct Session {
     /// The browser in which the session started, if the application identified it.
     #[serde(with = "Since::<26>")]
     pub browser: Option<BrowserHash>,
+    /// Whether `user_id` only makes the session revocable, and doesn't authenticate that user.
+    #[serde(with = "Since::<27>")]
+    pub is_provisional: bool,
 }
 
 /// Describes when and why a session ended.
@@ -158,6 +161,12 @@ impl Session {
     #[must_use]
     pub fn user(&self) -> &str {
         self.user_id.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the user whom the session authenticates. Anonymous and provisional sessions have none.
+    #[must_use]
+    pub fn authenticated_user(&self) -> Option<&str> {
+        self.user_id.as_deref().filter(|_| !self.is_provisional)
     }
 
     /// Returns the combined JSON size of the attributes and claims, ignoring empty objects.

@@ -144,10 +144,10 @@ pub(crate) fn user_session(
         .filter(|session| !session.is_console())
         .ok_or_else(problems::unknown_credential)?;
     problems::ensure_active(&state.session_status(&session, now))?;
-    if session.user_id.is_none() {
+    if session.authenticated_user().is_none() {
         return Err(Problem::new(
             Kind::TokenInvalid,
-            "this is an anonymous session, which has no devices; the user must log in",
+            "this is an anonymous or provisional session, which has no devices; the user must log in",
         ));
     }
     if session.actor.is_some() {

@@ -8,6 +8,7 @@ pub mod document;
 pub mod problems;
 
 use curfew_model::domain::SecretHash;
+use document::EndedSession;
 
 macro_rules! kinds {
     ($( $(#[$meta:meta])* $kind:ident = $status:literal $code:literal $title:literal; )+) => {
@@ -37,6 +38,14 @@ kinds! {
     /// The query string contains a credential. Logs and proxies store query strings.
     CredentialInQuery = 400 "credential_in_query" "The query string contains a credential";
     AbovePolicyCap = 400 "above_policy_cap" "The value exceeds a policy limit";
+    // The next five depend on one user's data, so a correct application can encounter them.
+    UserIdInvalid = 400 "user_id_invalid" "The user ID is not allowed";
+    /// The claims, or the JWT that would contain them, are too large.
+    ClaimsTooLarge = 400 "claims_too_large" "The claims are too large";
+    AttributesTooLarge = 400 "attributes_too_large" "The attributes are too large";
+    DataTooLarge = 400 "session_data_too_large" "The session's data is too large";
+    /// A login's newest factor or its ID token is too old to start a session.
+    AuthenticationTooOld = 400 "authentication_too_old" "The user authenticated too long ago";
     /// The position is ahead of the cluster's log.
     PositionAhead = 400 "position_ahead" "The position is ahead of the cluster";
     /// A logout token or a signal is malformed, forged, or meant for another client.
@@ -156,6 +165,7 @@ pub struct Problem {
     cause: Option<RejectionCause>,
     /// The hash of the rejected API key, for the audit log.
     api_key_hash: Option<Box<SecretHash>>,
+    ended: Option<Box<EndedSession>>,
 }
 
 /// A more specific cause than [`Kind`] provides.
@@ -206,6 +216,7 @@ impl Problem {
             is_final: false,
             cause: None,
             api_key_hash: None,
+            ended: None,
         }
     }
 
@@ -246,6 +257,15 @@ impl Problem {
     pub(crate) fn with_replaced(self, is_replaced: bool) -> Self {
         Self {
             cause: Some(RejectionCause::Replaced(is_replaced)),
+            ..self
+        }
+    }
+
+    /// Sets or removes the description of how the credential's session ended.
+    #[must_use]
+    pub fn with_ended(self, ended: Option<EndedSession>) -> Self {
+        Self {
+            ended: ended.map(Box::new),
             ..self
         }
     }

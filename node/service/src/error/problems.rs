@@ -234,9 +234,12 @@ pub fn mint_failed(error: MintError) -> Problem {
             Kind::SessionExpired,
             "the session has reached its lifetime or maximum age",
         ),
-        MintError::TooLarge(bytes) => Problem::invalid_field(format!(
-            "user_id, claims, and audience are too large combined: the JWT would have {bytes} bytes, and at most {MINTED_JWT_MAX_BYTES} are allowed"
-        )),
+        MintError::TooLarge(bytes) => Problem::new(
+            Kind::ClaimsTooLarge,
+            format!(
+                "user_id, claims, and audience are too large combined: the JWT would have {bytes} bytes, and at most {MINTED_JWT_MAX_BYTES} are allowed"
+            ),
+        ),
         MintError::Claims(_) | MintError::NoUser | MintError::NoAudience | MintError::Signing => {
             tracing::error!(%error, "failed to issue a JWT");
             Problem::new(

@@ -3,7 +3,7 @@
 
 use super::claims::{has_audience, parse_id, parse_timestamp};
 use crate::call::ServiceCall;
-use crate::error::Problem;
+use crate::error::{Kind, Problem};
 use curfew_crypto::tokens::ProviderJwt;
 use curfew_model::domain::{
     ID_TOKEN_AGE_MAX_MS, PROVIDER_LEEWAY_MS, Provider, ProviderLink, Timestamp, check_user_id,
@@ -65,8 +65,9 @@ impl ServiceCall<'_> {
             ));
         }
         if now.ms_since(link.issued_at) > ID_TOKEN_AGE_MAX_MS {
-            return Err(reject(
-                "is older than an hour, so Curfew may no longer have a record of its logout; the user must log in again",
+            return Err(Problem::new(
+                Kind::AuthenticationTooOld,
+                "id_token is older than an hour, so Curfew may no longer have a record of its logout; the user must log in again",
             ));
         }
         Ok(link)

@@ -30,7 +30,7 @@ pub struct AuthenticateParams {
 
 pub struct Authentication {
     pub session: Arc<Session>,
-    /// `None` for an anonymous session.
+    /// `None` for an anonymous or provisional session.
     pub jwt: Option<MintedJwt>,
     pub data: Option<SessionData>,
     /// When the credential expires, assuming that its session stays active.
@@ -109,8 +109,23 @@ impl ServiceCall<'_> {
     /// session.
     ///
     /// # Errors
-    /// Same as [`Self::authenticate`]. Expired JWTs and anonymous sessions are also rejected.
+    /// Same as [`Self::authenticate`]. Expired JWTs, and anonymous and provisional sessions, are also rejected.
     pub async fn check_login(
+        self,
+        access: Access,
+        level: ReadConsistency,
+        credential: &SessionCredential,
+    ) -> Result<(ValidatedSession, VerifiedCredential), Problem> {
+        Some(self.check_user_session(access, level, credential).await?)
+            .filter(|(validated, _)| validated.session.authenticated_user().is_some())
+            .ok_or_else(unknown_credential)
+    }
+
+    /// Like [`Self::check_login`], but also accepts a provisional session.
+    ///
+    /// # Errors
+    /// Same as [`Self::authenticate`]. Expired JWTs and anonymous sessions are also rejected.
+    pub async fn check_user_session(
         self,
         access: Access,
         level: ReadConsistency,
@@ -176,7 +191,7 @@ pub fn read_session_data(
     }
 }
 
-/// Records that the session was used and, unless it is anonymous, returns its JWT. The JWT's
+/// Records that the session was used and, if it authenticates a user, returns its JWT. The JWT's
 /// lifetime is measured from the time the session was found to be active. The returned session and
 /// JWT include only the factors that the presented credential is entitled to.
 async fn touch_and_issue_jwt(
@@ -189,7 +204,7 @@ async fn touch_and_issue_jwt(
         .actors
         .touch(&validated.session, validated.validated_at)
         .await?;
-    if session.user_id.is_none() {
+    if session.authenticated_user().is_none() {
         return Ok((session, None));
     }
     let existing_jwt = presented_jwt(credential, verified);

@@ -26,7 +26,12 @@ pub fn policy_cap_error(field: &str, cap_ms: u64) -> Problem {
 /// # Errors
 /// If they are too large or too deeply nested.
 pub fn validate_attributes(fields: &Map<String, Value>) -> Result<String, Problem> {
-    validate_object("attributes", fields, ATTRIBUTES_MAX_BYTES)
+    validate_object(
+        "attributes",
+        fields,
+        ATTRIBUTES_MAX_BYTES,
+        Kind::AttributesTooLarge,
+    )
 }
 
 /// Validates claims and returns them as canonical JSON.
@@ -40,7 +45,7 @@ pub fn validate_claims(fields: &Map<String, Value>) -> Result<String, Problem> {
     {
         return Err(reserved_claim_error(reserved));
     }
-    validate_object("claims", fields, CLAIMS_MAX_BYTES)
+    validate_object("claims", fields, CLAIMS_MAX_BYTES, Kind::ClaimsTooLarge)
 }
 
 /// Standard claims that Curfew neither sets nor supports.
@@ -64,18 +69,23 @@ fn validate_object(
     name: &str,
     fields: &Map<String, Value>,
     max_bytes: usize,
+    too_large: Kind,
 ) -> Result<String, Problem> {
     if json::object_depth(fields) > OBJECT_DEPTH_MAX {
-        return Err(Problem::invalid_field(format!(
-            "{name} may be nested at most {OBJECT_DEPTH_MAX} levels deep"
-        )));
+        return Err(Problem::new(
+            too_large,
+            format!("{name} may be nested at most {OBJECT_DEPTH_MAX} levels deep"),
+        ));
     }
     let text = json::to_canonical_string(fields);
     if text.len() > max_bytes {
-        return Err(Problem::invalid_field(format!(
-            "{name} may have at most {max_bytes} bytes as JSON, not {}",
-            text.len()
-        )));
+        return Err(Problem::new(
+            too_large,
+            format!(
+                "{name} may have at most {max_bytes} bytes as JSON, not {}",
+                text.len()
+            ),
+        ));
     }
     Ok(text)
 }

@@ -58,14 +58,16 @@ impl ServiceCall<'_> {
                 Problem::new(kind, format!("actor: {}", problem.detail()))
             })?;
         let reject = |reason| Err(Problem::invalid_field(format!("actor: {reason}")));
-        let actor = match &staff_session.user_id {
+        let actor = match staff_session.authenticated_user() {
             _ if staff_session.actor.is_some() => {
                 return reject(
                     "this is already an impersonation session; send the staff member's own session",
                 );
             }
             None => {
-                return reject("this is an anonymous session; the staff member must log in");
+                return reject(
+                    "this is an anonymous session or a provisional one; the staff member must log in",
+                );
             }
             Some(actor) if actor == user_id => {
                 return reject(
@@ -75,7 +77,7 @@ impl ServiceCall<'_> {
             Some(actor) => Actor {
                 rev: staff_session.rev,
                 session_id: staff_session.id,
-                user_id: actor.clone(),
+                user_id: actor.to_owned(),
                 reason: request.reason,
             },
         };

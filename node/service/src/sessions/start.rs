@@ -56,6 +56,7 @@ pub struct NewSession {
     /// Lowers the policy's per-user session limit for this login.
     pub sessions_per_user_max: Option<u64>,
     pub browser: Option<BrowserId>,
+    pub is_provisional: bool,
 }
 
 impl ServiceCall<'_> {
@@ -75,7 +76,8 @@ impl ServiceCall<'_> {
         if let Some((at, age_ms)) = authenticated_at.zip(context.policy.session_max_age_ms)
             && context.now.ms_since(at) >= age_ms
         {
-            return Err(Problem::invalid_field(
+            return Err(Problem::new(
+                Kind::AuthenticationTooOld,
                 "factors: the newest factor is older than session_max_age_seconds; authenticate the user again",
             ));
         }
@@ -188,7 +190,7 @@ impl ServiceCall<'_> {
         Ok(Some(vec![allowed]))
     }
 
-    /// Issues the first JWT of a new session. Anonymous sessions get no JWT.
+    /// Issues the first JWT of a new session. Anonymous and provisional sessions get none.
     ///
     /// A user session gets a JWT even if it has already ended, for example because a newer login
     /// evicted it. In that case the JWT is already revoked. Its lifetime is measured from the start
@@ -199,7 +201,7 @@ impl ServiceCall<'_> {
         let SessionWithStatus { session, status } = write.session()?;
         let is_token_valid =
             matches!(status, SessionStatus::Active) && session.replaced_tokens.is_empty();
-        if session.user_id.is_none() || (write.is_replay && !is_token_valid) {
+        if session.authenticated_user().is_none() || (write.is_replay && !is_token_valid) {
             return Ok(None);
         }
         // Don't start an actor until the session is used, because most new sessions are not used
@@ -293,6 +295,7 @@ fn build_start_command(
         sessions_per_user_max: request.sessions_per_user_max,
         restrictions: LoginRestrictions::default(),
         browser: None,
+        is_provisional: request.is_provisional,
     }
 }
 
@@ -302,9 +305,12 @@ pub(crate) fn check_data_size(bytes: u64, policy: &Policy) -> Result<(), Problem
     if bytes <= max {
         return Ok(());
     }
-    Err(Problem::invalid_field(format!(
-        "attributes and claims total {bytes} bytes, but session_data_max_bytes allows {max}"
-    )))
+    Err(Problem::new(
+        Kind::DataTooLarge,
+        format!(
+            "attributes and claims total {bytes} bytes, but session_data_max_bytes allows {max}"
+        ),
+    ))
 }
 
 /// Checks that a session's JWTs will fit the overall size limit, which the limits on individual

@@ -5,12 +5,16 @@ use super::fields;
 use super::start::{REV_MAX, StartContext, check_data_size, check_jwt_size};
 use super::versions::ExpectedVersions;
 use crate::call::ServiceCall;
+use crate::credential::ensure_jwt_matches_session;
 use crate::error::{Kind, Problem, problems};
+use crate::jwt;
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_crypto::tokens::hash_session_secret;
+use curfew_crypto::tokens::{MintedJwt, VerifiedJwt, hash_session_secret};
 use curfew_model::command::{Command, Outcome, Patch, Rejection};
-use curfew_model::domain::{Factor, Policy, Session, SessionId, SessionStatus, TokenHash};
+use curfew_model::domain::{
+    Factor, Policy, Session, SessionId, SessionStatus, Timestamp, TokenHash,
+};
 use curfew_platform::random;
 use curfew_state::FACTORS_MAX;
 use serde_json::{Map, Value};
@@ -77,6 +81,49 @@ impl ServiceCall<'_> {
             .with_secret(secret)
             .with_confirm_permit(permit))
     }
+
+    /// Verifies a JWT that an update of the session `id` is about to replace.
+    ///
+    /// # Errors
+    /// If the JWT is invalid or belongs to another session.
+    pub async fn verify_replaced_jwt(
+        self,
+        id: SessionId,
+        text: &str,
+    ) -> Result<VerifiedJwt, Problem> {
+        let verified = jwt::verify(self.service, text).await?;
+        let found = self.find_accessible_session(&self.state(), id, self.now())?;
+        ensure_jwt_matches_session(&verified, &found.session)?;
+        Ok(verified)
+    }
+
+    /// Issues a JWT with the updated claims. It has the factors of `old` and expires no later, so
+    /// its holder gains nothing else. Returns `None` if `old` has expired or the session has ended.
+    ///
+    /// # Errors
+    /// If this node cannot sign the JWT.
+    pub fn replace_jwt(
+        self,
+        old: &VerifiedJwt,
+        write: &AppliedWrite,
+    ) -> Result<Option<MintedJwt>, Problem> {
+        let found = write.session()?;
+        let old_expiry = Timestamp(old.expires_at.saturating_mul(1_000));
+        let mut session = Session::clone(&found.session);
+        session.expires_at = session.expires_at.min(old_expiry);
+        if found.status != SessionStatus::Active || session.expires_at <= write.now {
+            return Ok(None);
+        }
+        if let Some(factors) = old.attested_factor_subset(&session) {
+            session.factors = factors;
+        }
+        let jwt = self
+            .service
+            .actors
+            .issue_uncached_jwt(&session, None, write.now);
+        jwt.map(Some)
+            .map_err(|cause| problems::mint_failed_after_write("the session was updated", cause))
+    }
 }
 
 /// An update to a session's attributes or claims.
@@ -123,9 +170,9 @@ impl SessionUpdate {
                 mismatch.mark_final()
             });
         }
-        if self.add_factor.is_some() && current.user_id.is_none() {
+        if self.add_factor.is_some() && current.authenticated_user().is_none() {
             return Err(Problem::invalid_field(
-                "add_factor: the session has no user yet; start one with user_id and visitor_token",
+                "add_factor: the session has no user yet; start one with user_id and visitor_token, or with replaces_token if it is provisional",
             ));
         }
         if self.add_factor.is_some() && current.actor.is_some() {

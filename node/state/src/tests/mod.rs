@@ -203,6 +203,7 @@ fn start(user: &str, n: u8) -> Start {
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     }
 }
 

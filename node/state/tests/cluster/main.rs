@@ -104,5 +104,6 @@ fn start(number: u64) -> Command {
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     })
 }

@@ -502,7 +502,7 @@ fn policy_limits_session_data_size() {
     let existing = start(&"x".repeat(40)).expect(201, "");
     set_policy(&node, &json!({"session_data_max_bytes": 30}));
     start("admin").expect(201, "");
-    let rejection = start(&"x".repeat(40)).expect(400, "invalid_field");
+    let rejection = start(&"x".repeat(40)).expect(400, "session_data_too_large");
     assert!(
         rejection
             .json_string("/detail")
@@ -515,7 +515,7 @@ fn policy_limits_session_data_size() {
     );
     let change = |body: &Value| node.request("PATCH", &path, Some(body));
     change(&json!({"attributes": {"a": 2}})).expect(200, "");
-    change(&json!({"attributes": {"a": 20}})).expect(400, "invalid_field");
+    change(&json!({"attributes": {"a": 20}})).expect(400, "session_data_too_large");
     assert_eq!(stopper.stop(), Ok(()));
 }
 

@@ -147,7 +147,9 @@ fn presets_set_the_maximum_age() {
         .expect(400, "invalid_field");
     let old =
         json!({"user_id": "ada", "factors": [{"method": "pwd", "at": "2026-01-01T00:00:00Z"}]});
-    let response = node.post("/v1/sessions", &old).expect(400, "invalid_field");
+    let response = node
+        .post("/v1/sessions", &old)
+        .expect(400, "authentication_too_old");
     assert!(
         response.text.contains("session_max_age_seconds"),
         "{response:?}"

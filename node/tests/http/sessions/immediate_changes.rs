@@ -4,6 +4,8 @@
 use crate::client::send;
 use crate::feed::EventStream;
 use crate::node::{HttpNode, HttpSession, ROOT_KEY, node, start_node, start_with_default_timers};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_verifier::{Refused, Verified, Verifier};
 use serde_json::{Value, json};
 use test_support::wait_until;
@@ -68,6 +70,41 @@ fn taking_a_claim_away_applies_immediately_by_default() {
         let is_rejected = old_jwt.expect(200, "").body["active"] == false;
         assert_eq!([is_rejected, has_receipt], [is_immediate; 2], "{update}");
     }
+}
+
+#[test]
+fn update_replaces_a_jwt_that_cannot_be_exchanged() {
+    let node = node();
+    let login = json!({"user_id": "change-jwt", "rotation": true, "claims": {"role": "admin"}});
+    let created = node.post("/v1/sessions", &login).expect(201, "");
+    let target = format!(
+        "/v1/sessions/{}",
+        created.json_string("/session/session_id")
+    );
+    let update = |body: Value| node.request("PATCH", &target, Some(&body));
+    let other = node.create_session("change-jwt");
+    update(json!({"claims": null, "replaces_jwt": other.jwt})).expect(401, "token_invalid");
+    let old = created.json_string("/session_jwt");
+    let factor = json!({"method": "otp"});
+    update(json!({"add_factor": factor, "replaces_jwt": old})).expect(400, "invalid_field");
+    update(json!({"add_factor": factor})).expect(200, "");
+
+    let changed = update(json!({"claims": {"role": "guest"}, "replaces_jwt": old})).expect(200, "");
+    assert_eq!(
+        changed.body["jwt_expires_at"],
+        created.body["jwt_expires_at"]
+    );
+    node.authenticate(&json!({"session_jwt": old}))
+        .expect(401, "session_changed");
+    let new = changed.json_string("/session_jwt");
+    let session = &node
+        .authenticate(&json!({"session_jwt": new}))
+        .expect(200, "")
+        .body["session"];
+    assert_eq!(session["factors"], json!([]));
+    let payload = URL_SAFE_NO_PAD.decode(new.split('.').nth(1).expect("a JWT"));
+    let claims: Value = serde_json::from_slice(&payload.expect("Base64")).expect("JSON");
+    assert_eq!(claims["role"], "guest");
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn data_size_is_limited_by_the_policy() {
     let body = json!({"user_id": "data-2", "data": STANDARD.encode(&over_limit)});
     let rejection = node
         .post("/v1/sessions", &body)
-        .expect(400, "invalid_field");
+        .expect(400, "session_data_too_large");
     assert!(rejection.detail().contains("session_data_max_bytes"));
 }
 

@@ -2,6 +2,7 @@
 
 use crate::client::send;
 use crate::node::{ROOT_KEY, node};
+use curfew_model::domain::Timestamp;
 use serde_json::{Value, json};
 use test_support::http::{HttpResponse, send_raw};
 
@@ -210,9 +211,13 @@ fn session_creation_enforces_every_limit() {
     ];
     for (at_limit, over_limit, expected_detail) in cases {
         node.post("/v1/sessions", &at_limit).expect(201, "");
-        let response = node
-            .post("/v1/sessions", &over_limit)
-            .expect(400, "invalid_field");
+        let code = match expected_detail {
+            "user_id" => "user_id_invalid",
+            "attributes" => "attributes_too_large",
+            "4096" => "claims_too_large",
+            _ => "invalid_field",
+        };
+        let response = node.post("/v1/sessions", &over_limit).expect(400, code);
         assert!(
             response.detail().contains(expected_detail),
             "{response:?} does not mention {expected_detail}"
@@ -241,10 +246,29 @@ fn session_creation_enforces_every_limit() {
     let combined = json!({"user_id": "u".repeat(255), "claims": {"a": "x".repeat(4_088)}, "audience": vec!["a".repeat(255); 16]});
     assert!(
         node.post("/v1/sessions", &combined)
-            .expect(400, "invalid_field")
+            .expect(400, "claims_too_large")
             .detail()
             .contains("too large combined")
     );
+}
+
+#[test]
+fn lifetimes_are_capped_on_request() {
+    let node = node();
+    let lifetime_ms = |session: &Value, from: &str| {
+        let time = |field: &str| session[field].as_str()?.parse::<Timestamp>().ok();
+        Some(time("expires_at")?.ms_since(time(from)?))
+    };
+    let body = json!({"user_id": "input-8", "ttl_seconds": u64::MAX, "cap_lifetimes": true});
+    let created = node.post("/v1/sessions", &body).expect(201, "").body;
+    assert_eq!(
+        lifetime_ms(&created["session"], "started_at"),
+        Some(2_592_000_000)
+    );
+    let body = json!({"session_token": created["session_token"], "extend_seconds": 2_678_400, "cap_lifetimes": true});
+    let extended = node.authenticate(&body).expect(200, "").body;
+    let remaining_ms = lifetime_ms(&extended["session"], "last_seen_at");
+    assert!(remaining_ms.is_some_and(|ms| ms <= 2_592_000_000));
 }
 
 #[test]
@@ -252,7 +276,7 @@ fn invalid_user_ids_and_reasons_are_rejected() {
     let node = node();
     for user in ["", "a\nb", "a\u{0}b", "\u{7f}", "\u{85}"] {
         node.post("/v1/sessions", &json!({"user_id": user}))
-            .expect(400, "invalid_field");
+            .expect(400, "user_id_invalid");
         node.post("/v1/sessions/revoke", &json!({"user_id": user}))
             .expect(400, "invalid_field");
     }

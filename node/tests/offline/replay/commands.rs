@@ -254,6 +254,7 @@ impl Generator<'_> {
             sessions_per_user_max: self.one_in(8).then_some(2),
             restrictions: LoginRestrictions::default(),
             browser: None,
+            is_provisional: false,
             anonymous_token: pick_token(),
             data: self.one_in(2).then(|| self.blob()),
             actor: None,

@@ -879,5 +879,6 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     }
 }

@@ -499,6 +499,7 @@ impl Model {
             replaced_tokens: Vec::new(),
             max_age_at: None,
             browser: None,
+            is_provisional: false,
         };
         self.sessions.insert(
             index,

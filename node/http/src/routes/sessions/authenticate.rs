@@ -32,7 +32,17 @@ use std::sync::Arc;
 
 /// `POST /v1/sessions/authenticate`
 pub(crate) async fn authenticate(mut call: Call) -> HandlerResult {
-    let body: AuthenticateRequest = call.json().await?;
+    let mut body: AuthenticateRequest = call.json().await?;
+    if body.cap_lifetimes == Some(true) {
+        let cap_ms = call
+            .shared
+            .cluster
+            .view()
+            .read()
+            .policy()
+            .session_ttl_max_ms;
+        validation::cap_lifetime(&mut body.extend_seconds, Some(cap_ms));
+    }
     if let Some(id) = BrowserId::parse(body.browser_id.as_deref())?
         && body.session_token.is_none()
         && body.session_jwt.is_none()
@@ -133,7 +143,7 @@ async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerR
     } = validate_request(body)?;
     let (validated, verified) = call
         .service()
-        .check_login(Access::Sessions, level, &credential)
+        .check_user_session(Access::Sessions, level, &credential)
         .await?;
     let mut session = validated.session;
     // A JWT that predates a step-up must not appear to have the new factor.
@@ -143,26 +153,25 @@ async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerR
         Arc::make_mut(&mut session).factors = factors;
     }
     let jwt = match verified {
+        _ if session.is_provisional => None,
         VerifiedCredential::Token(_) => {
             let actors = &call.shared.actors;
-            actors
-                .issue_jwt_without_touch(&session, validated.validated_at)
-                .await
-                .map_err(Problem::from)?
+            let jwt = actors.issue_jwt_without_touch(&session, validated.validated_at);
+            Some(jwt.await.map_err(Problem::from)?)
         }
-        VerifiedCredential::Jwt(claims) => MintedJwt {
+        VerifiedCredential::Jwt(claims) => Some(MintedJwt {
             jwt: presented_jwt.into(),
             issued_at: Timestamp(claims.issued_at.saturating_mul(1_000)),
             expires_at: Timestamp(claims.expires_at.saturating_mul(1_000)),
             kid: (*claims.kid).into(),
             version: session.version,
-        },
+        }),
     };
     let data = with_data.then(|| read_session_data(&call.shared, &session));
     let data = data.transpose().map_err(Problem::from)?.flatten();
     let mut response = json_response(serialize_auth_response(
         &session,
-        Some(&jwt),
+        jwt.as_ref(),
         data.as_ref(),
     )?);
     set_debug_log_subject(&mut response, &session.id.0);
@@ -229,6 +238,9 @@ pub struct AuthenticateRequest {
     /// `sessions:write`.
     #[schemars(range(min = 1))]
     pub extend_seconds: Option<u64>,
+    /// If `true`, `extend_seconds` is lowered to the policy's maximum instead of being rejected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cap_lifetimes: Option<bool>,
     /// The maximum age of the most recent factor. If no factor is recent enough, the node returns
     /// 401 `reauthentication_required`.
     pub max_factor_age_seconds: Option<u64>,

@@ -49,7 +49,7 @@ impl WriteRequest for CreateSession {
         let SessionWithStatus { session, status } = written.session()?;
         let terms = ResponseDependencies::capture(&call.shared.cluster.view().read());
         let minted = call.service().first_jwt(&written)?;
-        let mut response = SessionResponse::new(session, status)?;
+        let mut response = SessionResponse::for_credential(session, status)?;
         if let Some(minted) = &minted {
             response = response.with_jwt(minted);
         }

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use curfew_model::domain::{Blob, Policy};
-use curfew_service::error::Problem;
+use curfew_service::error::{Kind, Problem};
 
 /// Standard Base64, with optional padding because some clients omit it.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -29,9 +29,10 @@ pub(super) fn decode(field: &str, text: &str, policy: &Policy) -> Result<Blob, P
     let length = bytes.len() as u64;
     let max = policy.session_data_max_bytes;
     if length > max {
-        return Err(Problem::invalid_field(format!(
-            "{field} is {length} bytes, but session_data_max_bytes allows only {max}"
-        )));
+        return Err(Problem::new(
+            Kind::DataTooLarge,
+            format!("{field} is {length} bytes, but session_data_max_bytes allows only {max}"),
+        ));
     }
     Ok(Blob(bytes.into()))
 }

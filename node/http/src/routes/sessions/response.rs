@@ -38,7 +38,7 @@ pub struct SessionResponse<'a> {
     /// there is a successor; otherwise, keep the current token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refresh_token: Option<String>,
-    /// A short-lived JWT to send to your services. Omitted for an anonymous session.
+    /// A short-lived JWT to send to your services. Omitted for an anonymous or provisional session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session_jwt: Option<Cow<'a, str>>,
     /// When `session_jwt` expires. Included only with that field.
@@ -68,6 +68,17 @@ impl<'a> SessionResponse<'a> {
             data_version: None,
             receipt: None,
         })
+    }
+
+    /// Creates the response to a login or to a credential. A caller that doesn't know about
+    /// provisional sessions takes them for anonymous ones.
+    pub(super) fn for_credential(
+        session: &'a Session,
+        status: &'a SessionStatus,
+    ) -> Result<Self, Problem> {
+        let mut response = Self::new(session, status)?;
+        response.session.user_id = session.authenticated_user().map(Cow::from);
+        Ok(response)
     }
 
     /// Adds the session token or first refresh token for a new secret. The token is returned again
@@ -149,7 +160,7 @@ pub(super) fn serialize_auth_response(
     minted: Option<&MintedJwt>,
     data: Option<&SessionData>,
 ) -> Result<Bytes, Problem> {
-    let mut response = SessionResponse::new(session, &SessionStatus::Active)?;
+    let mut response = SessionResponse::for_credential(session, &SessionStatus::Active)?;
     if let Some(minted) = minted {
         response = response.with_jwt(minted);
     }
@@ -171,8 +182,11 @@ fn serialization_error() -> Problem {
 #[schemars(rename = "SessionShape")]
 pub struct SessionView<'a> {
     pub session_id: AsText<SessionId>,
-    /// `null` for an anonymous session.
+    /// `null` for an anonymous session, and when you create or authenticate a provisional one.
     pub user_id: Option<Cow<'a, str>>,
+    /// The user of a provisional session, who has not been authenticated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provisional_user_id: Option<Cow<'a, str>>,
     /// `active`, `expired` or `revoked`.
     pub status: Cow<'static, str>,
     pub started_at: AsText<Timestamp>,
@@ -214,6 +228,7 @@ impl<'a> SessionView<'a> {
         Ok(Self {
             session_id: AsText(session.id),
             user_id: session.user_id.as_deref().map(Cow::from),
+            provisional_user_id: session.is_provisional.then(|| session.user().into()),
             status: status_name(status).into(),
             started_at: AsText(session.started_at),
             last_seen_at: AsText(session.last_seen_at),

@@ -10,7 +10,7 @@ use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
-use curfew_crypto::tokens::hash_session_secret;
+use curfew_crypto::tokens::{VerifiedJwt, hash_session_secret};
 use curfew_model::domain::{SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::lookup::{self, SessionWithStatus};
@@ -29,6 +29,7 @@ pub(crate) struct UpdateSession {
     id: SessionId,
     expected: ExpectedVersions,
     request: ChangeRequest,
+    replaced_jwt: Option<VerifiedJwt>,
 }
 
 impl WriteRequest for UpdateSession {
@@ -38,6 +39,7 @@ impl WriteRequest for UpdateSession {
         Ok(Self {
             id,
             expected,
+            replaced_jwt: None,
             request: call
                 .body_with_content_type(PATCH_CONTENT_TYPES)
                 .await?
@@ -48,6 +50,9 @@ impl WriteRequest for UpdateSession {
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let now = call.shared.cluster.now();
         let change = validate_change(self.request.clone(), self.expected.clone(), now)?;
+        if let Some(jwt) = &self.request.replaces_jwt {
+            self.replaced_jwt = Some(call.service().verify_replaced_jwt(self.id, jwt).await?);
+        }
         let needs_confirmation = self.request.confirm.is_everywhere();
         Ok(call
             .service()
@@ -70,7 +75,14 @@ impl WriteRequest for UpdateSession {
         let secret = written.secret().filter(|secret| {
             hash_session_secret(secret, session.rotation.is_some()) == session.token
         });
+        let jwt = match &self.replaced_jwt {
+            Some(old) => call.service().replace_jwt(old, &written)?,
+            None => None,
+        };
         let mut body = SessionResponse::new(session, status)?;
+        if let Some(jwt) = &jwt {
+            body = body.with_jwt(jwt);
+        }
         if let Some(secret) = secret {
             body = body.with_secret(secret);
         }
@@ -122,6 +134,9 @@ pub(crate) struct ChangeRequest {
     /// A session stored through the Redis-compatible endpoint keeps its key. An anonymous session
     /// cannot have factors.
     add_factor: Option<FactorRequest>,
+    /// A JWT of this session. Unless it has expired, the response contains a JWT with the new
+    /// claims, the same factors, and no later expiry. Not allowed with `add_factor`.
+    replaces_jwt: Option<String>,
     /// When the change takes effect for JWTs. The default is `now` if the update changes or removes
     /// a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`.
     apply: Option<Apply>,
@@ -146,9 +161,15 @@ fn validate_change(
         attributes,
         claims,
         add_factor,
+        replaces_jwt,
         apply,
         confirm,
     } = request;
+    if replaces_jwt.is_some() && add_factor.is_some() {
+        return Err(Problem::invalid_field(
+            "replaces_jwt is not allowed with add_factor; use the new token to get a JWT",
+        ));
+    }
     let apply = apply.or(confirm.is_everywhere().then_some(Apply::Now));
     if apply == Some(Apply::NextJwt) && confirm.is_everywhere() {
         return Err(Problem::invalid_field(

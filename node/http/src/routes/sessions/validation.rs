@@ -10,7 +10,7 @@ use curfew_service::credential::SessionCredential;
 use curfew_service::custom_token::{
     CUSTOM_TOKEN_CHARS_MAX, CUSTOM_TOKEN_CHARS_MIN, hash_custom_token,
 };
-use curfew_service::error::Problem;
+use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{self, DateTime, JsonObject};
 use curfew_service::sessions::browser::BrowserId;
 use curfew_service::sessions::fields::{policy_cap_error, validate_attributes, validate_claims};
@@ -28,11 +28,22 @@ const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
 
 /// Validates a session creation request, reporting the first invalid field.
 pub(crate) fn validate_create_request(
-    request: StartRequest,
+    mut request: StartRequest,
     policy: &Policy,
     now: Timestamp,
 ) -> Result<NewSession, Problem> {
     validate_replacement(&request)?;
+    validate_provisional(&request)?;
+    if request.cap_lifetimes == Some(true) {
+        cap_lifetime(&mut request.ttl_seconds, Some(policy.session_ttl_max_ms));
+        cap_lifetime(
+            &mut request.idle_timeout_seconds,
+            policy.idle_timeout_max_ms,
+        );
+    }
+    if let Some(Err(error)) = request.user_id.as_deref().map(check_user_id) {
+        return Err(Problem::new(Kind::UserIdInvalid, error.to_string()));
+    }
     let factors = request.factors.unwrap_or_default();
     json::check_count("factors", factors.len(), FACTORS_MAX)?;
     let factors = factors
@@ -74,7 +85,8 @@ pub(crate) fn validate_create_request(
         inherit_data: request.inherit_data == Some(true),
         rotation,
         id_token: request.id_token,
-        user_id: request.user_id.map(validate_user_id).transpose()?,
+        user_id: request.user_id,
+        is_provisional: request.provisional == Some(true),
         custom_token: request
             .session_token
             .map(|text| parse_custom_token(&text))
@@ -112,6 +124,19 @@ pub(crate) fn validate_create_request(
     request.rounding_error.map_or(Ok(session), Err)
 }
 
+fn validate_provisional(request: &StartRequest) -> Result<(), Problem> {
+    let needs_authentication = request.factors.iter().any(|factors| !factors.is_empty())
+        || request.claims.iter().any(|claims| !claims.is_empty())
+        || request.rotation == Some(true)
+        || request.actor.is_some();
+    if request.provisional == Some(true) && (request.user_id.is_none() || needs_authentication) {
+        return Err(Problem::invalid_field(
+            "send provisional with user_id, and without factors, claims, rotation, or actor",
+        ));
+    }
+    Ok(())
+}
+
 fn validate_replacement(request: &StartRequest) -> Result<(), Problem> {
     let inherits_data = request.inherit_data == Some(true);
     let message = match request.replaces_token {
@@ -147,6 +172,12 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// `introspect` do not.
     #[schemars(length(min = 1, max = 255))]
     pub user_id: Option<String>,
+    /// If `true`, the session is revoked with the user's other sessions, but doesn't authenticate
+    /// the user. Use it if a second factor may still be missing. The session has no JWT,
+    /// `authenticate` returns its user only as `provisional_user_id`, and `forward-auth` and
+    /// `introspect` reject it. To complete the login, replace it with `replaces_token`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisional: Option<bool>,
     /// A custom session token, such as your web framework's session ID. It must be randomly
     /// generated and consist of 20 to 256 visible ASCII characters. By default, Curfew generates
     /// the token.
@@ -199,6 +230,10 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// The idle timeout. The policy sets the default and the maximum.
     #[schemars(range(min = 1))]
     pub idle_timeout_seconds: Option<u64>,
+    /// If `true`, `ttl_seconds` and `idle_timeout_seconds` are lowered to the policy's maximums
+    /// instead of being rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cap_lifetimes: Option<bool>,
     /// Limits the user's concurrent sessions, including this one. It applies only to this login and
     /// can only lower the policy's limit. The oldest sessions are evicted, unless the policy's
     /// `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are
@@ -323,6 +358,12 @@ pub(crate) fn validate_user_id(text: String) -> Result<String, Problem> {
     Ok(text)
 }
 
+pub(super) fn cap_lifetime(seconds: &mut Option<u64>, cap_ms: Option<u64>) {
+    if let (Some(seconds), Some(cap_ms)) = (seconds, cap_ms) {
+        *seconds = (*seconds).min(cap_ms / 1000);
+    }
+}
+
 /// Checks a lifetime and converts it from seconds to milliseconds.
 ///
 /// # Errors
@@ -396,7 +437,6 @@ mod tests {
     use curfew_crypto::tokens;
     use curfew_model::domain::Blob;
     use curfew_model::domain::Preset;
-    use curfew_service::error::Kind;
     use curfew_service::sessions::fields::*;
     use proptest::prelude::*;
     use serde_json::json;
@@ -621,6 +661,12 @@ mod tests {
             Kind::AbovePolicyCap
         );
         assert!(parse_field("idle_timeout_seconds", 900).is_ok());
+        let body = json!({"ttl_seconds": 60, "idle_timeout_seconds": 901, "cap_lifetimes": true});
+        let capped = parse_with_policy(&policy, &body).expect("the lifetimes are capped");
+        assert_eq!(
+            (capped.ttl_ms, capped.idle_timeout_ms),
+            (Some(60_000), Some(900_000))
+        );
         assert_eq!(
             parse_field("ttl_seconds", u64::MAX)
                 .map(drop)
@@ -642,8 +688,15 @@ mod tests {
         let past = "2026-01-01T00:00:00.000Z";
         for (body, expected) in [
             (json!({"user_id": 7}), "user_id"),
-            (json!({"user_id": ""}), "user_id"),
-            (json!({"user_id": "a\u{7}b"}), "user_id"),
+            (json!({"provisional": true}), "user_id"),
+            (
+                json!({"user_id": "u", "provisional": true, "rotation": true}),
+                "rotation",
+            ),
+            (
+                json!({"user_id": "u", "provisional": true, "factors": [{"method": "pwd"}]}),
+                "factors",
+            ),
             (json!({"user_id": "u", "ttl_seconds": "1"}), "ttl_seconds"),
             (json!({"user_id": "u", "ttl_seconds": -1}), "ttl_seconds"),
             (json!({"user_id": "u", "ttl_seconds": 1.5}), "ttl_seconds"),

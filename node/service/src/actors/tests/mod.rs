@@ -281,6 +281,7 @@ fn start_command(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         sessions_per_user_max: None,
         restrictions: Default::default(),
         browser: None,
+        is_provisional: false,
     }
 }
 

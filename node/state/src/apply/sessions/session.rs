@@ -243,6 +243,7 @@ impl State {
             max_age_at: None,
             // An impersonation ends with the staff member's own session, so it needs no browser.
             browser: start.browser.filter(|_| start.actor.is_none()),
+            is_provisional: start.is_provisional,
         }
     }
 

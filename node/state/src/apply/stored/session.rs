@@ -359,6 +359,7 @@ impl State {
             sessions_per_user_max: None,
             restrictions: Default::default(),
             browser: None,
+            is_provisional: false,
         };
         let key = StoredSessionKey {
             writer: put.writer,
