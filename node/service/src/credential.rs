@@ -9,7 +9,7 @@ use super::custom_token::hash_custom_token;
 use super::jwt;
 use super::lookup::SessionWithStatus;
 use super::service::Service;
-use crate::error::document::EndedSession;
+use crate::error::ended::EndedSession;
 pub(crate) use crate::error::problems::{ensure_active, unknown_credential};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;

@@ -258,9 +258,9 @@ impl Session {
     }
 
     /// Returns the minimum interval between updates of `last_seen_at`: a tenth of the idle timeout,
-    /// or ten minutes if the session has none.
+    /// but at most ten minutes.
     #[must_use]
     pub fn touch_interval_ms(&self) -> u64 {
-        self.idle_timeout_ms.map_or(600_000, |ms| (ms / 10).max(1))
+        (self.idle_timeout_ms.unwrap_or(u64::MAX) / 10).clamp(1, 600_000)
     }
 }

@@ -147,7 +147,7 @@ pub(crate) fn user_session(
     if session.authenticated_user().is_none() {
         return Err(Problem::new(
             Kind::TokenInvalid,
-            "this is an anonymous or provisional session, which has no devices; the user must log in",
+            "this is an anonymous session or a provisional one, which has no devices; the user must log in",
         ));
     }
     if session.actor.is_some() {

@@ -5,10 +5,11 @@
 //! idempotent and must not be lost.
 
 pub mod document;
+pub mod ended;
 pub mod problems;
 
 use curfew_model::domain::SecretHash;
-use document::EndedSession;
+use ended::EndedSession;
 
 macro_rules! kinds {
     ($( $(#[$meta:meta])* $kind:ident = $status:literal $code:literal $title:literal; )+) => {

@@ -107,20 +107,17 @@ impl ServiceCall<'_> {
         old: &VerifiedJwt,
         write: &AppliedWrite,
     ) -> Result<Option<MintedJwt>, Problem> {
-        let found = write.session()?;
+        let (found, now) = (write.session()?, self.now());
         let old_expiry = Timestamp(old.expires_at.saturating_mul(1_000));
         let mut session = Session::clone(&found.session);
         session.expires_at = session.expires_at.min(old_expiry);
-        if found.status != SessionStatus::Active || session.expires_at <= write.now {
+        if found.status != SessionStatus::Active || session.expires_at <= now {
             return Ok(None);
         }
         if let Some(factors) = old.attested_factor_subset(&session) {
             session.factors = factors;
         }
-        let jwt = self
-            .service
-            .actors
-            .issue_uncached_jwt(&session, None, write.now);
+        let jwt = self.service.actors.issue_uncached_jwt(&session, None, now);
         jwt.map(Some)
             .map_err(|cause| problems::mint_failed_after_write("the session was updated", cause))
     }

@@ -86,3 +86,16 @@ fn login_replaces_a_provisional_session_and_keeps_its_data() {
     node.authenticate(&json!({"session_token": token}))
         .expect(401, "session_revoked");
 }
+
+#[test]
+fn provisional_sessions_evict_only_each_other() {
+    let node = node();
+    let start = |is_provisional: bool| {
+        let body = json!({"user_id": "provisional-4", "provisional": is_provisional, "sessions_per_user_max": 1});
+        let response = node.post("/v1/sessions", &body).expect(201, "");
+        json!({"session_token": response.json_string("/session_token")})
+    };
+    let credentials = [false, true, true].map(start);
+    let statuses = credentials.map(|credential| node.authenticate(&credential).status);
+    assert_eq!(statuses, [200, 401, 200]);
+}

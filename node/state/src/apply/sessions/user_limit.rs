@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 impl State {
     /// Returns the oldest sessions to evict under the per-user limits, or rejects the login. The
-    /// limits ignore `previous_logins` and console, anonymous, and impersonation sessions.
+    /// limits ignore `previous_logins` and console, anonymous, and impersonation sessions. They
+    /// apply separately to provisional sessions, which anyone may be able to start for a user.
     pub(super) fn check_user_session_limit(
         &self,
         entry: Entry,
@@ -40,7 +41,8 @@ impl State {
                 continue;
             };
             let is_counted = |session: &Session| {
-                !previous_logins.contains(&session.rev)
+                session.is_provisional == start.is_provisional
+                    && !previous_logins.contains(&session.rev)
                     && evicted.iter().all(|other| other.rev != session.rev)
             };
             let Some(excess) =
