@@ -178,6 +178,10 @@ impl Headers for HeaderMap {
             .filter_map(|value| value.to_str().ok())
     }
 
+    fn content_type(&self) -> Option<&[u8]> {
+        self.get("content-type").map(AsRef::as_ref)
+    }
+
     fn add(&mut self, name: &'static str, value: Cow<'static, str>) {
         let value = match value {
             Cow::Borrowed(text) => HeaderValue::from_static(text),

@@ -166,6 +166,10 @@ impl Headers for HeaderMap {
             .filter_map(|value| value.to_str().ok())
     }
 
+    fn content_type(&self) -> Option<&[u8]> {
+        self.get("content-type").map(AsRef::as_ref)
+    }
+
     fn add(&mut self, name: &'static str, value: Cow<'static, str>) {
         self.append(name, value.parse().expect("the value is visible ASCII"));
     }

@@ -10,6 +10,7 @@ use crate::{Client, CookieSettings, Error};
 use curfew_verifier::{Fact, Verifier};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A connection to a cluster. Create one per process, and clone it as needed.
 #[derive(Clone)]
@@ -43,7 +44,7 @@ impl Curfew {
     /// [`User`](crate::User). The login handler can take a [`ReturnPath`](crate::ReturnPath) to
     /// send it back. Requests other than a `GET` for HTML still receive 401.
     pub fn with_login_url(mut self, url: &str) -> Result<Self, Error> {
-        Arc::make_mut(self.site.get_or_insert_default()).login_url = Some(LoginUrl::parse(url)?);
+        self.site_mut().login_url = Some(LoginUrl::parse(url)?);
         Ok(self)
     }
 
@@ -53,7 +54,7 @@ impl Curfew {
         mut self,
         proxies: impl IntoIterator<Item: AsRef<str>>,
     ) -> Result<Self, Error> {
-        Arc::make_mut(self.site.get_or_insert_default()).proxies = TrustedProxies::parse(proxies)?;
+        self.site_mut().proxies = TrustedProxies::parse(proxies)?;
         Ok(self)
     }
 
@@ -72,8 +73,29 @@ impl Curfew {
                 "a passive path must have the form /poll or /poll/*",
             ));
         }
-        Arc::make_mut(self.site.get_or_insert_default()).passive_paths = paths;
+        self.site_mut().passive_paths = paths;
         Ok(self)
+    }
+
+    /// Sets the lifetime of logins that don't specify a [`ttl`](crate::Login::ttl). The policy's
+    /// maximum caps it. Fails if it is shorter than a second.
+    pub fn with_lifetime(mut self, lifetime: Duration) -> Result<Self, Error> {
+        self.site_mut().lifetime_seconds = Some(whole_seconds(lifetime)?);
+        Ok(self)
+    }
+
+    /// Sets the default [idle timeout](crate::Login::idle_timeout) of logins, like
+    /// [`with_lifetime`](Self::with_lifetime).
+    pub fn with_idle_timeout(mut self, timeout: Duration) -> Result<Self, Error> {
+        self.site_mut().idle_timeout_seconds = Some(whole_seconds(timeout)?);
+        Ok(self)
+    }
+
+    /// Sets the default for [`Login::remember`](crate::Login::remember).
+    #[must_use]
+    pub fn with_remember(mut self, remember: bool) -> Self {
+        self.site_mut().remember = Some(remember);
+        self
     }
 
     /// Returns the client, for operations such as revoking another user's sessions.
@@ -86,6 +108,10 @@ impl Curfew {
     #[must_use]
     pub fn verifier(&self) -> &Verifier {
         &self.checker.verifier
+    }
+
+    fn site_mut(&mut self) -> &mut Site {
+        Arc::make_mut(self.site.get_or_insert_default())
     }
 
     pub(crate) fn new(client: Client, verifier: Verifier) -> Self {
@@ -120,6 +146,13 @@ impl From<curfew_verifier::Builder> for Builder {
 impl fmt::Debug for Curfew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Curfew").field(self.verifier()).finish()
+    }
+}
+
+fn whole_seconds(duration: Duration) -> Result<u64, Error> {
+    match duration.as_secs() {
+        0 => Err(Error::settings("a lifetime must be at least one second")),
+        seconds => Ok(seconds),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Errors, and the HTTP responses that represent them.
 
 use curfew_verifier::{BuildError, Refused};
+use serde::Deserialize;
 use std::fmt;
 use std::io::Write as _;
 
@@ -14,6 +15,15 @@ const MISCONFIGURATIONS: [&str; 4] = [
 
 const LOGIN_PAGE_DELAY_SECONDS: u32 = 10;
 const DATA_TOO_LARGE: &str = "session_data_too_large";
+/// Errors that depend on one user's data, and so don't mean that the application is misconfigured.
+const USER_DATA_ERRORS: [&str; 6] = [
+    "attributes_too_large",
+    "authentication_too_old",
+    "body_too_large",
+    "claims_too_large",
+    DATA_TOO_LARGE,
+    "user_id_invalid",
+];
 
 /// The category of an [`Error`], which determines how to handle it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +43,8 @@ pub enum ErrorKind {
     Unavailable,
     /// A write may or may not have been applied (503).
     OutcomeUnknown,
-    /// The application's settings, API key, or request are invalid (500).
+    /// The application's settings, API key, or request are invalid, or one user's data exceeds a
+    /// limit, as with the code `claims_too_large` (500).
     Invalid,
 }
 
@@ -52,6 +63,23 @@ pub struct Error {
     delays_redirect: bool,
     /// Whether a newer login or a step-up replaced the rejected token, if a node has said so.
     pub(crate) is_replaced: Option<bool>,
+    pub(crate) end_reason: Option<Box<EndReason>>,
+}
+
+/// When and why a session ended. Log it, but don't show it to the user.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct EndReason {
+    /// The session's ID.
+    pub session_id: String,
+    /// The user, or `None` for an anonymous session.
+    pub user_id: Option<String>,
+    /// When the session ended, in RFC 3339 format.
+    pub at: String,
+    /// `revoked`, `limit_eviction`, `idle`, or `absolute`.
+    pub cause: String,
+    /// The reason that was given for a revocation.
+    pub reason: Option<String>,
 }
 
 impl Error {
@@ -65,6 +93,13 @@ impl Error {
     #[must_use]
     pub fn code(&self) -> &str {
         &self.code
+    }
+
+    /// Returns why the session ended, if a node rejected its credential. In a handler, use
+    /// [`Session::end_reason`](crate::Session::end_reason), which also covers rejections from memory.
+    #[must_use]
+    pub fn end_reason(&self) -> Option<&EndReason> {
+        self.end_reason.as_deref()
     }
 
     /// Returns the HTTP status to send to your application's user.
@@ -90,6 +125,7 @@ impl Error {
             location: None,
             delays_redirect: false,
             is_replaced: None,
+            end_reason: None,
         }
     }
 
@@ -117,6 +153,7 @@ impl Error {
                 "The data was not saved, because the session has ended or was replaced. Try again.";
             return Self {
                 is_replaced: Some(is_overtaken || self.is_replaced == Some(true)),
+                end_reason: self.end_reason,
                 ..Self::new(ErrorKind::LoginRequired, "session_revoked", message)
             };
         }
@@ -211,7 +248,7 @@ impl Error {
                 headers.push(("www-authenticate", self.www_authenticate()));
                 (self.code(), self.message.as_str())
             }
-            500 if self.code() == DATA_TOO_LARGE => {
+            500 if USER_DATA_ERRORS.contains(&self.code()) => {
                 warn(self);
                 (self.code(), self.message.as_str())
             }

@@ -19,7 +19,7 @@ pub use client::{Change, Client, Device, Login, Revoke};
 pub use curfew::{Builder, Curfew};
 /// The crate that verifies JWTs, and has the connection settings.
 pub use curfew_verifier as verifier;
-pub use error::{Error, ErrorKind};
+pub use error::{EndReason, Error, ErrorKind};
 pub use identity::user::{Acr, OptionalUser, StepUp, User};
 pub use web::cookie::CookieSettings;
 pub use web::data::SessionData;

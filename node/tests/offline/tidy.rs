@@ -298,8 +298,8 @@ fn old_level_lint_detects_violations() {
 
 #[test]
 fn modules_have_no_dependency_cycles() {
-    for krate in CRATES {
-        let mut cycles = find_cycles(&FILES[krate]);
+    for krate in CRATES.iter().chain(&["../clients/rust/src"]) {
+        let mut cycles = find_cycles(&parse_crate(krate));
         cycles.retain(|name, _| {
             !DIRS_WITH_ALLOWED_CYCLES
                 .iter()

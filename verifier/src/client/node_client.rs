@@ -26,6 +26,8 @@ pub struct NodeRequest<'a> {
     pub bearer: Option<&'a str>,
     /// An additional header.
     pub header: Option<(&'static str, String)>,
+    /// The headers that identify the request on whose behalf this one is sent.
+    pub trace_headers: &'a [(&'static str, String)],
     /// The version that the session must have, for a conditional write.
     pub if_match: Option<u64>,
     /// Whether to write only if the resource does not exist yet.
@@ -56,7 +58,7 @@ impl NodeClient {
                 Some(token) => builder.bearer_auth(token),
                 None => http.with_api_key(builder),
             };
-            if let Some((name, value)) = &request.header {
+            for (name, value) in request.header.iter().chain(request.trace_headers) {
                 builder = builder.header(*name, value);
             }
             if let Some(version) = request.if_match {

@@ -6,6 +6,7 @@ pub(crate) mod data;
 mod requests;
 mod responses;
 mod runtime;
+pub(crate) mod trace;
 pub(crate) mod transport;
 
 pub(crate) use requests::BROWSER_COOKIE;
@@ -21,6 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use trace::Trace;
 use transport::{Access, Failover, Transport};
 
 pub(crate) const AUTHENTICATE_PATH: &str = "/v1/sessions/authenticate";
@@ -57,7 +59,7 @@ impl Client {
 
     /// Creates a session. Only this response contains its session token.
     pub async fn start(&self, login: Login) -> Result<SessionResponse, Error> {
-        self.request("POST", "/v1/sessions", login.0).await
+        self.request("POST", "/v1/sessions", login.body).await
     }
 
     /// Validates a session token, and returns the session with a current JWT.
@@ -159,6 +161,11 @@ impl Client {
         request: NodeRequest<'_>,
         access: Access,
     ) -> Result<T, Error> {
+        let trace = Trace::current();
+        let request = NodeRequest {
+            trace_headers: trace.headers(),
+            ..request
+        };
         // The parser's message is discarded, because it can quote a token.
         serde_json::from_value(self.0.send(request, access).await?).map_err(|_| {
             let kind = match access {

@@ -11,17 +11,24 @@ pub(crate) const BROWSER_COOKIE: (&str, &str) = ("cookie_lifetime", "browser");
 /// A session to create for a user whom you have authenticated.
 #[derive(Clone)]
 #[must_use]
-pub struct Login(pub(crate) Value);
+pub struct Login {
+    pub(crate) body: Value,
+    /// Whether the application chose, so that the middleware's default doesn't apply.
+    pub(crate) sets_remember: bool,
+}
 
 impl Login {
     /// Describes a session with the cluster's default lifetime.
     pub fn new(user_id: impl Into<String>) -> Self {
-        Self(json!({"user_id": user_id.into(), "factors": []}))
+        Self {
+            body: json!({"user_id": user_id.into(), "factors": []}),
+            sets_remember: false,
+        }
     }
 
     /// Records a factor that you have verified, such as `pwd` or `otp` (RFC 8176).
     pub fn factor(mut self, method: &str) -> Self {
-        let factors = self.0["factors"].as_array_mut();
+        let factors = self.body["factors"].as_array_mut();
         factors
             .expect("`new` creates the array")
             .push(json!({"method": method}));
@@ -30,25 +37,25 @@ impl Login {
 
     /// Adds a claim, such as a role, to the session's JWTs.
     pub fn claim(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.0["claims"][name] = value.into();
+        self.body["claims"][name] = value.into();
         self
     }
 
     /// Stores a value with the session, without including it in JWTs.
     pub fn attribute(mut self, name: &str, value: impl Into<Value>) -> Self {
-        self.0["attributes"][name] = value.into();
+        self.body["attributes"][name] = value.into();
         self
     }
 
     /// Sets the session's lifetime, in whole seconds.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.0["ttl_seconds"] = ttl.as_secs().into();
+        self.body["ttl_seconds"] = ttl.as_secs().into();
         self
     }
 
     /// Sets the session's idle timeout, in whole seconds.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
-        self.0["idle_timeout_seconds"] = timeout.as_secs().into();
+        self.body["idle_timeout_seconds"] = timeout.as_secs().into();
         self
     }
 
@@ -56,10 +63,11 @@ impl Login {
     /// The session's lifetime doesn't change.
     pub fn remember(mut self, remember: bool) -> Self {
         let (name, value) = BROWSER_COOKIE;
+        self.sets_remember = true;
         if !remember {
             return self.attribute(name, value);
         }
-        if let Some(Value::Object(attributes)) = self.0.get_mut("attributes") {
+        if let Some(Value::Object(attributes)) = self.body.get_mut("attributes") {
             attributes.remove(name);
         }
         self
@@ -68,14 +76,14 @@ impl Login {
     /// Lowers the policy's limit on the user's concurrent sessions for this login. By default, the
     /// oldest sessions are revoked.
     pub fn sessions_per_user_max(mut self, limit: u32) -> Self {
-        self.0["sessions_per_user_max"] = limit.into();
+        self.body["sessions_per_user_max"] = limit.into();
         self
     }
 
     /// Links the session to an ID token that you have verified, so that a logout at the identity
     /// provider revokes it.
     pub fn id_token(mut self, id_token: &str) -> Self {
-        self.0["id_token"] = id_token.into();
+        self.body["id_token"] = id_token.into();
         self
     }
 }
@@ -125,6 +133,18 @@ impl Change {
     pub fn apply_next_jwt(mut self) -> Self {
         if self.0.fields["apply"].is_null() {
             self.0.fields["apply"] = "next_jwt".into();
+        }
+        self
+    }
+
+    pub(crate) fn has_factor(&self) -> bool {
+        !self.0.fields["add_factor"].is_null()
+    }
+
+    /// Requests a JWT with the new claims in place of `jwt`. An empty change remains an error.
+    pub(crate) fn replacing_jwt(mut self, jwt: &str) -> Self {
+        if !self.0.fields.is_null() {
+            self.0.fields["replaces_jwt"] = jwt.into();
         }
         self
     }

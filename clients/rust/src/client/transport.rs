@@ -6,6 +6,7 @@ use crate::{BoxFuture, Error, ErrorKind, lock};
 use curfew_verifier::clock::{Clock as _, SystemClock};
 use curfew_verifier::feed::Position;
 use curfew_verifier::{Builder, Loss, NodeClient, NodeRequest, TlsFault, jitter, nonce, sleep};
+use serde::Deserialize as _;
 use serde_json::Value;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -245,6 +246,7 @@ pub(crate) fn parse_problem(status: u16, problem: &Value) -> Error {
         ),
     };
     error.is_replaced = problem["replaced"].as_bool();
+    error.end_reason = Option::deserialize(&problem["ended"]).unwrap_or_default();
     error
 }
 

@@ -1,10 +1,10 @@
 //! Reports the requests that carry only a JWT, so that they also reset the idle timeout.
 
 use super::cache::{Cache, TokenHash};
-use super::checker::Checker;
 use super::jwt::Jwt;
 use super::schedule::{self, DueTime};
-use crate::{ErrorKind, lock};
+use crate::{Client, ErrorKind, lock};
+use curfew_verifier::Verifier;
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,6 +13,8 @@ const SHARDS: usize = 32;
 const SESSIONS_PER_SHARD_MAX: usize = 4_096;
 
 pub(super) struct BearerActivity {
+    client: Client,
+    verifier: Verifier,
     /// Sharded by session ID, because verifying a JWT takes no other lock.
     due: [Mutex<Cache<Arc<DueTime>>>; SHARDS],
     /// Set if the API key lacks `sessions:read`.
@@ -20,8 +22,10 @@ pub(super) struct BearerActivity {
 }
 
 impl BearerActivity {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(client: Client, verifier: Verifier) -> Self {
         Self {
+            client,
+            verifier,
             due: std::array::from_fn(|_| Mutex::new(Cache::new(SESSIONS_PER_SHARD_MAX))),
             is_disabled: AtomicBool::new(false),
         }
@@ -43,24 +47,19 @@ impl BearerActivity {
         shard.insert(key, due.clone(), 1);
         due.claim(now_ms).then_some(due)
     }
-}
 
-impl Checker {
-    pub(super) fn report_bearer(self: &Arc<Self>, jwt: &Jwt, now_ms: u64) {
-        let Some(due) = self.bearer_activity.claim(jwt, now_ms) else {
+    pub(super) fn report(self: &Arc<Self>, jwt: &Jwt, now_ms: u64) {
+        let Some(due) = self.claim(jwt, now_ms) else {
             return;
         };
-        let (checker, body) = (self.clone(), json!({"session_jwt": jwt.encoded}));
+        let (activity, body) = (self.clone(), json!({"session_jwt": jwt.encoded}));
         self.client.spawn(async move {
-            let due_ms = match checker.client.check(body).await {
+            let due_ms = match activity.client.check(body).await {
                 Ok(response) => schedule::next_touch_ms(&response.session),
                 Err(error) => {
                     log::debug!(target: "curfew_sessions", "cannot report activity: {error}");
                     if error.code() == "insufficient_scope" {
-                        checker
-                            .bearer_activity
-                            .is_disabled
-                            .store(true, Ordering::Relaxed);
+                        activity.is_disabled.store(true, Ordering::Relaxed);
                     }
                     // The API key may have no access to the application that owns the session.
                     let is_temporary =
@@ -69,7 +68,10 @@ impl Checker {
                 }
             };
             let due_ms = due_ms.unwrap_or(now_ms + schedule::DEFAULT_TOUCH_INTERVAL_MS);
-            due.set(schedule::throttle(due_ms, checker.now_ms()));
+            due.set(schedule::throttle(
+                due_ms,
+                activity.verifier.core().now_ms(),
+            ));
         });
     }
 }

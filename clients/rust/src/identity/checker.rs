@@ -6,8 +6,9 @@ use super::in_flight::InFlight;
 use super::jwt::Jwt;
 use super::schedule::{self, Trigger};
 use crate::client::SessionResponse;
+use crate::client::trace::Trace;
 use crate::error::warn;
-use crate::{Client, Error, ErrorKind, lock};
+use crate::{Client, EndReason, Error, ErrorKind, lock};
 use curfew_verifier::jwt::{Claims, last_change_index};
 use curfew_verifier::memory::{Change, Revocation, Scope};
 use curfew_verifier::{Refused, SessionId, StaleMode, Verified, Verifier};
@@ -34,8 +35,8 @@ pub(crate) struct Checker {
     pub(crate) verifier: Verifier,
     /// Limits the load that open streams put on the nodes while the verifier is stale.
     pub(super) stream_checks: Semaphore,
-    pub(super) bearer_activity: BearerActivity,
-    pub(super) in_flight: Mutex<InFlight>,
+    bearer_activity: Arc<BearerActivity>,
+    in_flight: InFlight,
     /// On the boot clock.
     caches: Mutex<Caches>,
     mismatch_warning: Once,
@@ -58,11 +59,11 @@ impl Checker {
             renewals: std::array::from_fn(|_| Cache::new(RENEWALS_MAX)),
         });
         Self {
+            bearer_activity: Arc::new(BearerActivity::new(client.clone(), verifier.clone())),
             client,
             verifier,
             caches,
-            bearer_activity: BearerActivity::new(),
-            in_flight: Mutex::default(),
+            in_flight: InFlight::default(),
             stream_checks: Semaphore::new(STREAM_CHECKS_MAX),
             mismatch_warning: Once::new(),
         }
@@ -97,7 +98,7 @@ impl Checker {
             Ok((verified, now_ms)) => {
                 let jwt = Jwt::new(credential, verified.claims().clone());
                 if trigger == Trigger::Request {
-                    self.report_bearer(&jwt, now_ms);
+                    self.bearer_activity.report(&jwt, now_ms);
                 }
                 Ok(Some(jwt))
             }
@@ -131,6 +132,18 @@ impl Checker {
         self.client
             .check(json!({"session_token": token, "consistency": "strict"}))
             .await
+    }
+
+    /// Asks a node why a credential's session ended, because the verifier doesn't keep the cause.
+    pub(crate) async fn find_end_reason(&self, credential: &str) -> Option<EndReason> {
+        let mut body = json!({"consistency": "strict", "touch": false});
+        let field = if is_session_token(credential) {
+            "session_token"
+        } else {
+            "session_jwt"
+        };
+        body[field] = credential.into();
+        self.client.check(body).await.err()?.end_reason().cloned()
     }
 
     /// Applies this process's own revocation without waiting for the feed.
@@ -214,8 +227,18 @@ impl Checker {
         Ok(None)
     }
 
+    /// Renews the token's JWT until the session ends or the last clone of `token` is dropped.
+    pub(crate) fn keep_current(self: &Arc<Self>, token: &Arc<str>) {
+        let checker = Arc::downgrade(self);
+        self.in_flight.track(token, &self.client, move |token| {
+            checker
+                .upgrade()
+                .is_some_and(|checker| checker.renew_if_due(token))
+        });
+    }
+
     /// Renews the JWT of a running handler. Returns `false` if a node has rejected the token.
-    pub(super) fn renew_if_due(self: &Arc<Self>, token: &str) -> bool {
+    fn renew_if_due(self: &Arc<Self>, token: &str) -> bool {
         let key = &hash(token);
         match self.cached_jwt(key) {
             Some(jwt) if !jwt.due(Trigger::Handler).claim(self.now_ms()) => {}
@@ -241,7 +264,7 @@ impl Checker {
     /// not being polled, as happens to a stream with a slow client.
     async fn ask_node(self: &Arc<Self>, credential: &str, trigger: Trigger) -> CheckResult {
         let (checker, credential) = (self.clone(), credential.to_owned());
-        let task = self.client.spawn(async move {
+        let task = self.client.spawn(Trace::current().scope(async move {
             let result = if is_session_token(&credential) {
                 checker.renew_shared(&credential, trigger).await
             } else {
@@ -253,7 +276,7 @@ impl Checker {
                     .map(Some)
                     .ok_or(error)
             })
-        });
+        }));
         task.await.map_err(Error::unavailable)?
     }
 
@@ -411,7 +434,7 @@ impl Checker {
         Ok(self.verifier.core().recheck(claims)?)
     }
 
-    fn decode(&self, response: &SessionResponse) -> Option<Arc<Jwt>> {
+    pub(crate) fn decode(&self, response: &SessionResponse) -> Option<Arc<Jwt>> {
         Jwt::decode_unverified(response.session_jwt.as_ref()?.expose(), self.audience())
     }
 }

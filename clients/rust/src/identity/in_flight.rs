@@ -1,54 +1,55 @@
 //! Keeps the JWTs of slow handlers current, with one task for all requests.
 
-use super::checker::Checker;
-use crate::lock;
+use crate::{Client, lock};
 use curfew_verifier::sleep;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub(super) struct InFlight {
+pub(super) struct InFlight(Arc<Mutex<Handlers>>);
+
+#[derive(Default)]
+struct Handlers {
     tokens: Vec<Weak<str>>,
     sweeper: Option<JoinHandle<()>>,
 }
 
-impl Checker {
-    /// Renews the token's JWT until the session ends or the last clone of `token` is dropped.
-    pub(crate) fn keep_current(self: &Arc<Self>, token: &Arc<str>) {
-        let mut in_flight = lock(&self.in_flight);
+impl InFlight {
+    /// Calls `renew` regularly, until it returns `false` or the last clone of `token` is dropped.
+    /// All tokens share the `renew` of the call that started the task.
+    pub(super) fn track(
+        &self,
+        token: &Arc<str>,
+        client: &Client,
+        renew: impl Fn(&str) -> bool + Send + 'static,
+    ) {
+        let mut handlers = lock(&self.0);
         // Reusing the slot of a finished request keeps the list short between sweeps.
-        let _finished = in_flight.tokens.pop_if(|last| last.strong_count() == 0);
-        in_flight.tokens.push(Arc::downgrade(token));
+        let _finished = handlers.tokens.pop_if(|last| last.strong_count() == 0);
+        handlers.tokens.push(Arc::downgrade(token));
         // The task also finishes if its runtime shuts down.
-        if in_flight
+        if handlers
             .sweeper
             .as_ref()
             .is_none_or(JoinHandle::is_finished)
         {
-            in_flight.sweeper = Some(self.client.spawn(sweep(Arc::downgrade(self))));
+            handlers.sweeper = Some(client.spawn(sweep(self.0.clone(), renew)));
         }
     }
 }
 
-async fn sweep(checker: Weak<Checker>) {
+async fn sweep(shared: Arc<Mutex<Handlers>>, renew: impl Fn(&str) -> bool) {
     loop {
         sleep(SWEEP_INTERVAL).await;
-        let Some(checker) = checker.upgrade() else {
-            return;
-        };
-        let mut tokens = std::mem::take(&mut lock(&checker.in_flight).tokens);
-        tokens.retain(|token| {
-            token
-                .upgrade()
-                .is_some_and(|token| checker.renew_if_due(&token))
-        });
-        let mut in_flight = lock(&checker.in_flight);
-        in_flight.tokens.append(&mut tokens);
-        if in_flight.tokens.is_empty() {
-            in_flight.sweeper = None;
+        let mut tokens = std::mem::take(&mut lock(&shared).tokens);
+        tokens.retain(|token| token.upgrade().is_some_and(|token| renew(&token)));
+        let mut handlers = lock(&shared);
+        handlers.tokens.append(&mut tokens);
+        if handlers.tokens.is_empty() {
+            handlers.sweeper = None;
             return;
         }
     }

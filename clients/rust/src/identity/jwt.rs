@@ -13,9 +13,9 @@ pub(crate) struct Jwt {
     due: [DueTime; 3],
 }
 
-/// The JWTs that have replaced a user's expired one. The list only grows, because callers may still
-/// be borrowing the earlier JWTs.
-#[derive(Clone, Default)]
+/// The JWTs that have replaced a user's expired or outdated one. The list only grows, because
+/// callers may still be borrowing the earlier JWTs.
+#[derive(Default)]
 pub(crate) struct Successors(OnceLock<Arc<(Arc<Jwt>, Self)>>);
 
 impl Jwt {
@@ -67,6 +67,17 @@ impl Jwt {
 }
 
 impl Successors {
+    pub(crate) fn push(&self, jwt: &Arc<Jwt>) {
+        let mut rest = self;
+        while rest
+            .0
+            .set(Arc::new((jwt.clone(), Self::default())))
+            .is_err()
+        {
+            rest = &rest.0.get().expect("the link is set").1;
+        }
+    }
+
     /// Returns the newest JWT, after appending the one that `replace` finds for it, if any.
     pub(super) fn latest<'a>(
         &'a self,

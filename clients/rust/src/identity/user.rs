@@ -3,7 +3,7 @@
 use super::checker::{Checker, is_session_token};
 use super::jwt::{Jwt, Successors};
 use super::schedule::Trigger;
-use crate::{Error, ErrorKind};
+use crate::{EndReason, Error, ErrorKind};
 use curfew_verifier::jwt::Claims;
 use curfew_verifier::{SessionId, jitter, sleep};
 use serde::Deserialize;
@@ -26,7 +26,8 @@ pub struct User {
     /// The session token or JWT that authenticated the request.
     pub(crate) credential: Arc<str>,
     pub(crate) uses_cookie: bool,
-    pub(crate) successors: Successors,
+    /// Shared by all clones, so that each of them sees the request's own changes.
+    pub(crate) successors: Arc<Successors>,
 }
 
 /// A handler argument that contains `None` if nobody is logged in. It still responds with 503 if
@@ -77,19 +78,20 @@ impl User {
     /// Returns the user's ID.
     #[must_use]
     pub fn id(&self) -> &str {
-        self.claims().user_id.as_str()
+        self.jwt.claims.user_id.as_str()
     }
 
     /// Returns the session's ID, which is not a secret.
     #[must_use]
     pub fn session_id(&self) -> SessionId {
-        self.claims().session_id
+        self.jwt.claims.session_id
     }
 
-    /// Returns the claims. To read a custom claim, call `user.claims().get("role")`.
+    /// Returns the claims, including the changes that this request has made with
+    /// [`Session::change`](crate::Session::change). To read one, call `user.claims().get("role")`.
     #[must_use]
     pub fn claims(&self) -> &Claims {
-        &self.jwt.claims
+        &self.successors.latest(&self.jwt, |_| None).claims
     }
 
     /// Returns the JWT, for requests to your other services. Don't log it.
@@ -168,7 +170,7 @@ impl User {
             .ok_or_else(Error::missing_token)?;
         Ok(Self {
             jwt,
-            successors: Successors::default(),
+            successors: Arc::default(),
             ..self.clone()
         })
     }
@@ -194,6 +196,12 @@ impl User {
             drop(permit);
             sleep(jitter(STREAM_CHECK_INTERVAL)).await;
         }
+    }
+
+    /// Asks a node why the session ended, for example after [`ended`](Self::ended) has returned.
+    /// Returns `None` if the session is active or no node can say.
+    pub async fn end_reason(&self) -> Option<EndReason> {
+        self.checker.find_end_reason(&self.credential).await
     }
 
     /// Rejects impersonations, which must not affect the user's other sessions.

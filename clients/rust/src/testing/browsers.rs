@@ -1,7 +1,7 @@
 //! The fake's rules for browser IDs, which are the same as a real node's.
 
 use super::cluster::Cluster;
-use super::validation::{DATA_FIELDS, check_body, check_data, problem};
+use super::validation::{DATA_FIELDS, check_body, check_data, has_credential, problem};
 use crate::Error;
 use crate::client::data::{Entries, encode};
 use serde_json::{Value, json};
@@ -112,8 +112,4 @@ impl Cluster {
             is_own && !record.is_deleted && self.status(index) == "active"
         })
     }
-}
-
-pub(super) fn has_credential(body: &Value) -> bool {
-    body["session_token"].is_string() || body["session_jwt"].is_string()
 }

@@ -1,13 +1,13 @@
 //! The routes of the application API that the fake implements.
 
-use super::browsers::has_credential;
 use super::issuer::Issuer;
-use super::record::{JWT_TTL_SECONDS, Record, merge};
+use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Record, merge};
 use super::validation::{
     AUTHENTICATE_FIELDS, CHANGE_FIELDS, LOGIN_FIELDS, REVOKE_FIELDS, check_body, check_credential,
-    check_data, check_field, problem,
+    check_data, check_field, has_credential, problem,
 };
 use crate::Error;
+use crate::identity::jwt::Jwt;
 use crate::web::session::NEW_LOGIN_REASON;
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
@@ -61,6 +61,7 @@ impl Cluster {
                 self.authenticate(anonymous.map_or_else(|| self.find_active(body), Ok)?, body)
             }
             ("POST", ["sessions", "revoke"]) => {
+                check_field("user_id", &body["user_id"]).map_err(Error::invalid_field)?;
                 check_body(body, REVOKE_FIELDS, self.ttl_max_seconds)?;
                 if body["except_session_id"].is_string() && body["user_id"].is_null() {
                     return Err(Error::invalid_field("except_session_id requires user_id"));
@@ -120,7 +121,8 @@ impl Cluster {
         let index = self.sessions.len();
         let mut ttl = body["ttl_seconds"]
             .as_u64()
-            .unwrap_or(SESSION_TTL_SECONDS.min(self.ttl_max_seconds));
+            .unwrap_or(SESSION_TTL_SECONDS)
+            .min(self.ttl_max_seconds);
         if body["user_id"].is_null() {
             ttl = ttl.min(ANONYMOUS_TTL_SECONDS);
         }
@@ -217,7 +219,7 @@ impl Cluster {
         let data = STANDARD
             .decode(encoded)
             .map_err(|_| Error::invalid_field("data must be Base64"))?;
-        check_data(&data).map_err(Error::invalid_field)?;
+        check_data(&data).map_err(Error::into_data_error)?;
         Ok(Some(data))
     }
 
@@ -234,7 +236,7 @@ impl Cluster {
             let active = Vec::from_iter(self.select_active(&json!({"user_id": body["user_id"]})));
             for index in active.into_iter().rev().skip(limit as usize - 1) {
                 let token = &self.sessions[index].token;
-                self.revoke(&json!({"session_token": token, "reason": "session limit"}));
+                self.revoke(&json!({"session_token": token, "reason": EVICTION_REASON}));
             }
         }
     }
@@ -306,7 +308,20 @@ impl Cluster {
             record.token = new_token();
             record.token.clone()
         });
-        Ok(json!({"session": record.describe(now), "session_token": new_token}))
+        let old_jwt = body["replaces_jwt"].as_str();
+        let new_jwt = old_jwt
+            .and_then(|jwt| Jwt::decode_unverified(jwt, None))
+            .map(|old| {
+                let mut claims = record.jwt_claims(now);
+                for name in ["acr", "amr", "auth_time"] {
+                    claims[name] = json!(old.claims.get(name));
+                }
+                claims["exp"] = old.claims.expires_at.into();
+                self.issuer.sign(claims)
+            });
+        Ok(
+            json!({"session": record.describe(now), "session_token": new_token, "session_jwt": new_jwt}),
+        )
     }
 
     /// Substitutes the session's current token for one that a step-up has replaced.
@@ -401,6 +416,7 @@ impl Cluster {
             let code = format!("session_{status}");
             let mut error = problem(401, &code, "the session is not active");
             error.is_replaced = Some(is_replaced);
+            error.end_reason = ended.map(|index| Box::new(self.sessions[index].end_reason()));
             error
         })
     }

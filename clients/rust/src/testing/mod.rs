@@ -71,7 +71,7 @@ impl Fake {
     #[must_use]
     pub fn login(&self, login: Login) -> (&'static str, String) {
         let response = lock(&self.cluster)
-            .start(&login.0)
+            .start(&login.body)
             .expect("a node would reject this login");
         let token = response["session_token"].as_str().unwrap_or_default();
         ("authorization", format!("Bearer {token}"))

@@ -1,9 +1,11 @@
 //! One of the fake's sessions. All times are Unix seconds.
 
+use crate::EndReason;
 use crate::identity::jwt::Jwt;
 use curfew_verifier::{SessionId, nonce};
 use serde_json::{Value, json};
 
+pub(super) const EVICTION_REASON: &str = "session limit";
 pub(super) const JWT_TTL_SECONDS: u64 = 300;
 /// The combinations of factors that reach each level under the default policy.
 const LEVELS: [(&str, &str); 2] = [
@@ -45,6 +47,26 @@ impl Record {
             "expired"
         } else {
             "active"
+        }
+    }
+
+    /// Describes a session that has ended.
+    pub(super) fn end_reason(&self) -> EndReason {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let revoked = &self.fields["revoked"];
+        let idle_at = self.idle_expires_at().filter(|at| *at < self.expires_at);
+        let (cause, at) = match idle_at {
+            _ if revoked["reason"] == EVICTION_REASON => ("limit_eviction", revoked["at"].clone()),
+            _ if revoked.is_object() => ("revoked", revoked["at"].clone()),
+            Some(at) => ("idle", format_time(at)),
+            None => ("absolute", format_time(self.expires_at)),
+        };
+        EndReason {
+            session_id: self.id.to_string(),
+            user_id: text(&self.fields["user_id"]),
+            at: text(&at).unwrap_or_default(),
+            cause: cause.to_owned(),
+            reason: text(&revoked["reason"]).filter(|_| cause == "revoked"),
         }
     }
 

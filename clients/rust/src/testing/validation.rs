@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 
 pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
     factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max \
-    browser_id";
+    browser_id cap_lifetimes";
 pub(super) const AUTHENTICATE_FIELDS: &str =
     "session_token session_jwt extend_seconds with_data consistency touch browser_id";
 pub(super) const DATA_FIELDS: &str = "session_token session_jwt browser_id expect clear remove set";
-pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm";
+pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm replaces_jwt";
 pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt user_id except_session_id \
     all_applications reason confirm dry_run browser_id";
 /// Nodes accept these fields, but the fake ignores them.
@@ -45,6 +45,7 @@ pub(super) fn check_body(body: &Value, fields: &str, ttl_max_seconds: u64) -> Re
         check_field(name, value)?;
         if matches!(name.as_str(), "ttl_seconds" | "extend_seconds")
             && value.as_u64() > Some(ttl_max_seconds)
+            && body["cap_lifetimes"] != true
         {
             let detail = format!(
                 "{name} exceeds {ttl_max_seconds}; if your policy allows more, call Fake::set_ttl_max"
@@ -84,9 +85,14 @@ pub(super) fn check_field(name: &str, value: &Value) -> Result<(), Error> {
         _ => true,
     };
     if !is_valid {
-        return Err(Error::invalid_field(format!(
-            "{name} is empty, too large, or malformed"
-        )));
+        let code = match name {
+            "user_id" => "user_id_invalid",
+            "claims" if value.is_object() => "claims_too_large",
+            "attributes" if value.is_object() => "attributes_too_large",
+            _ => "invalid_field",
+        };
+        let detail = format!("{name} is empty, too large, or malformed");
+        return Err(problem(400, code, &detail));
     }
     match RESERVED_CLAIMS
         .split(' ')
@@ -104,7 +110,7 @@ pub(super) fn check_data(data: &[u8]) -> Result<(), Error> {
         return Err(problem(
             413,
             "body_too_large",
-            "the session's data exceeds 64 KiB",
+            "the session's data exceeds session_data_max_bytes",
         ));
     }
     Ok(())
@@ -118,4 +124,8 @@ pub(super) fn check_credential(body: &Value) -> Result<(), Error> {
         return Ok(());
     }
     Err(problem(401, "token_invalid", "the credential is malformed"))
+}
+
+pub(super) fn has_credential(body: &Value) -> bool {
+    body["session_token"].is_string() || body["session_jwt"].is_string()
 }

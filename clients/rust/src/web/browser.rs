@@ -1,17 +1,11 @@
 //! The random ID by which nodes order a browser's logins, logouts, and writes. It never
 //! authenticates a user.
 
-use super::session::Context;
+use super::session::{Context, NewBrowserId};
 use crate::lock;
 use curfew_verifier::nonce;
 
 const MAX_AGE_SECONDS: i64 = 365 * 86_400;
-
-/// An ID that the response sets.
-pub(super) struct NewBrowserId {
-    id: String,
-    pub(super) cookie: String,
-}
 
 impl Context {
     /// If `false`, another site sent the request, so it must neither use nor overwrite the ID.

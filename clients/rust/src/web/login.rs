@@ -5,10 +5,12 @@ use super::session::{Context, DataState, NEW_LOGIN_REASON, Session};
 use crate::client::data::encode;
 use crate::client::{BROWSER_COOKIE, Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
+use crate::identity::jwt::Jwt;
 use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
 use curfew_verifier::{SessionId, nonce};
 use serde_json::json;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 const USER_AGENT_MAX_BYTES: usize = 512;
@@ -40,6 +42,7 @@ impl Session {
         if context.cookies.is_forged(&context.request) && !context.request.is_callback {
             return Err(Error::cross_site());
         }
+        login = context.with_default_lifetimes(login);
         context.add_defaults(&mut login, self.client_address());
         let mut data = context.lock_data().await;
         let mut previous = context.presented_cookies().await?;
@@ -59,18 +62,18 @@ impl Session {
             .position(|old| old.session_id.is_some() && is_session_token(&old.credential));
         let replaced = replaced.map(|index| previous.remove(index));
         if let Some(old) = &replaced {
-            login.0["replaces_token"] = json!(old.credential);
+            login.body["replaces_token"] = json!(old.credential);
         }
         context.add_carried_data(&mut login, current).await?;
         let browser_id = context
             .expects_browser_id()
             .then(|| context.ensure_browser_id())
             .flatten();
-        let is_persistent = login.0["attributes"][BROWSER_COOKIE.0] != BROWSER_COOKIE.1;
+        let is_persistent = login.body["attributes"][BROWSER_COOKIE.0] != BROWSER_COOKIE.1;
         if let Some(id) = &browser_id {
-            login.0["browser_id"] = json!(id);
+            login.body["browser_id"] = json!(id);
         } else if replaced.is_some() {
-            login.0["inherit_data"] = true.into();
+            login.body["inherit_data"] = true.into();
         }
         let response = context.checker.client.start(login).await?;
         *data = DataState::superseded();
@@ -89,7 +92,8 @@ impl Session {
             context.set_browser_id(id, false);
         }
         let token = response.session_token.as_ref().map_or("", Secret::expose);
-        let user = context.set_user(token, &response, true)?;
+        let user = context.new_user(token, context.checker.store(token, &response)?, true);
+        lock(&context.state).set_user(Ok(user.clone()));
         context.set_cookie(token, &response)?;
         Ok(user)
     }
@@ -174,11 +178,15 @@ impl Session {
         self.change(Change::new().factor(method)).await
     }
 
-    /// Changes the session, and returns the user with the new claims. The request must have the
-    /// cookie or the session token.
+    /// Changes the session, and returns the user with the new claims. To add a factor, the request
+    /// must have the cookie or the session token.
     pub async fn change(&self, change: Change) -> Result<User, Error> {
         let checker = &self.0.checker;
         self.0.ensure_cookie_is_writable()?;
+        let user = self.require_user().await?;
+        if user.session_token().is_none() && !change.has_factor() {
+            return self.0.change_with_jwt(&user, change).await;
+        }
         let user = self.require_token().await?.confirm().await?;
         let changed = checker.client.change(user.session_id(), change).await;
         checker.forget(&user.credential);
@@ -191,8 +199,8 @@ impl Session {
         if user.uses_cookie && changed.session_token.is_some() {
             self.0.set_cookie(token, &changed)?;
         }
-        self.0
-            .set_user(token, &checker.read_latest(token).await?, user.uses_cookie)
+        let jwt = checker.store(token, &checker.read_latest(token).await?)?;
+        Ok(self.0.replace_jwt(&user, token, jwt))
     }
 
     /// Extends the session and its cookie so that they last at least `ttl` from now.
@@ -222,7 +230,51 @@ impl Session {
 }
 
 impl Context {
-    fn add_defaults(&self, Login(body): &mut Login, address: Option<IpAddr>) {
+    fn with_default_lifetimes(&self, mut login: Login) -> Login {
+        let Some(site) = &self.site else {
+            return login;
+        };
+        for (name, seconds) in [
+            ("ttl_seconds", site.lifetime_seconds),
+            ("idle_timeout_seconds", site.idle_timeout_seconds),
+        ] {
+            if seconds.is_some() && login.body[name].is_null() {
+                login.body[name] = seconds.into();
+                login.body["cap_lifetimes"] = true.into();
+            }
+        }
+        match site.remember {
+            Some(remember) if !login.sets_remember => login.remember(remember),
+            _ => login,
+        }
+    }
+
+    async fn change_with_jwt(&self, user: &User, change: Change) -> Result<User, Error> {
+        let change = change.replacing_jwt(&user.credential);
+        let changed = self
+            .checker
+            .client
+            .change(user.session_id(), change)
+            .await?;
+        let jwt = self.checker.decode(&changed).ok_or_else(|| {
+            let message = "the session was changed, but the JWT has expired";
+            Error::new(ErrorKind::LoginRequired, "token_expired", message)
+        })?;
+        Ok(self.replace_jwt(user, &jwt.encoded, jwt.clone()))
+    }
+
+    /// Also updates the `User` values that the handler already has.
+    fn replace_jwt(&self, old: &User, credential: &str, jwt: Arc<Jwt>) -> User {
+        old.successors.push(&jwt);
+        let user = User {
+            successors: old.successors.clone(),
+            ..self.new_user(credential, jwt, old.uses_cookie)
+        };
+        lock(&self.state).set_user(Ok(user.clone()));
+        user
+    }
+
+    fn add_defaults(&self, Login { body, .. }: &mut Login, address: Option<IpAddr>) {
         let user_agent = self
             .request
             .header("user-agent")
@@ -239,7 +291,7 @@ impl Context {
     /// Adds the data that a node can't find by a token or by the browser ID.
     async fn add_carried_data(
         &self,
-        Login(body): &mut Login,
+        Login { body, .. }: &mut Login,
         current: Option<User>,
     ) -> Result<(), Error> {
         if let Some(user) = current
@@ -359,16 +411,5 @@ impl Context {
             &response.session,
         )?);
         Ok(())
-    }
-
-    fn set_user(
-        &self,
-        token: &str,
-        response: &SessionResponse,
-        uses_cookie: bool,
-    ) -> Result<User, Error> {
-        let user = self.new_user(token, self.checker.store(token, response)?, uses_cookie);
-        lock(&self.state).set_user(Ok(user.clone()));
-        Ok(user)
     }
 }

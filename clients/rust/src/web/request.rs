@@ -1,8 +1,9 @@
 //! A framework-independent copy of the parts of a request that affect its session.
 
+use crate::client::trace;
 use std::net::IpAddr;
 
-const HEADERS: [&str; 16] = [
+const HEADERS: [&str; 18] = [
     "host",
     "cookie",
     "authorization",
@@ -19,6 +20,8 @@ const HEADERS: [&str; 16] = [
     "x-forwarded-host",
     "x-forwarded-for",
     "x-real-ip",
+    trace::HEADERS[0],
+    trace::HEADERS[1],
 ];
 
 #[derive(Default)]

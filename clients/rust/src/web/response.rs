@@ -1,4 +1,4 @@
-//! Adds the cookie to a response, and keeps personal responses out of shared caches.
+//! Adds the cookie to a response, and keeps personal responses out of caches.
 
 use super::session::Session;
 use crate::{User, lock};
@@ -17,6 +17,7 @@ const CDN_HEADERS: [&str; 5] = [
 /// A response's headers. actix-web and axum use different versions of the `http` crate.
 pub(crate) trait Headers {
     fn cache_control(&self) -> impl Iterator<Item = &str>;
+    fn content_type(&self) -> Option<&[u8]>;
     /// Appends a header, whose value must be visible ASCII.
     fn add(&mut self, name: &'static str, value: Cow<'static, str>);
     fn delete(&mut self, name: &'static str);
@@ -34,6 +35,15 @@ impl Session {
             || matches!(&state.user, Some(Ok(user)) if Arc::strong_count(&user.credential) > 1)
         {
             state.mark_long_lived();
+        }
+        // Otherwise, the Back button would show the page after a logout. The handler may not have
+        // asked for the user, so the cookie is enough.
+        if headers.content_type().is_some_and(is_html)
+            && headers.cache_control().next().is_none()
+            && (matches!(state.user, Some(Ok(_)))
+                || !context.cookies.find(&context.request).is_empty())
+        {
+            headers.add("cache-control", "private, no-store".into());
         }
         let user = state.user.as_ref()?.as_ref().ok().cloned();
         let mut directives: Vec<_> = headers
@@ -76,4 +86,11 @@ impl Session {
         }
         user
     }
+}
+
+fn is_html(content_type: &[u8]) -> bool {
+    let essence = content_type.split(|byte| *byte == b';').next();
+    let essence = essence.unwrap_or_default().trim_ascii();
+    essence.eq_ignore_ascii_case(b"text/html")
+        || essence.eq_ignore_ascii_case(b"application/xhtml+xml")
 }

@@ -1,15 +1,15 @@
 //! Identifies the user of a request. Nothing is checked until a handler asks for the user, so
 //! other routes keep working during an outage.
 
-use super::browser::NewBrowserId;
 use super::cookie::CookiePolicy;
 use super::proxies::TrustedProxies;
 use super::redirect::LoginUrl;
 use super::request::Request;
 use crate::client::data::Entries;
-use crate::identity::checker::{CheckResult, Checker};
-use crate::identity::jwt::{Jwt, Successors};
-use crate::{Error, ErrorKind, User, lock};
+use crate::client::trace::Trace;
+use crate::identity::checker::{CheckResult, Checker, is_session_token};
+use crate::identity::jwt::Jwt;
+use crate::{EndReason, Error, ErrorKind, User, lock};
 use serde_json::{Value, json};
 use std::fmt;
 use std::future::poll_fn;
@@ -37,7 +37,7 @@ pub(super) struct Context {
     pub(super) initial_issued_count: u64,
     pub(super) started_ms: u64,
     pub(super) state: Mutex<State>,
-    site: Option<Arc<Site>>,
+    pub(super) site: Option<Arc<Site>>,
     data: OnceLock<Box<AsyncMutex<DataState>>>,
 }
 
@@ -47,6 +47,10 @@ pub(crate) struct Site {
     pub(crate) login_url: Option<LoginUrl>,
     pub(crate) proxies: TrustedProxies,
     pub(crate) passive_paths: Vec<String>,
+    /// The defaults for logins.
+    pub(crate) lifetime_seconds: Option<u64>,
+    pub(crate) idle_timeout_seconds: Option<u64>,
+    pub(crate) remember: Option<bool>,
 }
 
 impl Site {
@@ -97,6 +101,12 @@ pub(super) struct State {
     is_long_lived: bool,
 }
 
+/// A browser ID that the response sets.
+pub(super) struct NewBrowserId {
+    pub(super) id: String,
+    pub(super) cookie: String,
+}
+
 impl State {
     pub(super) fn set_user(&mut self, user: Result<User, Error>) {
         self.user = Some(user);
@@ -128,6 +138,39 @@ impl Session {
             Err(error) if error.requires_login() => Ok(None),
             result => result.map(Some),
         }
+    }
+
+    /// Returns why the session that this request presents has ended, for your log. It may call a
+    /// node, and returns `None` if there is no such session or no node can say.
+    pub async fn end_reason(&self) -> Option<EndReason> {
+        let error = self
+            .identify_once()
+            .await
+            .err()
+            .filter(Error::has_session_ended)?;
+        if let Some(reason) = error.end_reason() {
+            return Some(reason.clone());
+        }
+        let Context {
+            checker,
+            cookies,
+            request,
+            ..
+        } = &*self.0;
+        let tokens = cookies.find(request);
+        for credential in request
+            .bearer()
+            .into_iter()
+            .chain(tokens.last().map(|cookie| cookie.1))
+        {
+            // Another system's bearer credential must not be sent to a node.
+            let is_own =
+                is_session_token(credential) || Jwt::decode_unverified(credential, None).is_some();
+            if is_own && let Some(reason) = checker.find_end_reason(credential).await {
+                return Some(reason);
+            }
+        }
+        None
     }
 
     /// Returns the client's address, which a [trusted proxy](crate::Curfew::with_trusted_proxies)
@@ -186,19 +229,20 @@ impl Session {
         result
     }
 
-    /// Runs the handler, and keeps the user's JWT current while the handler waits.
+    /// Runs the handler with the request's trace, and keeps the user's JWT current while it waits.
     pub(crate) fn run<F: Future>(
         &self,
         mut handler: Pin<&mut F>,
     ) -> impl Future<Output = F::Output> {
         let mut has_waited = false;
-        poll_fn(move |context| {
+        let trace = Trace::from_headers(|name| self.0.request.header(name));
+        trace.scope(poll_fn(move |context| {
             let output = handler.as_mut().poll(context);
             if output.is_pending() && !std::mem::replace(&mut has_waited, true) {
                 lock(&self.0.state).mark_long_lived();
             }
             output
-        })
+        }))
     }
 }
 
@@ -232,7 +276,7 @@ impl Context {
             jwt,
             credential: credential.into(),
             uses_cookie,
-            successors: Successors::default(),
+            successors: Arc::default(),
         }
     }
 

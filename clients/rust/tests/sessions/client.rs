@@ -1,8 +1,10 @@
 //! Retries and errors, with nodes that return scripted responses.
 
+use actix_web::test::{TestRequest, call_service, init_service};
+use actix_web::{App, web};
 use axum::http::{HeaderMap, StatusCode};
 use curfew_sessions::verifier::{self, BuildError, Loss, SessionId, TlsFault, Verifier};
-use curfew_sessions::{Builder, Change, Client, Error, ErrorKind, Login, Revoke};
+use curfew_sessions::{Builder, Change, Client, Error, ErrorKind, Login, Revoke, Session};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -61,6 +63,49 @@ async fn retries_share_an_idempotency_key_and_reads_follow_writes() {
         .await
         .unwrap();
     assert_eq!(requests.lock().unwrap()[0]["curfew-position"], "abc.7");
+}
+
+#[actix_web::test]
+async fn calls_carry_the_valid_trace_headers_of_their_request() {
+    let (settings, requests) = start_nodes(&[(401, "session_revoked")]).await;
+    let curfew = Builder::from(settings).start().unwrap();
+    let client = curfew.client().clone();
+    let handler = move |session: Session| {
+        let client = client.clone();
+        async move {
+            assert!(session.user().await.unwrap().is_none());
+            client.revoke(Revoke::user("ada")).await.unwrap_err();
+            ""
+        }
+    };
+    let app = App::new().wrap(curfew.actix());
+    let app = init_service(app.default_service(web::to(handler))).await;
+    let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    for (id, expected) in [("req-1", Some("req-1")), ("two words", None)] {
+        let token = format!("Bearer cft_{}", "a".repeat(40 + id.len()));
+        let request = TestRequest::get()
+            .insert_header(("authorization", token))
+            .insert_header(("traceparent", parent))
+            .insert_header(("x-request-id", id));
+        call_service(&app, request.to_request()).await;
+        // The verifier's requests have no body, and belong to no handler.
+        let (calls, background): (Vec<_>, Vec<_>) = std::mem::take(&mut *requests.lock().unwrap())
+            .into_iter()
+            .partition(|headers| headers.contains_key("content-type"));
+        assert_eq!(calls.len(), 2);
+        for headers in calls {
+            assert_eq!(headers["traceparent"], parent);
+            assert_eq!(
+                headers.get("x-request-id").map(|id| id.to_str().unwrap()),
+                expected
+            );
+        }
+        assert!(
+            background
+                .iter()
+                .all(|headers| !headers.contains_key("traceparent"))
+        );
+    }
 }
 
 #[tokio::test]

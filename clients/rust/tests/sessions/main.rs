@@ -3,5 +3,6 @@
 mod client;
 mod data;
 mod middleware;
+mod requests;
 mod site;
 mod streams;
