@@ -86,6 +86,39 @@ function showExampleResponses(renderer) {
   }
 }
 
+/**
+ * Shows each operation's sample in the reader's language, or else in curl. The renderer reuses its tabs for the next
+ * operation without selecting one again, which can leave all samples hidden.
+ * @param {Element} renderer
+ */
+function keepSampleVisible(renderer) {
+  const selector = ".code-samples-container .tab-btn";
+  let language = "";
+  let isRestoring = false;
+  renderer.addEventListener("click", (event) => {
+    const [target] = event.composedPath();
+    if (!isRestoring && target instanceof Element && target.matches(selector)) language = target.textContent;
+  });
+  new MutationObserver(() => {
+    const tabs = [...renderer.shadowRoot.querySelectorAll(selector)];
+    const tab = tabs.find(({ textContent }) => textContent === language) ?? tabs[0];
+    isRestoring = true;
+    if (tab instanceof HTMLElement) tab.click();
+    isRestoring = false;
+  }).observe(renderer.shadowRoot, { childList: true, subtree: true });
+}
+
+/**
+ * Applies the filter while the reader types. The renderer would wait for the Enter key.
+ * @param {Element} renderer
+ */
+function filterWhileTyping(renderer) {
+  renderer.addEventListener("input", (event) => {
+    const [target] = event.composedPath();
+    if (target instanceof Element && target.id === "nav-bar-search") target.dispatchEvent(new Event("change"));
+  });
+}
+
 async function loadDocument() {
   const base = new URL("..", import.meta.url).href.slice(0, -1);
   const response = await fetch(`${base}/openapi.json`, { cache: "no-cache" });
@@ -112,6 +145,8 @@ async function loadDocument() {
 try {
   const renderer = document.querySelector("rapi-doc");
   renderer.addEventListener("spec-loaded", () => showExampleResponses(renderer), { once: true });
+  keepSampleVisible(renderer);
+  filterWhileTyping(renderer);
   await renderer.loadSpec(await loadDocument());
 } catch (error) {
   document.body.textContent = `The API reference could not be loaded: ${error.message}. Reload the page to try again.`;

@@ -49,3 +49,44 @@ fn api_reference_renders_without_external_requests() {
         assert_eq!(browser.console_errors(), Vec::<String>::new());
     }
 }
+
+#[test]
+fn filter_finds_login_and_logout_and_a_sample_is_always_visible() {
+    let browser = match Browser::start() {
+        Ok(browser) => browser,
+        Err(reason) => return test_support::skip(&reason),
+    };
+    let cluster = TestCluster::launch_with(ClusterPlan::new("api_reference_samples", 1));
+    browser.set_viewport(1400, 900, "light");
+    let visible = |selector: &str| {
+        format!(
+            "[...document.querySelector('rapi-doc').shadowRoot?.querySelectorAll('{selector}') ?? []]
+                .filter((element) => element.checkVisibility())"
+        )
+    };
+    let samples = visible(".code-samples-container code");
+    let open = |operation: &str, text: &str| {
+        browser.navigate(&format!("http://{}/docs#{operation}", cluster.api(1)));
+        browser.wait_for_js(&format!(
+            "{samples}.length === 1 && {samples}[0].textContent.includes('{text}')"
+        ));
+    };
+    open("post-/v1/sessions", "curl -X POST");
+    let tabs = visible(".code-samples-container .tab-btn");
+    let _ = browser.run(&format!(
+        "{tabs}.find((tab) => tab.textContent === 'Python').click()"
+    ));
+    open("post-/v1/sessions/explain", "/v1/sessions/explain");
+    open("post-/v1/sessions/revoke", "client.revoke(session_token=");
+
+    let (filter, links) = (visible("#nav-bar-search"), visible(".nav-bar-path"));
+    for (word, title) in [("login", "Create a session"), ("logout", "Revoke sessions")] {
+        let _ = browser.run(&format!(
+            "const [filter] = {filter}; filter.focus(); filter.select()"
+        ));
+        browser.send_keys(word);
+        let has =
+            |title: &str| format!("{links}.some((link) => link.textContent.includes('{title}'))");
+        browser.wait_for_js(&format!("{} && !{}", has(title), has("Get session data")));
+    }
+}

@@ -122,7 +122,7 @@ routes! {
         /// The session token is returned only in this response, so store it in the user's cookie.
         /// If the user has reached the policy's session limit, the node either evicts the oldest
         /// session or rejects the request, depending on the policy.
-        "Create a session": POST "/v1/sessions" API Needs(SessionsWrite), Write, []
+        "Create a session (login)": POST "/v1/sessions" API Needs(SessionsWrite), Write, []
             => write::<sessions::CreateSession>,
             takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
             or [UserIdInvalid ClaimsTooLarge AttributesTooLarge DataTooLarge AuthenticationTooOld
@@ -165,7 +165,7 @@ routes! {
         ///
         /// A value in the wrong field, such as a token or a logged-in user's ID in `session_id`, fails
         /// with 400.
-        "Revoke sessions": POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
+        "Revoke sessions (logout)": POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
             => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse, or [AmbiguousUser];
 
         /// Explains why a session or credential is accepted or rejected.
@@ -201,7 +201,7 @@ routes! {
             or [ClaimsTooLarge AttributesTooLarge DataTooLarge TokenInvalid UnknownSession SessionEnded VersionMismatch];
 
         /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
-        "Revoke a session by ID": DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
+        "Revoke a session by ID (logout)": DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
             => write::<sessions::DeleteSession>,
             may take EndRequest, returns 200 RevokeResponse, or [VersionMismatch];
 

@@ -307,8 +307,8 @@ fn load_examples() -> Value {
 }
 
 fn code_samples(route: &Route, operation: &Value, example: &Value) -> Value {
-    const NODE: &str = "import { Client } from \"curfew\";\n\nconst client = new Client();";
-    const PYTHON: &str = "from curfew import Client\n\nclient = Client()";
+    const NODE: &str = include_str!("sample_node.txt");
+    const PYTHON: &str = include_str!("sample_python.txt");
     let command = curl::command(route, operation, &example["curl"]);
     let mut samples = vec![json!({"lang": "shell", "label": "curl", "source": command})];
     for (key, lang, label, setup) in [
