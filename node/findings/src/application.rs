@@ -2,7 +2,7 @@
 
 use super::check::{Check, Finding};
 use super::formatting::shell_quote;
-use curfew_model::domain::{DropReason, SUGGESTED_QUARANTINE_MS, Timestamp};
+use curfew_model::domain::{DropReason, Timestamp};
 use curfew_state::{ApplicationStore, DroppedSaves, State, StoredCounts};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// How long a returned or remembered login is reported, even if its session has ended.
 const EVIDENCE_MS: u64 = 24 * 3_600_000;
 const EVIDENCE_NOTE: &str = "Even after those sessions end, this finding remains until a day after the last such login, or until you change the application's user field or late-save settings.";
-const BLIND_SPOTS: &str = "Curfew cannot see other cookies (such as remember-me cookies), tokens that the application issues, earlier session IDs that the application keeps, or open WebSockets. To check those, log a test user out and replay each cookie that the browser had. Then repeat the test with a revocation.";
+const BLIND_SPOTS: &str = "Curfew cannot see other cookies (such as remember-me cookies), tokens that the application issues, or open WebSockets. To check those, log a test user out and replay each cookie that the browser had. Then repeat the test with a revocation.";
 const REPLACE_REMEMBER_ME: &str = "Replace the remember-me cookie with a long-lived session. In Spring, use `SpringSessionRememberMeServices`. In Flask-Login, stop passing `remember=True`";
 
 /// An application's late-save settings and observed behavior.
@@ -31,36 +31,14 @@ impl<'a> LogoutEvidence<'a> {
         }
     }
 
-    /// Whether keys are reused across logins, which makes a late save look like a new login.
-    fn reuses_keys(&self) -> bool {
-        let behavior = self.store.behavior;
-        let is_observed = self.counts.with_reusable_key > 0
-            || behavior.may_reuse_keys
-            || behavior.logout_keeps_key == Some(true);
-        self.store
-            .new_key_at_login
-            .map_or(is_observed, |is_new| !is_new)
+    /// Returns what to do about a logout that Curfew hasn't seen work.
+    pub fn unverified_logout(&self) -> Option<String> {
+        (self.has_users && self.store.behavior.logout_keeps_key.is_none()).then(|| {
+            "The application's own logout is unverified, because it has never ended a session. Log out once, and run this command again. If this message remains, the logout leaves its cookie working: make it destroy the session.".to_owned()
+        })
     }
 
-    pub fn needs_quarantine(&self) -> bool {
-        self.has_users && self.reuses_keys() && self.store.quarantine_ms == 0
-    }
-
-    /// Whether `--new-key-at-login` appears safe to enable without locking browsers out.
-    fn may_issue_new_keys(&self) -> bool {
-        let behavior = self.store.behavior;
-        self.store.new_key_at_login.is_none()
-            && behavior.login_keeps_key != Some(true)
-            && behavior.logout_keeps_key != Some(true)
-    }
-
-    pub fn suggests_new_key_at_login(&self) -> bool {
-        self.may_issue_new_keys()
-            && self.counts.with_reusable_key > 0
-            && self.counts.with_new_key == self.counts.with_reusable_key
-    }
-
-    /// Returns `None` if no users are detected; a separate finding covers that case.
+    /// Returns `None` until Curfew has seen a user and a logout.
     pub fn verdict(&self, now: Timestamp) -> Option<Finding> {
         let name = self.name;
         let is_recent = |at: Option<Timestamp>| at.is_some_and(|at| now.ms_since(at) < EVIDENCE_MS);
@@ -83,7 +61,7 @@ impl<'a> LogoutEvidence<'a> {
                     }
                     true => "A remember-me cookie logged a user in after a revocation.",
                 },
-                self.next_fix(is_remembered),
+                Self::next_fix(is_remembered),
             )
         } else if is_remembered {
             (
@@ -92,19 +70,19 @@ impl<'a> LogoutEvidence<'a> {
                 "The application restores logins from a cookie that Curfew cannot revoke.",
                 REPLACE_REMEMBER_ME.to_owned(),
             )
-        } else if self.needs_quarantine() {
-            let cause = match self.store.behavior.logout_keeps_key {
-                Some(true) => "its logout keeps the session ID",
-                _ => "it may reuse the ID of an ended session",
-            };
+        } else if self.has_users
+            && self.store.quarantine_ms() == 0
+            && self.store.new_key_at_login != Some(true)
+        {
             (
                 Check::LogoutUnsafe,
-                format!("{name}: logouts are not guaranteed, because {cause}"),
-                "Curfew can't reliably tell a late save from a new login, so a request in flight may undo a logout or revocation.",
-                self.quarantine_advice(),
+                format!("{name}: the quarantine is turned off"),
+                "A request in flight may undo a logout or revocation.",
+                format!("Run `{}`", fields_command(name, "--quarantine 2s")),
             )
         } else {
-            return self.has_users.then(|| self.safe_logout_finding());
+            let has_seen_logout = self.has_users && behavior.logout_keeps_key.is_some();
+            return has_seen_logout.then(|| self.safe_logout_finding());
         };
         let effect = [Some(effect.to_owned()), self.describe_dropped_saves()]
             .into_iter()
@@ -132,66 +110,29 @@ impl<'a> LogoutEvidence<'a> {
     }
 
     fn safe_logout_finding(&self) -> Finding {
-        let claim = if self.reuses_keys() {
-            let quarantine = format_seconds(self.store.quarantine_ms);
-            format!(
-                "late saves are blocked for the quarantine of {quarantine}, and slower ones are blocked or reported"
-            )
-        } else {
-            "late saves under the ID of an ended session are blocked".to_owned()
-        };
-        let logout = match self.store.behavior.logout_keeps_key {
-            Some(_) => "It has seen the application log a user out.",
-            None => {
-                "It hasn't seen the application's own logout yet: log out once and run this command again."
-            }
-        };
-        let checked = format!(
-            "Curfew checked the session format and the settings, and has no recent record of an ended login that returned. {logout}"
+        let title = format!(
+            "{}: logouts end their sessions, and late saves are blocked",
+            self.name
         );
-        let suggestion = self.suggests_new_key_at_login().then(|| {
-            "Every login so far had a new session ID. If a browser also gets a new ID when it logs in after a revocation, `--new-key-at-login` blocks slower requests too. If it keeps its ID, that option locks it out.".to_owned()
-        });
-        Check::LogoutSafe
-            .finding(format!("{}: {claim}", self.name), "")
-            .step(checked)
+        (Check::LogoutSafe.finding(title, ""))
             .step(BLIND_SPOTS)
             .steps(self.describe_dropped_saves())
-            .steps(suggestion)
     }
 
-    /// Returns the next untried fix if ended logins are active again.
+    /// Returns the fix if ended logins are active again.
     pub fn fix_for_reappeared_logins(&self) -> Option<String> {
-        (self.counts.with_revoked_key > 0).then(|| self.next_fix(self.counts.remembered > 0))
+        (self.counts.with_revoked_key > 0).then(|| Self::next_fix(self.counts.remembered > 0))
     }
 
-    fn next_fix(&self, is_remembered: bool) -> String {
-        const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins";
-        let is_protected =
-            self.store.quarantine_ms > 0 || self.store.new_key_at_login == Some(true);
-        let fix = if is_remembered {
-            REPLACE_REMEMBER_ME.to_owned()
-        } else if self.needs_quarantine() {
-            self.quarantine_advice()
-        } else if is_protected && self.store.behavior.relogin_delay_ms.is_none() {
-            return format!("This happened under earlier settings, so you only need to {REVOKE}");
-        } else if self.may_issue_new_keys()
-            && (self.store.behavior.login_keeps_key.is_some() || !self.has_users)
-        {
-            let command = fields_command(self.name, "--new-key-at-login");
-            format!(
-                "Make sure that every login gets a new session ID, even in a browser that has an old cookie, and then run `{command}`. That option locks out any browser that keeps its ID"
-            )
-        } else {
-            "If requests can take that long, raise `--quarantine`. Otherwise, change the application: turn off remember-me cookies, and issue a new session ID at each login, so that old cookies stay invalid".to_owned()
+    fn next_fix(is_remembered: bool) -> String {
+        let fix = match is_remembered {
+            true => REPLACE_REMEMBER_ME,
+            false => {
+                "Make the application issue a new session ID at each login, so that old cookies stay invalid. If it can't, and its requests take that long, raise `--quarantine`"
+            }
         };
-        format!("{fix}. Then {REVOKE}")
-    }
-
-    fn quarantine_advice(&self) -> String {
-        let command = fields_command(self.name, &quarantine_flag());
         format!(
-            "Run `{command}`. Unlike --new-key-at-login, this can't lock anyone out, but automated tests must wait that long before logging in again under the same ID"
+            "{fix}. Then revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins"
         )
     }
 
@@ -207,11 +148,14 @@ impl<'a> LogoutEvidence<'a> {
             DropReason::OldKey => {
                 "It used the old session ID, although this application's logins are expected to get a new one."
             }
+            DropReason::NewKey => {
+                "Its request had read the old session, and saved it under a new ID."
+            }
             DropReason::NotRead => {
                 "It may have been a real login, but Curfew didn't see its request read the session first."
             }
             DropReason::Quarantine => {
-                "The key had not been read since its `--quarantine` passed. If it was a real login, the next attempt will succeed."
+                "The key had not been read since its quarantine passed. If it was a real login, the next attempt will succeed."
             }
         };
         let delay = format_seconds(delay_ms);
@@ -244,10 +188,6 @@ pub fn fields_command(application: &str, flags: &str) -> String {
     )
 }
 
-pub(super) fn quarantine_flag() -> String {
-    format!("--quarantine {}s", SUGGESTED_QUARANTINE_MS / 1_000)
-}
-
 fn format_seconds(ms: u64) -> String {
     format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
 }
@@ -263,6 +203,7 @@ mod tests {
             let mut evidence = LogoutEvidence::new(&State::default(), "shop");
             evidence.has_users = true;
             let behavior = &mut Arc::make_mut(&mut evidence.store).behavior;
+            behavior.logout_keeps_key = Some(false);
             behavior.relogin_at = relogin_at;
             behavior.remembered_at = Some(at);
             let verdict_after = |ms| evidence.verdict(at.plus_ms(ms)).unwrap().name;

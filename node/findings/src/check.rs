@@ -195,10 +195,6 @@ checks! {
         /// under the same session key, when a request leaves its ended session locked, and when a
         /// client sends commands without a password.
         ApplicationRefused "application_refused" Warning;
-        /// Within the last day, Django's `cached_db` session engine has restored an ended session
-        /// from its database. `curfew doctor` can also detect sessions that use this engine before
-        /// any of them has ended.
-        SessionsCopied "sessions_copied" Warning;
         /// The most recent result recorded for a provider is an error. This finding also appears if
         /// a node has rejected either a signed signal or a logout token that refers to a linked
         /// session. In that case, it clears when Curfew accepts a token of the same kind.
@@ -279,15 +275,13 @@ checks! {
         /// None of the application's stored sessions contains a user that Curfew can identify, its
         /// user IDs look encrypted, or the user in `curfew doctor --user` has no session.
         UsersNotSeen "users_not_seen" Warning;
-        /// Some session values are unreadable, the policy has capped some TTLs, or the application
-        /// uses more than one Redis database.
+        /// Some session values are unreadable, or the policy has capped some TTLs.
         StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
-        /// Based on the application's framework, settings, and observed logouts, [late
-        /// saves](../use/redis.md#late-saves) are blocked or reported. The finding also counts
-        /// dropped saves, and lists what Curfew cannot see.
+        /// Curfew has seen a logout end a session, and blocks [late
+        /// saves](../use/redis.md#late-saves). The finding also counts dropped saves.
         LogoutSafe "logout_safe" Ok;
-        /// The application may reuse session IDs and has no quarantine, or a recent login was
-        /// restored from a remember-me cookie.
+        /// The application's quarantine is turned off, or a recent login was restored from a
+        /// remember-me cookie.
         LogoutUnsafe "logout_unsafe" Warning;
         /// A new login was saved under the key of a revoked session that belonged to the same user,
         /// or was restored from a remember-me cookie after a revocation. The finding remains for a
@@ -299,9 +293,6 @@ checks! {
         /// At least one of the first 10,000 non-session keys contains a login in the session format
         /// of a known web framework.
         LoginsArePlain "logins_are_plain" Warning;
-        /// Some values have no TTL but are treated as sessions, so the policy will eventually
-        /// expire them.
-        ValuesWillEnd "values_will_end" Warning;
         /// One of the application's configured field paths matches nothing in a sample of 10,000
         /// sessions. Paths aren't checked while every user is logged out.
         FieldUnmatched "field_unmatched" Warning;

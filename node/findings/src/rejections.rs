@@ -1,6 +1,5 @@
 //! Findings about Redis commands that Curfew rejected.
 
-use super::application::quarantine_flag;
 use super::check::{Check, Finding};
 use super::formatting::pluralize;
 use curfew_consensus::raft::MemberStatus;
@@ -54,15 +53,11 @@ fn build_finding(group: &[&RejectedCommands]) -> Option<Finding> {
         RejectionKind::Quota => ("because a limit was reached", "Raise the limit mentioned in the error, or free up space if the disk is full.".to_owned()),
         RejectionKind::OldKey => (
             "that saved a login under the key of an ended session",
-            format!("Check that a revoked user can log in again in the same browser and gets a new session ID. If so, these were late saves, and this finding clears within a day. Otherwise, users are locked out or can't be revoked: run `curfew applications fields {name} --new-key-at-login=false {}`.", quarantine_flag()),
+            format!("Check that a revoked user can log in again in the same browser and gets a new session ID. If so, these were late saves, and this finding clears within a day. Otherwise, users are locked out or can't be revoked: run `curfew applications fields {name} --new-key-at-login=false`."),
         ),
-        RejectionKind::Copy => {
-            let title = format!("`{name}` restored an ended session from its database at {}", last.last_at);
-            return Some(copied_sessions_finding(name, title));
-        }
         RejectionKind::Lock => return Some(abandoned_lock_finding(last)),
-        // Other checks report these.
-        RejectionKind::Logout | RejectionKind::Signal | RejectionKind::Password => return None,
+        // Other checks report these, and `Copy` no longer needs a fix.
+        RejectionKind::Copy | RejectionKind::Logout | RejectionKind::Signal | RejectionKind::Password => return None,
         RejectionKind::Permission => (
             "that the API key does not permit",
             "Configure the application with the API key from `curfew applications add` and with a key prefix that no other application uses.".to_owned(),
@@ -119,12 +114,4 @@ fn abandoned_lock_finding(last: &RejectedCommands) -> Finding {
         .finding(title, "The session ended during a request, so `EXPIRE` returned 0, and the request exited without releasing its lock. That browser can't load a page until the lock expires, which takes five minutes in CodeIgniter.")
         .with_summary("Session locks are not released")
         .step("Make the session handler treat that reply as a successful save, or release its lock when a save fails. This finding clears within a day.")
-}
-
-pub fn copied_sessions_finding(application: &str, title: String) -> Finding {
-    Check::SessionsCopied
-        .finding(title, "With the `cached_db` engine, Django serves a revoked session from its database, so the user stays logged in.")
-        .with_summary("Sessions outlive revocations")
-        .step("Set `SESSION_ENGINE = \"django.contrib.sessions.backends.cache\"` on each instance. All users must then log in again.")
-        .step(format!("Run `curfew session revoke --application {application}`. This finding clears within a day."))
 }

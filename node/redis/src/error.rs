@@ -173,6 +173,8 @@ impl From<Problem> for CommandError {
             Kind::InsufficientScope => "NOPERM",
             Kind::OutcomeUnknown => "UNKNOWN",
             _ if problem.has_cause(&RejectionCause::WrongType) => "WRONGTYPE",
+            // PHP only logs `ERR`, but raises an exception for any other code.
+            _ if problem.has_cause(&RejectionCause::LateSave) => "LATESAVE",
             _ if problem.is_storage_full() => "OOM",
             // Clients retry on this code, so it must imply that the command was not applied.
             kind if kind.status() == 503 => "LOADING",

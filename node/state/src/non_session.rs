@@ -32,7 +32,7 @@ pub struct NonSessionValue {
     pub token: TokenHash,
     /// The encrypted key.
     pub name: SealedSecret,
-    /// The Redis database selected by the last write.
+    /// The Redis database that the key belongs to.
     pub database: u16,
     /// The value and its expiry.
     pub content: NonSessionContent,
@@ -92,6 +92,8 @@ pub(crate) struct NonSessionIndex {
     /// `(era, expiry, id)` tuples. Values with an outdated `era` have expired, so they sort first.
     by_expiry: BTreeSet<(u64, Timestamp, u64)>,
     counts: BTreeMap<String, NonSessionCounts>,
+    /// The counts by application and database.
+    by_database: BTreeMap<(String, u16), NonSessionCounts>,
 }
 
 impl NonSessionIndex {
@@ -125,13 +127,21 @@ impl NonSessionIndex {
     }
 
     fn update_counts(&mut self, value: &NonSessionValue, combine: fn(u64, u64) -> u64) {
-        let counts = self.counts.entry(value.application.clone()).or_default();
-        counts.values = combine(counts.values, 1);
-        counts.permanent = combine(counts.permanent, value.content.expires_at.is_none().into());
-        counts.bytes = combine(counts.bytes, value.bytes());
-        if counts.values == 0 {
-            self.counts.remove(&value.application);
+        fn update<K: Ord>(
+            map: &mut BTreeMap<K, NonSessionCounts>,
+            key: K,
+            value: &NonSessionValue,
+            combine: fn(u64, u64) -> u64,
+        ) {
+            let mut counts = map.remove(&key).unwrap_or_default();
+            counts.values = combine(counts.values, 1);
+            counts.permanent = combine(counts.permanent, value.content.expires_at.is_none().into());
+            counts.bytes = combine(counts.bytes, value.bytes());
+            map.extend((counts.values > 0).then_some((key, counts)));
         }
+        update(&mut self.counts, value.application.clone(), value, combine);
+        let database = (value.application.clone(), value.database);
+        update(&mut self.by_database, database, value, combine);
     }
 }
 
@@ -189,13 +199,24 @@ impl State {
         counts.copied().unwrap_or_default()
     }
 
-    /// Counts an application's unexpired non-session values. May briefly overcount if thousands
-    /// expire at once.
+    /// Counts the unexpired non-session values in each of an application's databases. May briefly
+    /// overcount if thousands expire at once.
     #[must_use]
-    pub fn count_non_session_values(&self, application: &str, now: Timestamp) -> u64 {
+    pub fn count_non_session_values(
+        &self,
+        application: &str,
+        now: Timestamp,
+    ) -> BTreeMap<u16, NonSessionCounts> {
+        let range = (application.to_owned(), 0)..=(application.to_owned(), u16::MAX);
+        let databases = self.indexes.non_session.by_database.range(range);
+        let mut counts: BTreeMap<_, _> = databases
+            .map(|((_, database), counts)| (*database, *counts))
+            .collect();
         let expired = self.expired_non_session_values(now).take(SCAN_MAX);
-        let expired = expired.filter(|value| value.application == application);
-        self.non_session_counts(application).values - expired.count() as u64
+        for value in expired.filter(|value| value.application == application) {
+            counts.entry(value.database).or_default().values -= 1;
+        }
+        counts
     }
 
     /// Returns up to `limit` of an application's non-session values, and the cursor for the next

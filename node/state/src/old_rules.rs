@@ -93,6 +93,9 @@ rules! {
     /// An application's field settings record the entry that changed them.
     pub(crate) versions_fields since 26;
 
+    /// Stored sessions have guessed users, a default quarantine, exact TTLs, and separate databases,
+    /// and other values without a TTL are permanent.
+    pub needs_no_store_settings since 27;
     /// A caller's reason is never mistaken for one of Curfew's own.
     pub(crate) has_typed_reasons since TYPED_REASONS_LEVEL;
 }
@@ -100,7 +103,17 @@ rules! {
 /// Whether these levels recognize user IDs that older releases missed, so that the stored sessions
 /// must be parsed again.
 pub(crate) fn finds_more_users(added: &RangeInclusive<u32>) -> bool {
-    added.contains(&21) || added.contains(&24)
+    [21, 24, 27].iter().any(|level| added.contains(level))
+}
+
+/// Whether these levels separate the Redis databases.
+pub(crate) fn separates_databases(added: &RangeInclusive<u32>) -> bool {
+    added.contains(&27)
+}
+
+/// Whether these levels begin to record a session's Redis database.
+pub(crate) fn numbers_databases(added: &RangeInclusive<u32>) -> bool {
+    added.contains(&21)
 }
 
 /// Whether these levels give the presets a maximum age.

@@ -1065,11 +1065,13 @@ fn stored_session_commands() -> Vec<Command> {
             is_remembered: false,
             is_login_lock: false,
             continues: None,
-            is_age_uncertain: false,
-            value_digest: None,
+            ..WriteMetadata::default()
         },
     };
     let session = ReindexedSession {
+        is_provisional: false,
+        is_record: false,
+        copy: None,
         link: None,
         rev: 7,
         versions: (1, 2),
@@ -1256,6 +1258,7 @@ fn level_22_commands() -> Vec<Command> {
             new_key_at_login: Some(true),
             quarantine_ms: None,
             resets_new_key_at_login: false,
+            has_no_logins: None,
         },
     }));
     let conversion = SessionConversion {
@@ -1636,6 +1639,7 @@ fn level_26_commands() -> Vec<Command> {
             user_id: Some("ada".to_owned()),
             rev: 7,
             is_deleted: true,
+            is_stale: false,
         }),
         Command::Start(Start {
             sessions_per_user_max: Some(100),
@@ -1712,6 +1716,50 @@ fn level_27_matches_golden_bytes() {
         Command::Start(Start {
             is_provisional: true,
             ..start(28, "ada")
+        }),
+        Command::SetFields(SetFields {
+            application: "wiki".to_owned(),
+            user: None,
+            browser: None,
+            address: None,
+            keys: SetKeyRules {
+                quarantine_ms: Some(0),
+                has_no_logins: Some(true),
+                ..SetKeyRules::default()
+            },
+        }),
+        Command::StoreSession(StoreSession {
+            session_id: SessionId([99; 16]),
+            token: TokenHash([99; 32]),
+            user_id: Some("ada".to_owned()),
+            client_id: "blog".to_owned(),
+            lifetime: RequestedLifetime::Ms(60_000),
+            data: Blob(b"login".as_slice().into()),
+            encrypted_key: None,
+            condition: PutCondition::Always,
+            writer: SessionWriter::ReadsBeforeWrite,
+            last_read: 0,
+            metadata: WriteMetadata {
+                is_provisional: true,
+                has_login_flag: true,
+                moved_from: Some(MovedLogin {
+                    rev: 1,
+                    since: 2,
+                    is_same_login: true,
+                }),
+                copy: Some(DatabaseCopy {
+                    expires_at: Timestamp(3),
+                    empty_value: *b"{ }",
+                }),
+                ..WriteMetadata::default()
+            },
+        }),
+        Command::NoteClosedKey(ClosedKey {
+            application: "blog".to_owned(),
+            user_id: Some("ada".to_owned()),
+            rev: 7,
+            is_deleted: true,
+            is_stale: true,
         }),
     ];
     let mut lines = apply_and_encode(&mut state, commands);

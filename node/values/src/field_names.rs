@@ -26,7 +26,7 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             | b"_fresh"
             | b"_permanent"
             | b"_session"
-            | b"_session_expiry"
+            | b"_session_expiry" | b"_session_id"
             | b"_sf2_attributes"
             | b"_sf2_meta"
             | b"_token"
@@ -102,6 +102,22 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
         || [SPRING_CONTEXT, SPRING_PRINCIPAL_NAME]
             .iter()
             .any(|known| known.as_bytes() == name)
+}
+
+/// Whether a field with this name may be a user, a login flag, or serialized data that contains one.
+/// This only saves work: `survey/common_fields.rs` has the exact names.
+pub(crate) fn may_identify_user(name: &[u8]) -> bool {
+    const ENDINGS: [&str; 21] = [
+        "id", "pk", "sub", "user", "account", "member", "name", "mail", "security", "in", "as",
+        "ok", "ed", "auth", "data", "info", "details", "identity", "idc", "jti", "kind",
+    ];
+    let ends_with = |ending: &str| {
+        let start = name.len().checked_sub(ending.len());
+        start.is_some_and(|start| name[start..].eq_ignore_ascii_case(ending.as_bytes()))
+    };
+    name == b"r"
+        || name.starts_with(SPRING_ATTRIBUTE_PREFIX.as_bytes())
+        || ENDINGS.into_iter().any(ends_with)
 }
 
 /// Returns whether `name` matches one or more consecutive segments of `path`. For example, `a`,

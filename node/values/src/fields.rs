@@ -172,7 +172,8 @@ impl<'a, 'n> Fields<'a, 'n> {
         };
         name.is_some_and(|name| {
             work_counter::count(name.len());
-            self.scan.is_relevant(&name) && self.insert(group, name, value)
+            let may_contain_user = self.scan.is_guessing && matches!(value, Value::Group(_));
+            (may_contain_user || self.scan.is_relevant(&name)) && self.insert(group, name, value)
         })
     }
 

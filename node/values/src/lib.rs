@@ -11,6 +11,7 @@
 
 mod ciphertext;
 mod compression;
+mod copies;
 mod escapes;
 mod field_names;
 mod fields;
@@ -29,11 +30,13 @@ mod unpack;
 mod work_counter;
 
 pub use ciphertext::looks_encrypted;
+pub use copies::{empty_session, has_database_fallback, is_copy};
 use fields::Fields;
 use formats::Format;
 pub use hash::StoredHash;
 pub use paths::{PathError, check_path};
 use scan::Scan;
+pub use survey::guess::{Guess, guess_user, is_credential_key};
 pub use survey::{KeyPatternStats, Survey, SurveyReport, SurveyedField, id_token_paths};
 
 const TEXT_MAX_BYTES: usize = 512;
@@ -48,6 +51,8 @@ pub struct Inspection {
     pub status: ParseStatus,
     /// Whether the framework marked the login as restored from a remember-me cookie.
     pub is_remembered: bool,
+    /// Whether the value has the marks of a session library, which caches and records lack.
+    pub is_session_format: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +113,7 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
         user: None,
         status,
         is_remembered: false,
+        is_session_format: false,
     };
     if value.is_empty() {
         return without_user(ParseStatus::Parsed);
@@ -120,7 +126,12 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
     }
     match decode(value, scan, frameworks::inspect) {
         _ if scan.is_too_large() => without_user(ParseStatus::TooLarge),
-        inspection => inspection.unwrap_or(without_user(ParseStatus::Unreadable)),
+        None => without_user(ParseStatus::Unreadable),
+        Some(inspection) => Inspection {
+            is_session_format: inspection.is_session_format
+                || formats::php::starts_with_variable(value),
+            ..inspection
+        },
     }
 }
 
@@ -129,12 +140,6 @@ fn parse_bare_id(value: &[u8], scan: &Scan) -> Option<String> {
     let is_id_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.@+".contains(byte);
     let is_id = || (1..=255).contains(&value.len()) && value.iter().all(is_id_byte);
     (scan.paths.contains(&"$") && is_id()).then(|| String::from_utf8_lossy(value).into_owned())
-}
-
-/// Whether the framework falls back to its own database when this key is missing.
-pub fn has_database_fallback(key: &[u8]) -> bool {
-    const PREFIX: &[u8] = b"django.contrib.sessions.cached_db";
-    key.windows(PREFIX.len()).any(|window| window == PREFIX)
 }
 
 /// Returns the string at the first path that has one, truncated to 512 bytes. Paths work as in

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::field_names::{is_framework_name, is_in_path};
+use crate::field_names::{is_framework_name, is_in_path, may_identify_user};
 use crate::paths;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -35,6 +35,8 @@ pub(crate) struct Scan<'n> {
     pub(crate) guessed_paths: usize,
     /// The name prefixes that precede a `*` in `paths`.
     prefixes: Vec<&'n str>,
+    /// Whether to also retain every group, and every field that may identify the user.
+    pub(crate) is_guessing: bool,
     /// The total size of the serialized fields parsed so far.
     nested_bytes: Cell<usize>,
     is_too_large: Cell<bool>,
@@ -55,6 +57,7 @@ impl<'n> Scan<'n> {
                 .collect(),
             paths,
             guessed_paths: 0,
+            is_guessing: false,
             key,
             limits: DEFAULT_LIMITS,
             nested_bytes: Cell::new(0),
@@ -67,6 +70,13 @@ impl<'n> Scan<'n> {
         Self {
             prefixes: vec![""],
             ..Self::new(b"", &[])
+        }
+    }
+
+    pub(crate) fn user_fields(key: &'n [u8]) -> Self {
+        Self {
+            is_guessing: true,
+            ..Self::new(key, &[])
         }
     }
 
@@ -98,6 +108,7 @@ impl<'n> Scan<'n> {
     pub(crate) fn is_relevant(&self, name: &[u8]) -> bool {
         (self.prefixes.iter()).any(|prefix| name.starts_with(prefix.as_bytes()))
             || is_framework_name(name)
+            || self.is_guessing && may_identify_user(name)
             || self.paths.iter().any(|path| is_in_path(name, path))
     }
 

@@ -2,10 +2,13 @@
 //! Tasks run late and in small batches so that they overlap with client requests.
 
 use super::node::Node;
+use super::reads::key_hash;
+use super::workload::STORED_KEYS;
 use super::writes::{
     OPERATOR_NAME, SHOP_APP, WEB_APP, generate_next_key, propose_opaque, provider,
 };
 use super::{non_session_keys, policy, recorder};
+use crate::history::StoredKey;
 use curfew_model::command::{
     AddApplication, ChangeWebhook, Command, CreateApiKey, DeleteExpired, Expire, FinalizeEndings,
     LISTED_SESSIONS_MAX, NewWebhook, NoteDelivery, ReindexedSession, Reread, RetireSigningKeys,
@@ -25,7 +28,7 @@ const WEBHOOK: &str = "audit";
 /// Returns the task's next command if it has work to do. The last argument is the batch size limit.
 type MaintenanceTask = fn(&State, Timestamp, u64) -> Option<Command>;
 
-const TASKS: [MaintenanceTask; 8] = [
+const TASKS: [MaintenanceTask; 9] = [
     |state, now, max| {
         let due =
             state.overdue_sessions(now, page_size(SWEEP_ENTRY_MAX as usize).min(max as usize));
@@ -47,6 +50,7 @@ const TASKS: [MaintenanceTask; 8] = [
     |state, _, _| (state.has_unfinished_logouts()).then_some(Command::ContinueLogout),
     non_session_keys::move_keys,
     reindex,
+    record_read,
     record_webhook_delivery,
 ];
 
@@ -79,6 +83,18 @@ fn build_key_rotation(node: &Node, state: &State) -> Command {
     })
 }
 
+/// Reads the key of an ended session, as a login page does. That reopens it after the quarantine.
+fn record_read(state: &State, now: Timestamp, _: u64) -> Option<Command> {
+    let keys = (0..STORED_KEYS).map(|number| StoredKey {
+        number,
+        user: 0,
+        session: None,
+    });
+    (keys.map(key_hash))
+        .find(|token| state.must_record_read(token, WEB_APP, now))
+        .map(Command::NoteSessionRead)
+}
+
 /// Reindexes the next batch of stored sessions without changing their users.
 fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
     let reindex = state.reindex()?;
@@ -95,6 +111,9 @@ fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
             is_unreadable: false,
             attributes: session.attributes.clone(),
             link: None,
+            is_provisional: session.is_provisional,
+            is_record: false,
+            copy: None,
         })
     });
     Some(Command::Reread(Reread {

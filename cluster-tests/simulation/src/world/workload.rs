@@ -15,7 +15,7 @@ use simulated_machine::rng::{below, one_in, pick, uniform};
 use std::sync::Arc;
 use std::time::Duration;
 
-const STORED_KEYS: u64 = 6;
+pub(super) const STORED_KEYS: u64 = 6;
 /// Maximum number of concurrent calls per node.
 const CALLS_IN_FLIGHT_MAX: usize = 300;
 /// Maximum number of calls queued on a paused node. They run first when it resumes.

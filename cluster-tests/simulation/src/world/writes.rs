@@ -14,8 +14,8 @@ use curfew_consensus::raft::ConfirmTarget;
 use curfew_crypto::tokens;
 use curfew_model::command::{
     Command, EndStoredSession, ImpersonationRequest, Outcome, Patch, PreviousLogin, PutCondition,
-    RemoveCondition, RequestedLifetime, Revoke, Selector, Start, StoreSession, StoredVersion,
-    StoredWrite, Transaction, UserSelector, WithdrawSigningKey, WriteMetadata,
+    RemoveCondition, RequestedLifetime, Revoke, SaveOutcome, Selector, Start, StoreSession,
+    StoredVersion, StoredWrite, Transaction, UserSelector, WithdrawSigningKey, WriteMetadata,
 };
 use curfew_model::domain::{
     Alg, Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
@@ -188,6 +188,9 @@ pub(super) fn to_response(result: &Result<CommittedWrite, ProposeError>) -> Resp
             return session.map_or(Response::Rejected, Response::Replayed);
         }
         Outcome::Done => (0, None),
+        Outcome::Count(count) if SaveOutcome::decode(*count) == SaveOutcome::Refused => {
+            return Response::Rejected;
+        }
         Outcome::Count(count) => (*count, None),
         Outcome::Session(session) => (0, Some(observe_session(session))),
     };

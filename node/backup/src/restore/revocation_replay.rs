@@ -144,12 +144,12 @@ impl<'a> Replay<'a> {
         self.limits.apply(self.state, until);
         let now = self.now.max(until);
         let active_count = self.state.count_active_at(now);
-        let stored_count = self.state.count_stored_sessions(|_| true, now);
+        let stored_count = self.state.count_stored_sessions(|_, _| true, now);
         if let Some(reason) = self.missing_expirations_reason.filter(|_| stored_count > 0) {
             let names = (self.state.stored_counts().keys())
                 .filter(|name| {
                     self.state
-                        .count_stored_sessions(|application| application == *name, now)
+                        .count_stored_sessions(|application, _| application == *name, now)
                         > 0
                 })
                 .cloned()

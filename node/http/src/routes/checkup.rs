@@ -141,7 +141,8 @@ pub(super) async fn check_application(
         .unwrap_or_default();
     let mut findings = Vec::new();
     let is_caller = name == call.caller.application();
-    if report.sessions > 0 || is_caller && store.behavior.has_stored_session {
+    let hides_users = service.state().hides_its_users(name);
+    if report.sessions > 0 || hides_users || is_caller && store.behavior.has_stored_session {
         let unmatched_paths = service.unmatched_paths(name).await?;
         let mut suggested_fields = Vec::new();
         if !report.has_visible_users {
@@ -168,15 +169,12 @@ pub(super) async fn check_application(
         findings.retain(|finding| finding.name != Check::UsersSeen.name());
         logout_gaps.push(encrypted_users_finding(name, &users.examples));
     }
-    if !was_rejected(RejectionKind::Copy) && service.has_database_backed_sessions(name).await? {
-        let title = format!("{name}: Django keeps a copy of each session");
-        logout_gaps.push(rejections::copied_sessions_finding(name, title));
-    }
-    let has_logout_risk = !logout_gaps.is_empty()
-        || was_rejected(RejectionKind::Copy)
-        || was_rejected(RejectionKind::OldKey);
+    let has_logout_risk = !logout_gaps.is_empty() || was_rejected(RejectionKind::OldKey);
     let now = service.now();
     let evidence = LogoutEvidence::new(&service.state(), name);
+    if let Some(first) = findings.first_mut() {
+        first.remedy.extend(evidence.unverified_logout());
+    }
     let verdict = evidence.verdict(now);
     findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !has_logout_risk));
     findings.extend(logout_gaps);

@@ -24,7 +24,7 @@ pub struct NonSessionWrite {
     pub token: TokenHash,
     /// Required only if the change can create the key.
     pub encrypted_key: Option<SealedSecret>,
-    /// The Redis database number, which is only informational.
+    /// The Redis database that the key belongs to.
     pub database: u16,
     pub change: NonSessionChange,
 }

@@ -4,8 +4,8 @@ use super::lifetime::RequestedLifetime;
 use super::non_session::NonSessionWrite;
 use crate::codec::Since;
 use crate::domain::{
-    Blob, ImportOrigin, LogIndex, NonSessionPatterns, ProviderLink, SealedSecret, Session,
-    SessionId, SessionWriter, Timestamp, TokenHash,
+    Blob, DatabaseCopy, ImportOrigin, LogIndex, NonSessionPatterns, ProviderLink, SealedSecret,
+    Session, SessionId, SessionWriter, Timestamp, TokenHash,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ pub enum SaveOutcome {
     Saved(u64),
     /// The condition was not met, or the save was late.
     NotSaved,
+    /// The save was dropped as late, but it may have been a real login.
+    Refused,
     /// The key's login has ended, but the new value did not fit.
     EndedWithoutSaving,
 }
@@ -24,6 +26,7 @@ pub enum SaveOutcome {
 /// The log and the peer protocol represent the outcome as one number.
 impl SaveOutcome {
     const NOT_SAVED: u64 = 0;
+    const REFUSED: u64 = u64::MAX - 1;
     const ENDED_WITHOUT_SAVING: u64 = u64::MAX;
 
     #[must_use]
@@ -31,6 +34,7 @@ impl SaveOutcome {
         match self {
             Self::Saved(version) => version,
             Self::NotSaved => Self::NOT_SAVED,
+            Self::Refused => Self::REFUSED,
             Self::EndedWithoutSaving => Self::ENDED_WITHOUT_SAVING,
         }
     }
@@ -39,6 +43,7 @@ impl SaveOutcome {
     pub fn decode(number: u64) -> Self {
         match number {
             Self::NOT_SAVED => Self::NotSaved,
+            Self::REFUSED => Self::Refused,
             Self::ENDED_WITHOUT_SAVING => Self::EndedWithoutSaving,
             version => Self::Saved(version),
         }
@@ -100,7 +105,7 @@ pub struct WriteMetadata {
     /// The identity provider login, if the value contains an ID token.
     pub link: Option<Box<ProviderLink>>,
     /// A keyed hash of the value, used to recognize a stale copy of an anonymous session. Set only
-    /// if the application quarantines the keys of ended sessions.
+    /// if the application's users are unknown.
     #[serde(with = "Since::<23>")]
     pub value_digest: Option<u64>,
     /// Whether the application restored the login from a remember-me cookie.
@@ -115,6 +120,28 @@ pub struct WriteMetadata {
     /// Whether the proposer could not be sure that `continues` is right.
     #[serde(with = "Since::<26>")]
     pub is_age_uncertain: bool,
+    /// Whether the user ID is a guess.
+    #[serde(with = "Since::<27>")]
+    pub is_provisional: bool,
+    /// Whether the user counts only together with a field such as `loggedIn`.
+    #[serde(with = "Since::<27>")]
+    pub has_login_flag: bool,
+    #[serde(with = "Since::<27>")]
+    pub moved_from: Option<MovedLogin>,
+    #[serde(with = "Since::<27>")]
+    pub copy: Option<DatabaseCopy>,
+}
+
+/// A login that a request has read under one key, and now saves under another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MovedLogin {
+    /// The start index of the login.
+    pub rev: LogIndex,
+    /// The save is late if the login was revoked at this index or later. Before that, the request
+    /// may have deleted the old key itself.
+    pub since: LogIndex,
+    /// Whether the save is certain to be the same login, and not one from another device.
+    pub is_same_login: bool,
 }
 
 /// A key that a PHP request has saved or deleted, which may be the first step of regenerating its
@@ -127,20 +154,29 @@ pub struct ClosedKey {
     /// that time.
     pub rev: LogIndex,
     pub is_deleted: bool,
+    /// Whether the login had ended since the request read it.
+    #[serde(with = "Since::<27>")]
+    pub is_stale: bool,
 }
 
 impl ClosedKey {
+    #[must_use]
+    pub fn new(session: &Session, is_deleted: bool) -> Self {
+        Self {
+            application: session.client_id.clone(),
+            user_id: session.user_id.clone(),
+            rev: session.rev,
+            is_deleted,
+            is_stale: false,
+        }
+    }
+
     /// Returns `None` unless PHP may have stored the session. An empty value has no format, so it
     /// could be PHP's.
     #[must_use]
     pub fn for_session(session: &Session, value: &[u8], is_deleted: bool) -> Option<Self> {
         let is_php = session.stored_key?.writer == SessionWriter::ReadsBeforeWrite;
-        (is_php || value.is_empty()).then(|| Self {
-            application: session.client_id.clone(),
-            user_id: session.user_id.clone(),
-            rev: session.rev,
-            is_deleted,
-        })
+        (is_php || value.is_empty()).then(|| Self::new(session, is_deleted))
     }
 }
 
@@ -277,6 +313,9 @@ pub struct SetKeyRules {
     /// Whether to remove `new_key_at_login`, so that the option of the API key applies again.
     #[serde(with = "Since::<26>")]
     pub resets_new_key_at_login: bool,
+    /// Whether the application's stored sessions contain no logins.
+    #[serde(with = "Since::<27>")]
+    pub has_no_logins: Option<bool>,
 }
 
 /// A command that updates a batch of stored sessions after the leader has reread their data to
@@ -307,6 +346,14 @@ pub struct ReindexedSession {
     pub attributes: String,
     /// The identity provider login, if the session is not linked to it yet.
     pub link: Option<ProviderLink>,
+    /// Whether the user ID is a guess.
+    #[serde(with = "Since::<27>")]
+    pub is_provisional: bool,
+    /// Whether the value is a permanent record, which becomes a non-session key.
+    #[serde(with = "Since::<27>")]
+    pub is_record: bool,
+    #[serde(with = "Since::<27>")]
+    pub copy: Option<DatabaseCopy>,
 }
 
 /// Starts recording an application's logouts, so that an import cannot restore a revoked session.

@@ -19,7 +19,7 @@ pub enum RejectionKind {
     Permission,
     /// Logins keep reusing the keys of ended sessions, although each login should get a new key.
     OldKey,
-    /// The application restored an ended session from its own copy.
+    /// The application restored an ended session from its own copy. Only 0.6.0 reports this.
     Copy,
     /// A logout token referred to a linked login but revoked nothing. This is not a Redis error.
     Logout,

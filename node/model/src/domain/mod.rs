@@ -86,7 +86,7 @@ pub use session::{
 };
 pub use state_limit::StateLimit;
 pub use stored_session::{
-    DropReason, ImportOrigin, KeyMetadata, SESSION_KEY_MAX_BYTES, SUGGESTED_QUARANTINE_MS,
-    SessionFields, SessionWriter, StoredSessionKey, has_condition,
+    DEFAULT_QUARANTINE_MS, DatabaseCopy, DropReason, ImportOrigin, KeyMetadata,
+    SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter, StoredSessionKey, has_condition,
 };
 pub use webhook::{Webhook, WebhookHeaders, WebhookPause, WebhookSecret};

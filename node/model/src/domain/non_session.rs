@@ -20,6 +20,12 @@ pub struct NonSessionPatterns {
 }
 
 impl NonSessionPatterns {
+    /// Returns whether an exception makes `key` a session, whatever its value is.
+    #[must_use]
+    pub fn has_exception_for(&self, key: &[u8]) -> bool {
+        (self.exceptions.iter()).any(|exception| matches_pattern(exception.as_bytes(), key))
+    }
+
     /// Returns whether `key` is a non-session key.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {

@@ -2,7 +2,8 @@
 
 use super::basic::validation::NAME_MAX_BYTES;
 use super::{
-    Actor, BrowserHash, LogIndex, Rotation, SessionId, StoredSessionKey, Timestamp, TokenHash,
+    Actor, BrowserHash, DatabaseCopy, EndReason, LogIndex, Rotation, SessionId, StoredSessionKey,
+    Timestamp, TokenHash,
 };
 use crate::codec::{Since, TextSince};
 use crate::tagged;
@@ -88,6 +89,15 @@ pub struct SessionEnd {
     pub cause: EndCause,
 }
 
+impl SessionEnd {
+    /// Whether the application deleted the key of its stored session.
+    #[must_use]
+    pub fn is_deletion(&self) -> bool {
+        let is_logout = |details: &RevocationDetails| details.reason == Some(EndReason::Logout);
+        matches!(&self.cause, EndCause::Revoked(details) if is_logout(details))
+    }
+}
+
 tagged! {
     /// Why a session ended.
     #[derive(Clone, PartialEq, Eq, Debug)]
@@ -104,7 +114,7 @@ tagged! {
 pub struct RevocationDetails {
     /// The name of the API key that revoked the session.
     pub by: String,
-    pub reason: Option<super::EndReason>,
+    pub reason: Option<EndReason>,
 }
 
 impl RevocationDetails {
@@ -197,6 +207,13 @@ impl Session {
     pub fn has_reached_max_age(&self) -> bool {
         let is_expiry = |end: &SessionEnd| matches!(end.cause, EndCause::Expired(_));
         self.max_age_at == Some(self.deadline().at) && self.ended.as_ref().is_some_and(is_expiry)
+    }
+
+    /// Returns the copy of this login in the application's database. A logout deletes both.
+    #[must_use]
+    pub fn database_copy(&self) -> Option<DatabaseCopy> {
+        let is_deleted = self.ended.as_ref().is_some_and(SessionEnd::is_deletion);
+        self.stored_key?.metadata.copy.filter(|_| !is_deleted)
     }
 
     /// Returns when the session reaches its idle timeout, if it has one.

@@ -1,15 +1,15 @@
 //! Stored sessions, which an application keeps under its own keys as web frameworks do in Redis.
 //! These types determine who may write to a key after its session has ended.
 
-use super::Timestamp;
+use super::{LogIndex, Timestamp};
 use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
 pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
-/// The recommended time to block new logins under the key of a revoked session. It outlasts a
-/// typical in-flight request, but ends before a person can log in again.
-pub const SUGGESTED_QUARANTINE_MS: u64 = 2_000;
+/// How long the key of an ended login stays closed by default. It outlasts a typical in-flight
+/// request, but ends before a person can log in again.
+pub const DEFAULT_QUARANTINE_MS: u64 = 2_000;
 
 /// The state used to detect late saves. A save is late if its request read the session before the
 /// session ended.
@@ -27,7 +27,7 @@ pub struct StoredSessionKey {
 /// Information about a stored session, gathered from the writes to its key.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct KeyMetadata {
-    /// The Redis database of the last write, which is only informational.
+    /// The Redis database that the key belongs to.
     pub database: u16,
     /// Whether the user could not be determined from the value.
     pub is_unreadable: bool,
@@ -59,7 +59,7 @@ pub struct KeyMetadata {
     #[serde(with = "Since::<23>")]
     pub drop_reason: Option<DropReason>,
     /// A keyed hash of the last saved value, used to recognize a stale copy. Set only for anonymous
-    /// sessions in applications with a quarantine period.
+    /// sessions in applications whose users are unknown.
     #[serde(with = "Since::<23>")]
     pub value_digest: Option<u64>,
     /// Whether the application restored this login from a remember-me cookie.
@@ -68,6 +68,24 @@ pub struct KeyMetadata {
     /// Whether the key locks a login. A logout needs that lock, so it is never evicted.
     #[serde(with = "Since::<25>")]
     pub is_login_lock: bool,
+    /// The start index of the login's first session, if the application has copied the login from
+    /// key to key.
+    #[serde(with = "Since::<27>")]
+    pub first_rev: Option<LogIndex>,
+    /// The index of the last revocation that covered the login after it had already ended, or 0.
+    /// The application may have deleted the key only to move the login to a new one.
+    #[serde(with = "Since::<27>")]
+    pub revoked_again_at: LogIndex,
+    #[serde(with = "Since::<27>")]
+    pub copy: Option<DatabaseCopy>,
+}
+
+/// A copy of a login in the application's own database, which it reads if the key is missing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DatabaseCopy {
+    pub expires_at: Timestamp,
+    /// An empty session in the application's format. Once the login has ended, reads return this.
+    pub empty_value: [u8; 3],
 }
 
 /// The paths to the user and device fields in an application's session data. In each list, the
@@ -130,10 +148,18 @@ tagged! {
         /// The key's quarantine period is still running, or the key has not been read since the
         /// period ended.
         4 => Quarantine,
+        /// The request saved the ended login under a new key.
+        5 => NewKey since 27,
     }
 }
 
 impl DropReason {
+    /// Whether a real login could have looked the same.
+    #[must_use]
+    pub fn is_uncertain(self) -> bool {
+        !matches!(self, Self::StaleRead | Self::OldKey)
+    }
+
     /// Returns the reason's name in the API.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -142,6 +168,7 @@ impl DropReason {
             Self::OldKey => "old_key",
             Self::NotRead => "not_read",
             Self::Quarantine => "quarantine",
+            Self::NewKey => "new_key",
         }
     }
 }

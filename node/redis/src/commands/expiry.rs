@@ -8,7 +8,7 @@ use curfew_service::stored::{Lifetime, StoredSessions};
 
 /// The `TTL` reply for a missing key.
 const NO_KEY: i64 = -2;
-/// The `TTL` reply for a key whose lifetime only the policy limits.
+/// The `TTL` reply for a key that never expires.
 const NO_EXPIRY: i64 = -1;
 
 /// `EXPIRE key s [NX | XX | GT | LT]`
@@ -64,7 +64,8 @@ async fn get_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
     let Some(stored) = call.store.get(call.key()).await? else {
         return Ok(Reply::Integer(NO_KEY));
     };
-    let Some(remaining_ms) = stored.ttl_ms else {
+    let policy_ttl_ms = stored.expires_at.map(|at| at.ms_since(stored.read_at));
+    let Some(remaining_ms) = stored.ttl_ms.or(policy_ttl_ms) else {
         return Ok(Reply::Integer(NO_EXPIRY));
     };
     // Redis rounds to the nearest second.

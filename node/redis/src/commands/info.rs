@@ -26,10 +26,12 @@ pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
                 .scopes
                 .contains(ApiScope::SessionsRead)
     {
-        let keys = call.store.count().await?;
-        let expiring = keys.saturating_sub(call.store.count_permanent());
-        let line = (keys > 0).then(|| format!("db0:keys={keys},expires={expiring},avg_ttl=0\r\n"));
-        sections.push(("Keyspace", line.unwrap_or_default()));
+        let databases = call.store.count_by_database().await?;
+        let lines = databases.into_iter().map(|(number, (keys, permanent))| {
+            let expiring = keys - permanent;
+            format!("db{number}:keys={keys},expires={expiring},avg_ttl=0\r\n")
+        });
+        sections.push(("Keyspace", lines.collect::<Vec<_>>().concat()));
     }
     let formatted = sections
         .iter()

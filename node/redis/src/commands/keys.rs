@@ -106,7 +106,11 @@ pub(crate) async fn keys(call: CommandCall<'_>) -> CommandReply {
 
 /// `DBSIZE`
 pub(crate) async fn count(call: CommandCall<'_>) -> CommandReply {
-    let count = call.store.count().await?;
+    let databases = call.store.count_by_database().await?;
+    let (count, _) = databases
+        .get(&call.store.database)
+        .copied()
+        .unwrap_or_default();
     Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
 }
 

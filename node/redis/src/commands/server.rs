@@ -44,7 +44,7 @@ pub(crate) async fn echo(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Bytes(Bytes::copy_from_slice(call.key())))
 }
 
-/// `SELECT n`. All databases share the same keys; the number only labels later writes.
+/// `SELECT n`
 pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
     let number = u16::try_from(parse_integer(call.key())?);
     let number = number.map_err(|_| CommandError::new("ERR DB index is out of range"))?;

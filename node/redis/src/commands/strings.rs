@@ -16,8 +16,12 @@ const REPLY_MAX_BYTES: usize = 32 * 1024 * 1024;
 
 /// `GET key`
 pub(crate) async fn get(call: CommandCall<'_>) -> CommandReply {
-    let stored = get_string(call.store, call.key()).await?;
-    Ok(Reply::bytes_or_nil(stored.map(|stored| stored.value)))
+    Ok(Reply::bytes_or_nil(
+        match get_string(call.store, call.key()).await? {
+            Some(stored) => Some(stored.value),
+            None => call.store.empty_value(call.key())?,
+        },
+    ))
 }
 
 /// `MGET key ..`

@@ -5,7 +5,7 @@
 //! it when the request ends. Nothing but the user and the timing connects the two keys, and the second
 //! connection may reach a different node. Every node therefore learns about closed keys from the log.
 
-use curfew_model::command::ClosedKey;
+use curfew_model::command::{ClosedKey, MovedLogin};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::BootTime;
 use curfew_platform::memory;
@@ -32,6 +32,17 @@ pub(crate) enum Found {
     Nothing,
     Anonymous,
     Login,
+    /// A login that the connection has deleted since, before this log index.
+    DeletedLogin(LogIndex),
+    /// A login that the connection has saved or renewed since, which ends a request.
+    ClosedLogin,
+}
+
+impl Found {
+    /// Whether the request that read this login may still save it under a new key.
+    pub(crate) fn is_open(self) -> bool {
+        matches!(self, Self::Login | Self::DeletedLogin(_))
+    }
 }
 
 /// The result of looking for the login that a new key continues.
@@ -50,6 +61,9 @@ struct Close {
     owner: u64,
     rev: LogIndex,
     is_deleted: bool,
+    is_stale: bool,
+    /// Whether only this node knows about it, so that `index` doesn't show when it happened.
+    is_local: bool,
 }
 
 /// Closed keys in log order.
@@ -58,7 +72,17 @@ pub(crate) struct ClosedKeys(Mutex<VecDeque<Close>>);
 
 impl ClosedKeys {
     pub(crate) fn push(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
+        self.insert(index, key, now, false);
+    }
+
+    /// Records a key that was closed on this node without a log entry.
+    pub(crate) fn push_local(&self, key: &ClosedKey, now: BootTime) {
+        self.insert(0, key, now, true);
+    }
+
+    fn insert(&self, index: LogIndex, key: &ClosedKey, now: BootTime, is_local: bool) {
         let mut closed = self.lock();
+        let index = closed.back().map_or(index, |last| last.index.max(index));
         let is_old = |close: &Close| now.ms_since(close.at) > REQUEST_DURATION_MAX_MS;
         while closed.len() >= memory::scale(CLOSED_MAX) || closed.front().is_some_and(is_old) {
             closed.pop_front();
@@ -69,7 +93,37 @@ impl ClosedKeys {
             owner: hash_owner(&key.application, key.user_id.as_deref()),
             rev: key.rev,
             is_deleted: key.is_deleted,
+            is_stale: key.is_stale,
+            is_local,
         });
+    }
+
+    /// Finds the login that this user's request may have left just before `opened` found the new
+    /// key empty. `is_copy` compares an active session with the value of the new key.
+    pub(crate) fn find_move(
+        &self,
+        application: &str,
+        user_id: &str,
+        opened: Read,
+        is_copy: impl Fn(LogIndex) -> bool,
+    ) -> Option<MovedLogin> {
+        let user = hash_owner(application, Some(user_id));
+        let anonymous = hash_owner(application, None);
+        let close = {
+            let closed = self.lock();
+            let end = closed.partition_point(|close| close.index < opened.index);
+            // A save that created its session is a login, and so is the deletion of a login page.
+            let mut recent = closed_before(&closed, end, opened);
+            *recent.find(|close| match close.owner == anonymous {
+                true => close.is_deleted,
+                false => close.owner == user && (close.is_local || close.rev != close.index),
+            })?
+        };
+        (close.owner == user).then(|| MovedLogin {
+            rev: close.rev,
+            since: if close.is_stale { 0 } else { opened.index },
+            is_same_login: is_copy(close.rev),
+        })
     }
 
     /// Finds the login that this user closed just before `opened` found the new key empty.
@@ -86,10 +140,7 @@ impl ClosedKeys {
         let (mut logins, login_page) = {
             let closed = self.lock();
             let end = closed.partition_point(|close| close.index < opened.index);
-            let recent = closed
-                .range(..end)
-                .rev()
-                .take_while(|close| opened.at.ms_since(close.at) <= RECONNECT_MAX_MS);
+            let recent = closed_before(&closed, end, opened).filter(|close| !close.is_stale);
             // A login page regenerates an anonymous key, and continues nothing from before that key.
             let pages = recent.clone().filter(|close| close.owner == anonymous);
             let login_page = pages.map(|close| close.rev).max();
@@ -125,6 +176,17 @@ impl ClosedKeys {
     }
 }
 
+/// Returns the keys among the first `end` that were closed just before `opened`, newest first.
+fn closed_before(
+    closed: &VecDeque<Close>,
+    end: usize,
+    opened: Read,
+) -> impl Iterator<Item = &Close> + Clone {
+    (closed.range(..end).rev())
+        .take_while(move |close| opened.at.ms_since(close.at) <= RECONNECT_MAX_MS)
+        .filter(move |close| !close.is_local || close.at <= opened.at)
+}
+
 fn hash_owner(application: &str, user_id: Option<&str>) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one((application, user_id))
 }
@@ -157,6 +219,7 @@ mod tests {
                     user_id: user.map(str::to_owned),
                     rev,
                     is_deleted,
+                    is_stale: false,
                 };
                 closed.push(index, &key, clock.boot());
             }

@@ -105,6 +105,9 @@ kinds! {
     BrowserLoggedIn = 409 "browser_logged_in" "The browser has just logged in";
     Conflict = 409 "conflict" "The current state does not allow the request";
     AmbiguousUser = 409 "user_ambiguous" "The user ID has sessions in unrelated applications";
+    /// The revocation took effect, but it can't have reached the logins of an application in whose
+    /// stored sessions Curfew has never found a user.
+    UsersUnknown = 409 "users_unknown" "An application's users are unknown";
     NextKeyTooYoung = 409 "next_key_too_young" "The next signing key was published too recently to sign";
     /// A member is missing the cluster secret needed to encrypt the signing keys.
     ClusterSecretMissing = 409 "cluster_secret_lacking" "A node is missing the cluster secret";
@@ -183,6 +186,10 @@ pub enum RejectionCause {
     Replaced(bool),
     /// The key holds a string where a hash is required, or vice versa.
     WrongType,
+    /// A save was dropped as late, although it may have been a real login.
+    LateSave,
+    /// The key changed between a session key and a non-session key while the command ran.
+    KeyMoved,
     MissingScope(&'static str),
     /// A provider's token is invalid. Contains the RFC 8935 error code.
     ProviderToken(&'static str),

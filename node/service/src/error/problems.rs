@@ -354,6 +354,24 @@ pub(crate) fn ended_without_saving() -> Problem {
     }
 }
 
+pub(crate) fn late_save() -> Problem {
+    let detail = "the session was not saved, because this user's login has just ended and the request may have begun before that; if this is a new login, repeat it in a few seconds";
+    Problem {
+        cause: Some(RejectionCause::LateSave),
+        ..Problem::new(Kind::Conflict, detail)
+    }
+}
+
+/// Builds the error for a command that raced with a change to the way that its key is stored.
+pub(crate) fn key_moved() -> Problem {
+    let detail =
+        "the key or the application's fields have just changed; no changes were made. Retry";
+    Problem {
+        cause: Some(RejectionCause::KeyMoved),
+        ..Problem::new(Kind::Overloaded, detail)
+    }
+}
+
 fn write_too_old() -> Problem {
     Problem::new(
         Kind::Overloaded,
@@ -404,7 +422,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         ),
         Rejection::Overloaded(StateLimit::NonSessionBytes) => Problem::new(
             Kind::Overloaded,
-            "the application's non-session keys have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
+            "the application's non-session keys, which include records without a TTL, have reached their quota; no changes were made. Raise it with `curfew applications fields NAME --quota-mib N`",
         ),
         // Clients compare these messages with the ones that Redis returns.
         Rejection::BadValue(ValueError::NotAnInteger) => {

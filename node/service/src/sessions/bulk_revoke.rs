@@ -155,7 +155,7 @@ impl UserSearch<'_> {
 
 impl ServiceCall<'_> {
     /// Whether this caller's revocation of `user` applies to `session`.
-    fn matches_user_revocation(
+    pub(super) fn matches_user_revocation(
         self,
         state: &State,
         user: &UserSelector,

@@ -10,5 +10,6 @@ pub mod keyed_data;
 pub mod refresh;
 pub mod revoke;
 pub mod start;
+mod stored_logins;
 pub mod update;
 pub mod versions;

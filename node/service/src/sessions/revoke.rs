@@ -13,7 +13,7 @@ use crate::error::{Kind, Problem, problems};
 use crate::jwt;
 use crate::lookup::{self, SessionWithStatus};
 use crate::scope::ApiScope;
-use crate::write::AppliedWrite;
+use crate::write::{AppliedWrite, partial_write_error};
 use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
 use curfew_model::command::{
     BrowserLogout, LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
@@ -81,11 +81,23 @@ impl ServiceCall<'_> {
         audit_target();
         self.authorize_revocation(target)?;
         self.ensure_within_deadline()?;
-        let result = match self.plan_revocation(target).await {
-            Ok(RevokePlan::Entry(selector)) => self.revoke(selector, reason).await,
-            Ok(RevokePlan::Search(search)) => search.revoke(self, reason).await,
-            Err(problem) => Err(problem),
+        let revoke = async {
+            let plan = self.plan_revocation(target).await?;
+            // A request may delete its old key before the revocation, or while it is being applied.
+            Box::pin(self.revoke_moving_logins(target)).await?;
+            let write = match plan {
+                RevokePlan::Entry(selector) => self.revoke(selector, reason).await?,
+                RevokePlan::Search(search) => search.revoke(self, reason).await?,
+            };
+            let moving = Box::pin(self.revoke_moving_logins(target)).await;
+            moving.map(|()| write).map_err(|problem| {
+                partial_write_error(
+                    "a login that is changing its ID may still be active",
+                    &problem,
+                )
+            })
         };
+        let result = revoke.await;
         let may_have_revoked = match &result {
             Ok(write) => write.count > Some(0),
             Err(problem) => problem.kind() == Kind::OutcomeUnknown,

@@ -1,7 +1,9 @@
 //! Renews a stored session.
 
-use super::handle::{Lifetime, StoredSessions, hash_key};
+use super::handle::{Lifetime, StoredSessions};
 use super::transaction_draft::ActiveSession;
+use super::write::Condition;
+use crate::actors::closed_keys::Found;
 use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use curfew_model::command::{
@@ -22,24 +24,48 @@ impl StoredSessions<'_> {
     /// Same as [`Self::put`].
     pub async fn expire(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
-        let is_absolute = matches!(lifetime, Lifetime::Until(_));
-        let token = hash_key(key)?;
-        let lifetime = self.resolve_lifetime(lifetime);
+        self.retry_if_moved(async || self.expire_once(key, lifetime).await)
+            .await
+    }
+
+    async fn expire_once(self, key: &[u8], requested: Lifetime) -> Result<bool, Problem> {
+        let is_absolute = matches!(requested, Lifetime::Until(_));
+        let lifetime = self.resolve_lifetime(requested);
         self.catch_up().await?;
+        let token = self.token(key)?;
+        let has_ttl = lifetime.ms().is_some();
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
+            if has_ttl && !self.is_non_session_key(key) {
+                return Box::pin(self.save_again(key, requested)).await;
+            }
             let change = NonSessionChange::Expire(lifetime.ms());
             return Ok(self.update_non_session(non_session_key, change).await? > 0);
         }
+        let is_reclassified = |user: Option<&String>, had_ttl: bool| {
+            user.is_none() && had_ttl != has_ttl && self.call.state().needs_no_store_settings()
+        };
         let draft_result = self.with_draft_entry(token, |draft| {
-            draft.has_session().then(|| draft.renew(lifetime)).is_some()
+            let had_ttl = draft.value().map(|stored| stored.ttl_ms.is_some());
+            draft.has_session().then(|| draft.renew(lifetime))?;
+            let user = draft
+                .retained_session()
+                .and_then(|old| old.session.user_id.as_ref());
+            Some(had_ttl.is_some_and(|had_ttl| is_reclassified(user, had_ttl)))
         })?;
-        if let Some(has_session) = draft_result {
-            return Ok(has_session);
+        match draft_result {
+            Some(Some(true)) => return Box::pin(self.save_again(key, requested)).await,
+            Some(renewal) => return Ok(renewal.is_some()),
+            None => {}
         }
         let Some(current) = self.find_active(&token)? else {
             return Ok(false);
         };
-        let is_same = is_absolute && self.is_within_renewal_margin(&current, lifetime.ms());
+        self.close_read(&token, Found::ClosedLogin);
+        let had_ttl = current.requested_ttl_ms.is_some();
+        if current.value.is_some() && is_reclassified(current.session.user_id.as_ref(), had_ttl) {
+            return Box::pin(self.save_again(key, requested)).await;
+        }
+        let is_same = is_absolute && self.is_nearly_same_ttl(&current, lifetime.ms());
         let lifetime = if is_same {
             RequestedLifetime::Keep
         } else {
@@ -48,9 +74,21 @@ impl StoredSessions<'_> {
         self.renew(&current, lifetime).await
     }
 
-    /// Whether the requested TTL is close to the previous one and covered by the renewal margin. An
+    /// Saves a value again as it gains or loses its TTL. That decides whether it is a session, and
+    /// whether its user is guessed.
+    async fn save_again(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
+        self.atomically(async |store| match store.read_for_update(key).await? {
+            Some(stored) => {
+                (store.put_value(key, &stored.value, lifetime, Condition::Always)).await
+            }
+            None => Ok(false),
+        })
+        .await
+    }
+
+    /// Whether the requested TTL is close to the previous one and needs no renewal yet. An
     /// absolute expiration time yields a slightly different TTL on every request.
-    fn is_within_renewal_margin(self, current: &ActiveSession, requested_ms: Option<u64>) -> bool {
+    fn is_nearly_same_ttl(self, current: &ActiveSession, requested_ms: Option<u64>) -> bool {
         let is_near = |(old, new): (u64, u64)| old.abs_diff(new) <= old / TTL_TOLERANCE_DIVISOR;
         current
             .requested_ttl_ms
@@ -124,8 +162,11 @@ impl StoredSessions<'_> {
         self.report_capped_lifetime(lifetime, current.session.user_id.is_some());
         let expires_at = current.session.expires_at;
         let limit = self.call.state().latest_expiry(&current.session);
+        let was_capped = (current.session.stored_key).is_some_and(|key| key.metadata.is_capped);
         let is_sufficient = expires_at == limit
-            || expires_at < limit && lifetime.can_skip_renewal(expires_at, self.call.now());
+            || expires_at < limit
+                && was_capped == lifetime.is_capped
+                && lifetime.can_skip_renewal(expires_at, self.call.now());
         let can_skip = requested == RequestedLifetime::Keep
             || current.requested_ttl_ms == ttl_ms.map(|_| lifetime.requested_ms) && is_sufficient;
         (!can_skip).then_some(RenewStoredSession {

@@ -6,7 +6,7 @@ use crate::arrival::Arrival;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
-use crate::error::{Kind, Problem, problems};
+use crate::error::{Kind, Problem, RejectionCause, problems};
 use crate::service::Service;
 use curfew_crypto::tokens::hash_session_key;
 use curfew_model::command::{Command, RequestedLifetime};
@@ -21,7 +21,7 @@ pub struct StoredSessions<'a> {
     pub call: ServiceCall<'a>,
     /// The connection's recent reads, if they can be used to detect late saves.
     pub recent_reads: Option<&'a RefCell<RecentReads>>,
-    /// The Redis database number. Writes store it as a label, and reads ignore it.
+    /// The selected Redis database.
     pub database: u16,
     /// Overrides the caller's application during an import.
     pub(super) import_application: Option<&'a str>,
@@ -60,6 +60,29 @@ impl<'a> StoredSessions<'a> {
     pub(super) fn application(self) -> &'a str {
         self.import_application
             .unwrap_or(self.call.caller.application())
+    }
+
+    /// Validates a key and returns the hash that the selected database stores it under.
+    pub(super) fn token(self, key: &[u8]) -> Result<TokenHash, Problem> {
+        let hash = hash_key(key)?;
+        Ok((self.call.state()).token_in_database(hash, self.application(), self.database))
+    }
+
+    /// Runs `operation` again if this node's state was outdated about where its key is stored.
+    pub(super) async fn retry_if_moved<T>(
+        self,
+        operation: impl AsyncFn() -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let mut may_retry = self.draft.is_none();
+        loop {
+            match operation().await {
+                Err(problem) if may_retry && problem.has_cause(&RejectionCause::KeyMoved) => {
+                    may_retry = false;
+                    self.catch_up().await?;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Waits until this node has applied every acknowledged write. Transactions do this only once,
@@ -125,18 +148,11 @@ impl<'a> StoredSessions<'a> {
         if !is_accessible {
             return Err(wrong_application_error());
         }
+        if !state.is_session_in(&session, self.database) {
+            return Err(problems::key_moved());
+        }
         let data = state.session_data(session.rev);
-        let has_user = session.user_id.is_some();
-        let expires_at = session.expires_at;
-        // A session at its maximum lifetime has no renewal margin to subtract.
-        let is_capped = expires_at == state.latest_expiry(&session);
-        let remaining_ms = |requested_ms| match is_capped {
-            true => expires_at.ms_since(now).min(requested_ms),
-            false => state
-                .stored_lifetime(Some(requested_ms), has_user)
-                .remaining_ms(expires_at, now),
-        };
-        Ok(Some(ActiveSession::new(session, data, now, remaining_ms)))
+        Ok(Some(ActiveSession::new(session, data, now)))
     }
 
     /// Runs `operation` on the transaction's entry for a key. Returns `None` outside a transaction.
@@ -206,8 +222,7 @@ pub(super) fn wrong_application_error() -> Problem {
     )
 }
 
-/// Validates a key and returns the hash that its session is indexed by.
-pub(super) fn hash_key(key: &[u8]) -> Result<TokenHash, Problem> {
+fn hash_key(key: &[u8]) -> Result<TokenHash, Problem> {
     if key.is_empty() || key.len() > SESSION_KEY_MAX_BYTES {
         return Err(Problem::invalid_field(format!(
             "the key has {} bytes; a session key must have 1 to {SESSION_KEY_MAX_BYTES}",
@@ -222,12 +237,4 @@ pub(super) fn locked_key(key: &[u8]) -> Option<&[u8]> {
     [b"_LOCK", b":lock", b".lock"]
         .into_iter()
         .find_map(|suffix| key.strip_suffix(suffix))
-}
-
-/// Builds the error for a command that raced with a change to the key patterns.
-pub(super) fn fields_changed_error() -> Problem {
-    Problem::new(
-        Kind::Overloaded,
-        "the application's fields have just changed; no changes were made. Retry",
-    )
 }

@@ -1,6 +1,6 @@
 //! Redis hashes. A hash is stored as one value, so the session rules apply to it as a whole.
 
-use super::handle::{Lifetime, StoredSessions, hash_key};
+use super::handle::{Lifetime, StoredSessions};
 use super::transaction_draft::StoredValue;
 use super::write::Condition;
 use crate::error::{Problem, problems};
@@ -36,8 +36,9 @@ impl StoredSessions<'_> {
         let mut buffer = Vec::new();
         let mut hash = stored.decode_hash()?;
         // Spring deletes a session whose last access is too old, and renewals do not store that field.
-        if let Some((idle_ms, Timestamp(expires_at_ms))) =
-            hash.spring_idle_ms().zip(stored.expires_at)
+        if let Some((idle_ms, Timestamp(expires_at_ms))) = hash
+            .spring_idle_ms()
+            .zip(stored.ttl_ms.and(stored.expires_at))
         {
             let access_ms = expires_at_ms.saturating_sub(idle_ms).min(stored.read_at.0);
             hash.advance_spring_access(access_ms, &mut buffer);
@@ -51,9 +52,10 @@ impl StoredSessions<'_> {
     /// Same as [`Self::atomically`], or if the key holds a string or a field cannot be incremented.
     pub async fn update_hash(self, key: &[u8], update: HashUpdate) -> Result<i64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
-        // `apply` updates a non-session hash, so concurrent updates never conflict. A session needs a
+        // `apply` updates a declared hash, so concurrent updates never conflict. Any other needs a
         // transaction, because the node must find the user in the updated value.
         if self.draft.is_none()
+            && self.is_non_session_key(key)
             && let Some(non_session_key) = self.resolve_non_session_key(key).await?
         {
             return self
@@ -63,7 +65,7 @@ impl StoredSessions<'_> {
         let transaction = self.atomically(async |store| store.rewrite_hash(key, &update).await);
         let (result, is_late) = transaction.await?;
         if is_late {
-            self.report_late_write(key, None);
+            self.report_late_write(None);
         }
         Ok(result)
     }
@@ -106,12 +108,12 @@ impl StoredSessions<'_> {
 
     /// Reads a value inside a transaction. The read is not recorded, so it cannot make a late save
     /// look like a new login.
-    async fn read_for_update(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+    pub(super) async fn read_for_update(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+        let token = self.token(key)?;
+        self.reindex_if_needed(key, &token).await?;
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
             return self.non_session_value(non_session_key);
         }
-        let token = hash_key(key)?;
-        self.reindex_if_needed(key, &token).await?;
         let found = self.with_draft_entry(token, |entry| {
             (entry.retained_session().cloned(), entry.value())
         })?;

@@ -2,7 +2,7 @@
 //! overwrites what an application has written to Curfew, and never restores a session that has
 //! ended in Curfew.
 
-use super::handle::{StoredSessions, hash_key};
+use super::handle::StoredSessions;
 use super::list::NON_SESSION_CURSOR_BASE;
 use super::non_session::NonSessionKey;
 use super::transaction_draft::ActiveSession;
@@ -36,7 +36,7 @@ pub struct ImportRun {
     pub read_after: Option<LogIndex>,
     /// The name of the source store.
     pub source: Option<String>,
-    /// The Redis database to label the sessions with.
+    /// The Redis database to import into.
     pub database: u16,
     /// Whether to ignore logouts recorded since an earlier import.
     pub start_over: bool,
@@ -162,7 +162,9 @@ impl<'a> ServiceCall<'a> {
                     .is_some_and(|origin| origin.source == source)
             });
             return Ok(ImportedKeys {
-                tokens: imported.map(|value| value.token).collect(),
+                tokens: imported
+                    .map(|value| key_hash(self.service.decrypt_non_session_key(value), value.token))
+                    .collect(),
                 other_source_count: 0,
                 next: next.map(|next| NON_SESSION_CURSOR_BASE + next),
             });
@@ -188,12 +190,20 @@ impl<'a> ServiceCall<'a> {
             match data.origin.filter(|origin| origin.source == source) {
                 // The session was renewed in Curfew but has expired in the source.
                 Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
-                Some(_) => keys.tokens.push(session.token),
+                Some(_) => {
+                    let key = self.service.decrypt_session_key(session, data);
+                    keys.tokens.push(key_hash(key, session.token));
+                }
                 None => keys.other_source_count += 1,
             }
         }
         Ok(keys)
     }
+}
+
+/// Returns the hash by which the importer knows a key. If two databases use the key, `token` differs.
+fn key_hash(key: Option<Vec<u8>>, token: TokenHash) -> TokenHash {
+    key.map_or(token, |key| hash_session_key(&key))
 }
 
 fn source_hash(source: &str) -> u64 {
@@ -257,8 +267,9 @@ impl StoredSessions<'_> {
     fn is_user_revoked(self, revoked: &RevokedUsers, incoming: &ImportedValue) -> bool {
         let user = || {
             self.reader()
-                .inspect(&incoming.key, &incoming.value)
+                .inspect(&incoming.key, &incoming.value, incoming.ttl_ms.is_some())
                 .ok()?
+                .inspection
                 .user
         };
         let is_revoked = revoked.all_users
@@ -273,9 +284,18 @@ impl StoredSessions<'_> {
         run: &ImportRun,
         incoming: &ImportedValue,
     ) -> Result<ImportOutcome, Problem> {
-        let token = hash_key(&incoming.key)?;
+        let token = self.token(&incoming.key)?;
         self.check_value_size(&incoming.value)?;
-        if let Some(non_session_key) = self.resolve_non_session_key(&incoming.key).await? {
+        let mut lifetime = incoming
+            .ttl_ms
+            .map_or(RequestedLifetime::Unspecified, RequestedLifetime::Ms);
+        let target = self.non_session_target(&incoming.key, &incoming.value, lifetime);
+        if let Some(non_session_key) = target.await?
+            && (self
+                .find_active(&token)
+                .is_ok_and(|session| session.is_none())
+                || self.is_non_session_key(&incoming.key))
+        {
             return self
                 .with_fresh_deadline(async |store| {
                     store
@@ -287,9 +307,6 @@ impl StoredSessions<'_> {
         if self.is_user_revoked(revoked, incoming) {
             return Ok(ImportOutcome::Revoked);
         }
-        let mut lifetime = incoming
-            .ttl_ms
-            .map_or(RequestedLifetime::Unspecified, RequestedLifetime::Ms);
         let origin = run.source.as_deref().map(|source| ImportOrigin {
             source: source_hash(source),
             expires_at: incoming.ttl_ms.map(|ms| self.call.now().plus_ms(ms)),
@@ -297,7 +314,8 @@ impl StoredSessions<'_> {
         let mut result = ImportOutcome::Stored;
         match self.find_active(&token)? {
             Some(current) if !current.is_imported && self.was_logged_out(&current, incoming) => {
-                self.remove_imported(token).await?;
+                self.remove_imported(hash_session_key(&incoming.key))
+                    .await?;
                 return Ok(ImportOutcome::Ended);
             }
             Some(current) if !current.is_imported => return Ok(ImportOutcome::Changed),
@@ -319,7 +337,6 @@ impl StoredSessions<'_> {
         let build_command = async || {
             let mut put = self
                 .store_command(
-                    token,
                     &incoming.key,
                     &incoming.value,
                     lifetime,
@@ -373,7 +390,8 @@ impl StoredSessions<'_> {
         let user = &current.session.user_id;
         current.origin.is_some()
             && user.is_some()
-            && (self.reader().inspect(&incoming.key, &incoming.value)).is_ok_and(|inspection| {
+            && (self.reader().inspect(&incoming.key, &incoming.value, true)).is_ok_and(|parsed| {
+                let inspection = parsed.inspection;
                 inspection.status == ParseStatus::Parsed && inspection.user != *user
             })
     }
@@ -387,17 +405,18 @@ impl StoredSessions<'_> {
 
     /// Removes an imported key and returns the number removed. A session with no known source is
     /// retained if an application has modified it.
-    async fn remove_imported(self, token: TokenHash) -> Result<u64, Problem> {
+    async fn remove_imported(self, key: TokenHash) -> Result<u64, Problem> {
+        let token = (self.call.state()).token_in_database(key, self.application(), self.database);
         let Some(current) = self
             .find_active(&token)?
             .filter(|current| current.is_imported || current.origin.is_some())
         else {
             let slot = non_session_slot(self.application(), &token);
             let now = self.call.now();
-            if self.call.state().non_session_value(&slot, now).is_none() {
+            let Some(value) = self.call.state().non_session_value(&slot, now).cloned() else {
                 return Ok(0);
-            }
-            let delete = self.build_non_session_deletion(token, NonSessionChange::DeleteImported);
+            };
+            let delete = self.build_non_session_deletion(&value, NonSessionChange::DeleteImported);
             return self
                 .with_fresh_deadline(async |store| store.write(Command::WritePlain(delete)).await)
                 .await;

@@ -3,7 +3,7 @@
 //! The leader scans all of the keys. A key that is used before the scan reaches it is converted
 //! immediately.
 
-use super::handle::{StoredSessions, fields_changed_error, hash_key, wrong_application_error};
+use super::handle::{StoredSessions, wrong_application_error};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::service::Service;
@@ -14,7 +14,7 @@ use curfew_model::command::{
 use curfew_model::domain::{NonSessionPatterns, Owner, Session, non_session_slot};
 use curfew_platform::random;
 use curfew_state::{ApplicationStore, NonSessionValue, SessionData};
-use curfew_values::ParseStatus;
+use curfew_values::{Inspection, ParseStatus};
 use futures::future::join_all;
 use std::sync::Arc;
 
@@ -84,16 +84,39 @@ impl Service {
                 let key = self
                     .decrypt_non_session_key(&value)
                     .ok_or_else(missing_secret_error)?;
-                mismatched.extend((!patterns.contains(&key)).then_some((key, value)));
+                mismatched.extend(
+                    self.becomes_session(patterns, &key, &value)
+                        .then_some((key, value)),
+                );
             }
             on_page(MismatchedKeys::NonSession(mismatched));
         }
         Ok(())
     }
 
+    fn becomes_session(
+        &self,
+        patterns: &NonSessionPatterns,
+        key: &[u8],
+        value: &NonSessionValue,
+    ) -> bool {
+        let is_record = || {
+            let reader = self.value_reader(&self.cluster.view().read(), &value.application);
+            let parsed = reader.inspect(key, &value.content.value.0, false);
+            value.content.expires_at.is_none()
+                && parsed.is_ok_and(|parsed| reader.is_record(patterns, key, &parsed))
+        };
+        !patterns.contains(key) && !is_record()
+    }
+
     fn session_conversion_step(&self, key: &[u8], value: &NonSessionValue) -> MoveStep {
         let reader = self.value_reader(&self.cluster.view().read(), &value.application);
-        let inspection = reader.inspect(key, &value.content.value.0).ok();
+        let inspection = reader.inspect(key, &value.content.value.0, false).ok();
+        // The reindex that follows the conversion makes the guesses.
+        let inspection = inspection.map(|parsed| Inspection {
+            user: parsed.inspection.user.filter(|_| parsed.guess.is_none()),
+            ..parsed.inspection
+        });
         MoveStep::ToSession(SessionConversion {
             token: value.token,
             session_id: random::session_id(),
@@ -209,7 +232,7 @@ impl StoredSessions<'_> {
         key: &[u8],
     ) -> Result<(), Problem> {
         let service = self.call.service;
-        let token = hash_key(key)?;
+        let token = self.token(key)?;
         let now = self.call.now();
         let step = if store.non_session_patterns.contains(key) {
             let session = self.call.state().active_session_by_token(&token, now);
@@ -218,14 +241,16 @@ impl StoredSessions<'_> {
         } else {
             let slot = non_session_slot(&store.application, &token);
             let value = self.call.state().non_session_value(&slot, now).cloned();
-            value.map(|value| service.session_conversion_step(key, &value))
+            value
+                .filter(|value| service.becomes_session(&store.non_session_patterns, key, value))
+                .map(|value| service.session_conversion_step(key, &value))
         };
         let Some(step) = step else { return Ok(()) };
         match self
             .write_before_read(conversion_command(store, step))
             .await
         {
-            Err(problem) if problem.kind() == Kind::VersionMismatch => Err(fields_changed_error()),
+            Err(problem) if problem.kind() == Kind::VersionMismatch => Err(problems::key_moved()),
             Err(problem) if problem.is_token_in_use() => Err(wrong_application_error()),
             Err(problem) => Err(problem),
             // Catch up, because the caller reads this node's state next.

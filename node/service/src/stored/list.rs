@@ -15,6 +15,7 @@ use curfew_model::command::{
 use curfew_model::domain::{LogIndex, Session};
 use curfew_state::{NonSessionValue, SessionData};
 use curfew_values::StoredHash;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Cursors at or above this value refer to non-session keys. JavaScript can still represent them
@@ -44,7 +45,7 @@ impl StoredSessions<'_> {
         if let Some(from) = cursor.checked_sub(NON_SESSION_CURSOR_BASE) {
             return self.list_non_session_keys(from, count);
         }
-        let (page, next) = self.session_page(cursor, count, None);
+        let (page, next) = self.session_page(cursor, count, Some(self.database));
         let keys =
             page.iter().map(|(session, data)| {
                 let key = self.call.service.decrypt_session_key(session, data);
@@ -70,7 +71,8 @@ impl StoredSessions<'_> {
         from: u64,
         count: usize,
     ) -> Result<(Vec<ListedKey>, u64), Problem> {
-        let (page, next) = self.non_session_page(from, count);
+        let (mut page, next) = self.non_session_page(from, count);
+        page.retain(|value| value.database == self.database);
         let keys = page.iter().map(|value| {
             let key = self
                 .call
@@ -101,36 +103,37 @@ impl StoredSessions<'_> {
         (self.call.state()).scan_non_session_values(self.application(), now, from, count)
     }
 
-    /// Returns the number of keys.
+    /// Returns the number of keys in each database that has any, and how many of them never expire.
     ///
     /// # Errors
     /// If a quorum does not respond.
-    pub async fn count(self) -> Result<u64, Problem> {
+    pub async fn count_by_database(self) -> Result<BTreeMap<u16, (u64, u64)>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRead)?;
         self.catch_up().await?;
-        let is_accessible = |application: &str| {
-            self.call
-                .caller
-                .can_access(Access::StoredKeys, application, &[])
-        };
+        let is_accessible = |name: &str| self.call.caller.can_access(Access::StoredKeys, name, &[]);
         let now = self.call.now();
         let state = self.call.state();
-        Ok(state.count_stored_sessions(is_accessible, now)
-            + state.count_non_session_values(self.application(), now))
+        let mut values = state.count_non_session_values(self.application(), now);
+        for (_, databases) in state
+            .stored_counts()
+            .iter()
+            .filter(|(name, _)| is_accessible(name))
+        {
+            for number in databases.keys() {
+                values.entry(*number).or_default();
+            }
+        }
+        let counts = values.into_iter().map(|(number, counts)| {
+            let filter = |name: &str, database| database == number && is_accessible(name);
+            let keys = counts.values + state.count_stored_sessions(filter, now);
+            (number, (keys, counts.permanent))
+        });
+        Ok(counts.filter(|(_, (keys, _))| *keys > 0).collect())
     }
 
-    /// Counts the keys that never expire, using this node's state.
-    #[must_use]
-    pub fn count_permanent(self) -> u64 {
-        self.call
-            .state()
-            .non_session_counts(self.application())
-            .permanent
-    }
-
-    /// Deletes anonymous sessions. User sessions and non-session keys are deleted only if the
-    /// caller may revoke every user's sessions. `selected_database_only` restricts this to keys
-    /// last written in the selected database.
+    /// Deletes anonymous sessions and undeclared records. User sessions and declared keys are deleted
+    /// only if the caller may revoke every user's sessions. `selected_database_only` restricts this to
+    /// the selected database.
     ///
     /// # Errors
     /// If no leader responds.
@@ -194,10 +197,7 @@ impl StoredSessions<'_> {
             cursor = next.unwrap_or(LogIndex::MAX);
             tokio::task::yield_now().await;
         }
-        if self.call.caller.scopes.contains(ApiScope::AdminWrite) {
-            self.clear_non_session_keys(last, label, removed).await?;
-        }
-        Ok(())
+        self.clear_non_session_keys(last, label, removed).await
     }
 
     async fn clear_non_session_keys(
@@ -206,17 +206,23 @@ impl StoredSessions<'_> {
         label: Option<u16>,
         removed: &mut u64,
     ) -> Result<(), Problem> {
-        let mut next = Some(0);
+        let may_delete = |value: &NonSessionValue| {
+            self.call.caller.scopes.contains(ApiScope::AdminWrite)
+                || (self.call.service.decrypt_non_session_key(value))
+                    .is_some_and(|key| !self.is_non_session_key(&key))
+        };
+        let mut next = self.has_non_session_values().then_some(0);
         while let Some(from) = next {
             let mut page;
             (page, next) = self.non_session_page(from, LISTED_SESSIONS_MAX);
             page.retain(|value| {
                 value.version().data_version <= last
                     && label.is_none_or(|label| label == value.database)
+                    && may_delete(value)
             });
-            let deletions = page.iter().map(|value| {
-                self.build_non_session_deletion(value.token, NonSessionChange::Delete)
-            });
+            let deletions = page
+                .iter()
+                .map(|value| self.build_non_session_deletion(value, NonSessionChange::Delete));
             let transaction = Transaction {
                 read_set: Vec::new(),
                 writes: deletions.map(StoredWrite::NonSession).collect(),

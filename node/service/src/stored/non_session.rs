@@ -1,6 +1,6 @@
 //! Reads and writes the values of non-session keys.
 
-use super::handle::{StoredSessions, fields_changed_error, hash_key};
+use super::handle::StoredSessions;
 use super::transaction_draft::StoredValue;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
@@ -11,10 +11,10 @@ use curfew_model::domain::{
     Blob, LogIndex, NonSessionContent, Owner, Timestamp, TokenHash, non_session_slot,
 };
 use curfew_platform::random;
-use curfew_state::ApplicationStore;
+use curfew_state::NonSessionValue;
 use curfew_values::StoredHash;
 
-/// A key that matches the non-session patterns as of `fields_version`.
+/// A key that matches the non-session patterns as of `fields_version`, or that has a permanent record.
 #[derive(Clone, Copy)]
 pub(super) struct NonSessionKey<'k> {
     key: &'k [u8],
@@ -23,19 +23,17 @@ pub(super) struct NonSessionKey<'k> {
     fields_version: LogIndex,
 }
 
-impl<'k> NonSessionKey<'k> {
-    fn new(store: &ApplicationStore, key: &'k [u8]) -> Result<Self, Problem> {
-        let token = hash_key(key)?;
-        Ok(Self {
+impl StoredSessions<'_> {
+    pub(super) fn non_session_key(self, key: &[u8]) -> Result<NonSessionKey<'_>, Problem> {
+        let token = self.token(key)?;
+        Ok(NonSessionKey {
             key,
             token,
-            slot: non_session_slot(&store.application, &token),
-            fields_version: store.fields_version,
+            slot: non_session_slot(self.application(), &token),
+            fields_version: self.call.state().fields_version(self.application()),
         })
     }
-}
 
-impl StoredSessions<'_> {
     /// Checks `key` against this node's copy of the patterns, which may be stale.
     #[must_use]
     pub fn is_non_session_key(self, key: &[u8]) -> bool {
@@ -53,17 +51,56 @@ impl StoredSessions<'_> {
         key: &[u8],
     ) -> Result<Option<NonSessionKey<'_>>, Problem> {
         let application = self.application();
-        let Some(store) = self.call.state().application_store(application).cloned() else {
-            return Ok(None);
+        let (store, has_values) = {
+            let state = self.call.state();
+            let counts = state.non_session_counts(application);
+            (
+                state.application_store(application).cloned(),
+                counts.values > 0,
+            )
         };
-        if store.is_migrating() {
+        if let Some(store) = store.as_ref().filter(|store| store.is_migrating()) {
             // Box this rare path to keep the future of every command small.
-            Box::pin(self.convert_if_needed(&store, key)).await?;
+            Box::pin(self.convert_if_needed(store, key)).await?;
         }
-        if !store.non_session_patterns.contains(key) {
+        let fields_version = store.as_ref().map_or(0, |store| store.fields_version);
+        let is_declared = store.is_some_and(|store| store.non_session_patterns.contains(key));
+        if !is_declared && !has_values && self.draft.is_none() {
             return Ok(None);
         }
-        NonSessionKey::new(&store, key).map(Some)
+        let key = NonSessionKey {
+            fields_version,
+            ..self.non_session_key(key)?
+        };
+        let has_record = || {
+            let pending =
+                (self.draft).and_then(|draft| draft.borrow().has_non_session_value(key.slot));
+            let now = self.call.now();
+            pending.unwrap_or_else(|| {
+                self.call
+                    .state()
+                    .non_session_value(&key.slot, now)
+                    .is_some()
+            })
+        };
+        Ok((is_declared || has_record()).then_some(key))
+    }
+
+    /// Whether the key has a session or a record, with the transaction's writes applied.
+    pub(super) async fn exists_in_draft(self, key: &[u8]) -> Result<bool, Problem> {
+        Ok(match self.resolve_non_session_key(key).await? {
+            Some(key) => self.non_session_content(key)?.is_some(),
+            None => self.with_draft_entry(self.token(key)?, |key| key.has_session())? == Some(true),
+        })
+    }
+
+    /// Deletes the key's record in the transaction, because a session is about to replace it.
+    pub(super) async fn remove_record_in_draft(self, key: &[u8]) -> Result<(), Problem> {
+        if let Some(key) = self.resolve_non_session_key(key).await? {
+            self.update_non_session(key, NonSessionChange::Delete)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Like [`Self::resolve_non_session_key`], but also returns a key that cannot be converted to a
@@ -72,21 +109,12 @@ impl StoredSessions<'_> {
         self,
         key: &[u8],
     ) -> Result<Option<NonSessionKey<'_>>, Problem> {
-        let result = self.resolve_non_session_key(key).await;
-        let store = || {
-            self.call
-                .state()
-                .application_store(self.application())
-                .cloned()
-        };
-        match result {
+        match self.resolve_non_session_key(key).await {
             Err(problem)
-                if problem.is_storage_full() || problem.kind() == Kind::InsufficientScope =>
+                if (problem.is_storage_full() || problem.kind() == Kind::InsufficientScope)
+                    && !self.is_non_session_key(key) =>
             {
-                let store = store()
-                    .filter(|store| !store.non_session_patterns.contains(key))
-                    .ok_or(problem)?;
-                NonSessionKey::new(&store, key).map(Some)
+                self.non_session_key(key).map(Some)
             }
             result => result,
         }
@@ -102,7 +130,8 @@ impl StoredSessions<'_> {
         key: &[u8],
         increment: CounterIncrement,
     ) -> Result<Option<i64>, Problem> {
-        self.update_counter(key, NonSessionChange::Add(increment))
+        let change = || NonSessionChange::Add(increment);
+        self.retry_if_moved(async || self.update_counter(key, change()).await)
             .await
     }
 
@@ -168,9 +197,11 @@ impl StoredSessions<'_> {
         let load = || {
             let now = self.call.now();
             let state = self.call.state();
-            match state.fields_version(self.application()) == key.fields_version {
+            let is_current = state.fields_version(self.application()) == key.fields_version
+                && !state.is_in_other_database(&key.token, self.application(), self.database);
+            match is_current {
                 true => Ok(state.non_session_value(&key.slot, now).cloned()),
-                false => Err(fields_changed_error()),
+                false => Err(problems::key_moved()),
             }
         };
         match self.draft {
@@ -212,7 +243,7 @@ impl StoredSessions<'_> {
         )))
         .await
         {
-            Err(problem) if problem.kind() == Kind::VersionMismatch => Err(fields_changed_error()),
+            Err(problem) if problem.kind() == Kind::VersionMismatch => Err(problems::key_moved()),
             result => result.map(u64::cast_signed),
         }
     }
@@ -229,7 +260,16 @@ impl StoredSessions<'_> {
             outcome.map_err(|error| problems::from_rejection(Rejection::BadValue(error)))?;
         let affects_import = *change == NonSessionChange::Delete
             && self.call.state().has_open_import(self.application());
-        let needs_write = new != old || affects_import;
+        // `apply` decides the condition of a write that may replace an anonymous session.
+        let has_session = || {
+            let session = self
+                .call
+                .state()
+                .active_session_by_token(&key.token, self.call.now());
+            self.draft.is_none()
+                && session.is_some_and(|session| session.client_id == self.application())
+        };
+        let needs_write = new != old || affects_import || has_session();
         Ok((new, result, needs_write))
     }
 
@@ -261,15 +301,15 @@ impl StoredSessions<'_> {
     /// Builds a deletion, which needs only the key's hash.
     pub(super) fn build_non_session_deletion(
         self,
-        token: TokenHash,
+        value: &NonSessionValue,
         change: NonSessionChange,
     ) -> NonSessionWrite {
         NonSessionWrite {
             application: self.application().to_owned(),
             fields_version: self.call.state().fields_version(self.application()),
-            token,
+            token: value.token,
             encrypted_key: None,
-            database: self.database,
+            database: value.database,
             change,
         }
     }

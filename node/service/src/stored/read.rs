@@ -1,13 +1,14 @@
 //! Reads the value under a key.
 
-use super::handle::fields_changed_error;
-use super::handle::{StoredSessions, hash_key, locked_key};
+use super::handle::{StoredSessions, locked_key};
 use super::transaction_draft::StoredValue;
 use crate::actors::closed_keys::{Found, Read};
-use crate::error::Problem;
+use crate::error::{Problem, problems};
 use crate::scope::ApiScope;
+use bytes::Bytes;
 use curfew_model::command::{ApplicationRead, Command};
 use curfew_model::domain::TokenHash;
+use curfew_values::has_database_fallback;
 
 impl StoredSessions<'_> {
     /// Returns the value at `key`.
@@ -19,8 +20,22 @@ impl StoredSessions<'_> {
         self.find(key).await
     }
 
+    /// Returns an empty session for a missing key if the framework would otherwise load the ended
+    /// login from its own database.
+    ///
+    /// # Errors
+    /// If the key is invalid.
+    pub fn empty_value(self, key: &[u8]) -> Result<Option<Bytes>, Problem> {
+        if !has_database_fallback(key) {
+            return Ok(None);
+        }
+        let token = self.token(key)?;
+        let value = self.call.state().empty_value(&token, self.application());
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
     /// Returns a key's remaining TTL to a caller that is about to change it. Returns `None` if the
-    /// key is missing, and `Some(None)` if only the policy limits its lifetime.
+    /// key is missing, and `Some(None)` if the application has set no TTL.
     ///
     /// # Errors
     /// Same as [`Self::get`].
@@ -31,15 +46,20 @@ impl StoredSessions<'_> {
     }
 
     pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
-        let token = hash_key(key)?;
+        self.retry_if_moved(async || self.find_once(key).await)
+            .await
+    }
+
+    async fn find_once(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         let at = self.call.service.clock.boot();
         self.catch_up().await?;
         // Don't let a command with many keys starve other connections.
         tokio::task::coop::consume_budget().await;
+        let token = self.token(key)?;
+        self.reindex_if_needed(key, &token).await?;
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
             return self.non_session_value(non_session_key);
         }
-        self.reindex_if_needed(key, &token).await?;
         // Fast path: most keys have only ever had one session, so decode it once and skip recording
         // the read.
         let current = self
@@ -74,7 +94,9 @@ impl StoredSessions<'_> {
         }
         match session {
             Some(session) => self.touch(&session).await,
-            None if self.is_non_session_key(key) => return Err(fields_changed_error()),
+            None if self.resolve_non_session_key(key).await?.is_some() => {
+                return Err(problems::key_moved());
+            }
             None => {}
         }
         Ok(value)

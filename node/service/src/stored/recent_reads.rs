@@ -1,7 +1,7 @@
 //! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
 //! from a request that read the session before it was revoked.
 
-use crate::actors::closed_keys::Read;
+use crate::actors::closed_keys::{Found, Read};
 use curfew_model::domain::TokenHash;
 use std::collections::VecDeque;
 
@@ -26,6 +26,21 @@ impl RecentReads {
         self.0.retain(|(key, _)| !predicate(key));
     }
 
+    /// Replaces the state of the matching keys whose login the connection's request still has open.
+    pub(super) fn close(&mut self, matches: impl Fn(&TokenHash) -> bool, found: Found) {
+        for (key, read) in &mut self.0 {
+            if read.found.is_open() && matches(key) {
+                read.found = found;
+            }
+        }
+    }
+
+    /// Returns the logins that the connection has read and not saved since, newest first.
+    pub(super) fn open_logins(&self) -> impl Iterator<Item = Read> {
+        let reads = self.0.iter().rev().map(|(_, read)| *read);
+        reads.filter(|read| read.found.is_open())
+    }
+
     pub(super) fn get(&self, key: &TokenHash) -> Option<Read> {
         let entry = self.0.iter().find(|(entry_key, _)| entry_key == key);
         entry.map(|(_, read)| *read)
@@ -35,7 +50,6 @@ impl RecentReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::closed_keys::Found;
     use curfew_platform::clock::BootTime;
 
     #[test]

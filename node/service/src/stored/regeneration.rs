@@ -1,10 +1,12 @@
-//! Follows a login through PHP's `session_regenerate_id()`. See `actors/closed_keys.rs` for the rule.
+//! Follows a login to a new key, on its own connection or through `actors/closed_keys.rs`.
 
 use super::handle::StoredSessions;
 use super::transaction_draft::ActiveSession;
 use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read};
-use curfew_model::command::{ClosedKey, Command};
-use curfew_model::domain::TokenHash;
+use curfew_model::command::{ClosedKey, Command, MovedLogin};
+use curfew_model::domain::{SessionStatus, TokenHash};
+use curfew_state::REQUEST_DURATION_MAX_MS;
+use curfew_values::{Writer, is_copy};
 use std::sync::PoisonError;
 
 impl StoredSessions<'_> {
@@ -12,9 +14,23 @@ impl StoredSessions<'_> {
         self.recent_reads?.borrow().get(token)
     }
 
+    /// Records that the connection has saved, renewed, or deleted the key that it read.
+    pub(super) fn close_read(self, token: &TokenHash, found: Found) {
+        if let Some(reads) = self.recent_reads {
+            reads.borrow_mut().close(|key| key == token, found);
+        }
+    }
+
+    /// Records that the connection's request has saved its session, whichever key it had read.
+    pub(super) fn close_all_reads(self) {
+        if let Some(reads) = self.recent_reads {
+            reads.borrow_mut().close(|_| true, Found::ClosedLogin);
+        }
+    }
+
     /// Records that the connection has saved or deleted the key that it read.
     pub(super) fn record_close(self, read: Option<Read>) {
-        if read.is_some_and(|read| read.found == Found::Login) {
+        if read.is_some_and(|read| read.found != Found::Nothing && read.found != Found::Anonymous) {
             let service = self.call.service;
             let closed_at = service.login_closed_at.lock();
             *closed_at.unwrap_or_else(PoisonError::into_inner) = Some(service.clock.boot());
@@ -31,35 +47,57 @@ impl StoredSessions<'_> {
         closed_at.is_some_and(|at| service.clock.boot().ms_since(at) <= RECONNECT_MAX_MS)
     }
 
-    /// Tells every node about a save that needed no write. PHP normally just renews an unchanged
-    /// session, so it is probably regenerating the ID.
+    /// Announces a save that needed no write. PHP normally just renews an unchanged session, so it
+    /// may be regenerating the ID.
     pub(super) async fn announce_unchanged_save(self, current: &ActiveSession, value: &[u8]) {
-        if self.tracks_closed_keys()
-            && let Some(key) = ClosedKey::for_session(&current.session, value, false)
-        {
-            Box::pin(self.announce(key)).await;
+        if let Some(key) = ClosedKey::for_session(&current.session, value, false) {
+            self.announce_close(key).await;
         }
     }
 
-    /// Tells every node about the deletion of a key that this connection found empty, which is how
-    /// the first request of a browser logs in.
-    pub(super) async fn announce_empty_deletion(self, read: Option<Read>) {
-        if let Some(read) = read.filter(|read| read.found == Found::Nothing)
-            && self.tracks_closed_keys()
-        {
-            let key = ClosedKey {
-                application: self.application().to_owned(),
-                user_id: None,
-                rev: read.index,
-                is_deleted: true,
+    /// Announces the deletion of a missing key. If this connection found the key empty, that is how
+    /// a browser's first request logs in. If it found a login, the request doesn't know that it ended.
+    pub(super) async fn announce_empty_deletion(self, read: Read) {
+        let key = {
+            let state = self.call.state();
+            let has_ended = |session: &_| {
+                state.session_status(session, self.call.now()) != SessionStatus::Active
             };
-            Box::pin(self.announce(key)).await;
+            match read.found {
+                Found::Nothing => Some(ClosedKey {
+                    application: self.application().to_owned(),
+                    user_id: None,
+                    rev: read.index,
+                    is_deleted: true,
+                    is_stale: false,
+                }),
+                Found::Login if state.needs_no_store_settings() => {
+                    let login = state.session_by_rev(read.index);
+                    login
+                        .filter(|login| has_ended(login))
+                        .map(|login| ClosedKey {
+                            is_stale: true,
+                            ..ClosedKey::new(&login, true)
+                        })
+                }
+                _ => None,
+            }
+        };
+        if let Some(key) = key {
+            self.announce_close(key).await;
         }
     }
 
-    fn tracks_closed_keys(self) -> bool {
-        let state = self.call.state();
-        state.policy().session_max_age_ms.is_some() && self.draft.is_none()
+    /// Tells every node if a guarantee depends on that. Otherwise, a log entry for each page would
+    /// cost too much, so only this node is told.
+    async fn announce_close(self, key: ClosedKey) {
+        let has_max_age = self.call.state().policy().session_max_age_ms.is_some();
+        let service = self.call.service;
+        match self.draft {
+            Some(_) => {}
+            None if has_max_age || key.is_stale => Box::pin(self.announce(key)).await,
+            None => (service.actors.closed_keys()).push_local(&key, service.clock.boot()),
+        }
     }
 
     /// The client's command has succeeded, so a failure is only logged.
@@ -68,6 +106,57 @@ impl StoredSessions<'_> {
             let error = problem.detail();
             tracing::debug!(error, "a closed key was not recorded");
         }
+    }
+
+    /// Returns when the request found its new key empty. Some don't look, and a proxy may have sent
+    /// the read over a different connection.
+    fn opened(self, token: &TokenHash) -> Read {
+        self.last_read(token).unwrap_or(Read {
+            index: self.call.service.cluster.last_applied() + 1,
+            at: self.call.service.clock.boot(),
+            found: Found::Nothing,
+        })
+    }
+
+    /// Returns the login of this user that the request has read under another key, if there is one.
+    pub(super) fn moved_login(
+        self,
+        token: &TokenHash,
+        (user_id, writer): (&str, Writer),
+        value: &[u8],
+    ) -> Option<MovedLogin> {
+        let state = self.call.state();
+        let is_first_login = || state.last_login(token, self.application()).is_none();
+        // Fast path: the connection is saving the login that it read.
+        let read = self.last_read(token);
+        if !state.needs_no_store_settings()
+            || read.is_some_and(|read| read.found == Found::Login)
+            || !is_first_login()
+        {
+            return None;
+        }
+        let is_copy =
+            |rev| (state.session_data(rev)).is_some_and(|old| is_copy(&old.data.0, value));
+        let is_own_login = |read: &Read| {
+            self.call.service.clock.boot().ms_since(read.at) < REQUEST_DURATION_MAX_MS
+                && (state.session_by_rev(read.index)).is_some_and(|login| login.user() == user_id)
+        };
+        // Only a PHP connection serves one request at a time.
+        let is_php = writer == Writer::ReadsBeforeWrite;
+        let reads = self.recent_reads.filter(|_| is_php);
+        if let Some(open) = reads.and_then(|reads| reads.borrow().open_logins().find(is_own_login))
+        {
+            return Some(MovedLogin {
+                rev: open.index,
+                since: match open.found {
+                    Found::DeletedLogin(index) => index,
+                    _ => 0,
+                },
+                is_same_login: read.is_none() || is_copy(open.index),
+            });
+        }
+        let closed = self.call.service.actors.closed_keys();
+        closed.find_move(self.application(), user_id, self.opened(token), is_copy)
     }
 
     /// Returns the login that is moving to this key, if its maximum age must move with it.
@@ -83,13 +172,8 @@ impl StoredSessions<'_> {
         {
             return Continuation::default();
         }
-        // A proxy may have sent the read over a different connection.
-        let opened = self.last_read(token).unwrap_or(Read {
-            index: state.last_applied() + 1,
-            at: self.call.service.clock.boot(),
-            found: Found::Nothing,
-        });
         drop(state);
+        let opened = self.opened(token);
         let has_same_value = |rev| {
             let data = self.call.state().session_data(rev);
             data.is_some_and(|data| *data.data.0 == *value)

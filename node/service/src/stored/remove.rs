@@ -1,9 +1,10 @@
 //! Deletes keys and revokes their stored sessions.
 
-use super::handle::{StoredSessions, hash_key};
+use super::handle::StoredSessions;
 use crate::actors::AuditKind;
+use crate::actors::closed_keys::Found;
 use crate::audit::describe_session;
-use crate::error::{Kind, Problem};
+use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::write::partial_write_error;
 use curfew_model::command::{
@@ -23,6 +24,11 @@ impl StoredSessions<'_> {
     /// Same as [`Self::put`].
     pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
+        self.retry_if_moved(async || self.remove_once(keys).await)
+            .await
+    }
+
+    async fn remove_once(self, keys: &[&[u8]]) -> Result<u64, Problem> {
         let mut tokens = Vec::new();
         let mut session_keys = Vec::new();
         let mut non_session_keys = Vec::new();
@@ -30,15 +36,20 @@ impl StoredSessions<'_> {
             if let Some(key) = self.resolve_key_for_deletion(key).await? {
                 non_session_keys.push(key);
             } else {
-                tokens.push(hash_key(key)?);
+                tokens.push(self.token(key)?);
                 session_keys.push(*key);
             }
         }
         let read = tokens.first().and_then(|token| self.last_read(token));
-        let mut removed = self.remove_sessions(&tokens).await?;
+        let mut removed = self.remove_sessions(&session_keys, &tokens).await?;
         self.record_close(read);
-        if removed == 0 {
-            self.announce_empty_deletion(read).await;
+        match read {
+            Some(read) if removed == 0 => self.announce_empty_deletion(read).await,
+            Some(_) => {
+                let index = self.call.service.cluster.last_applied() + 1;
+                self.close_read(&tokens[0], Found::DeletedLogin(index));
+            }
+            None => {}
         }
         if removed < tokens.len() as u64 {
             // After catching up, this node may classify some of these as non-session keys.
@@ -61,7 +72,7 @@ impl StoredSessions<'_> {
         Ok(removed)
     }
 
-    async fn remove_sessions(self, tokens: &[TokenHash]) -> Result<u64, Problem> {
+    async fn remove_sessions(self, keys: &[&[u8]], tokens: &[TokenHash]) -> Result<u64, Problem> {
         self.clear_anonymous_reads(tokens);
         if self.draft.is_some() {
             let removed = tokens
@@ -73,6 +84,9 @@ impl StoredSessions<'_> {
         if sessions.len() < tokens.len() {
             // Another node may have just started a session at one of these keys.
             self.catch_up().await?;
+            if (keys.iter().zip(tokens)).any(|(key, token)| self.token(key).ok() != Some(*token)) {
+                return Err(problems::key_moved());
+            }
             sessions = self.find_sessions(tokens).await?;
         }
         if sessions.len() < tokens.len() && self.exclude_from_import(tokens).await? {

@@ -1,6 +1,6 @@
 //! Moves a stored session to another key.
 
-use super::handle::{Lifetime, StoredSessions, hash_key};
+use super::handle::{Lifetime, StoredSessions};
 use super::transaction_draft::{PendingValue, RenamedSession, StoredValue};
 use super::write::Condition;
 use crate::error::Problem;
@@ -22,27 +22,28 @@ impl StoredSessions<'_> {
     ) -> Result<Option<bool>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
-        let old_token = hash_key(from)?;
-        let new_token = hash_key(to)?;
         self.atomically(async |store| {
+            let (old_token, new_token) = (store.token(from)?, store.token(to)?);
             let Some(stored) = store.get(from).await? else {
                 return Ok(None);
             };
-            match (store.resolve_non_session_key(from).await?, store.resolve_non_session_key(to).await?) {
-                (None, None) => {}
-                (Some(_), Some(_)) if old_token == new_token => return Ok(Some(overwrite)),
-                (Some(_), Some(_)) => return store.rename_non_session(from, to, &stored, overwrite).await.map(Some),
-                _ => return Err(Problem::invalid_field(
+            if store.is_non_session_key(from) != store.is_non_session_key(to) {
+                return Err(Problem::invalid_field(
                     "one key is a session key and the other is a non-session key; RENAME cannot convert between the two",
-                )),
+                ));
             }
-            let is_taken = store.with_draft_entry(new_token, |key| key.has_session())? == Some(true);
+            if old_token != new_token && store.resolve_non_session_key(from).await?.is_some() {
+                return store.rename_non_session(from, to, &stored, overwrite).await.map(Some);
+            }
+            let is_taken = old_token == new_token || store.exists_in_draft(to).await?;
             if old_token == new_token || is_taken && !overwrite {
                 return Ok(Some(overwrite));
             }
+            store.remove_record_in_draft(to).await?;
             let renamed_from = store.with_draft_entry(old_token, |key| {
                 let renamed = key.retained_session().map(|current| RenamedSession {
                     user_id: current.session.user_id.clone(),
+                    is_provisional: current.session.is_provisional,
                     link: store.call.state().link(current.session.rev),
                     continues: current.session.max_age_at.and(Some(current.session.rev)),
                 });

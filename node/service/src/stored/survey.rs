@@ -8,9 +8,7 @@ use crate::scope::ApiScope;
 use crate::service::Service;
 use curfew_model::domain::Session;
 use curfew_state::SessionData;
-use curfew_values::{
-    Survey, SurveyReport, extract_text, has_database_fallback, inspect, looks_encrypted,
-};
+use curfew_values::{Survey, SurveyReport, extract_text, inspect, looks_encrypted};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -31,7 +29,7 @@ const EXAMPLE_USERS_MAX: usize = 3;
 pub struct UserSample {
     /// A few of the IDs. Empty if the caller may not read the application's sessions.
     pub examples: Vec<String>,
-    /// Whether several IDs look like ciphertext, and none of those has a second session.
+    /// Whether some IDs look like ciphertext, and none of those has a second session.
     pub is_encrypted: bool,
 }
 
@@ -62,7 +60,19 @@ impl ServiceCall<'_> {
             survey.add(key, &data.data.0, data.ttl_ms.is_some());
             ControlFlow::Continue(())
         });
-        survey.await.map(Survey::finish)
+        let mut survey = survey.await?;
+        let (service, name) = (self.service.clone(), application.to_owned());
+        let finish = move || {
+            let reader = service.value_reader(&service.cluster.view().read(), &name);
+            service.visit_non_session_sample(&name, |key, value| {
+                if !reader.is_non_session_key(key) {
+                    survey.add(key, value, false);
+                }
+            });
+            survey.finish()
+        };
+        let report = tokio::task::spawn_blocking(finish).await;
+        report.map_err(|_| problems::unexpected_outcome("survey"))
     }
 
     /// Returns the application's configured field paths that match nothing in a sample of its
@@ -87,18 +97,6 @@ impl ServiceCall<'_> {
             }
         });
         unmatched.await
-    }
-
-    /// Whether the application also stores any sampled session in its own database.
-    ///
-    /// # Errors
-    /// If the node is stopping.
-    pub async fn has_database_backed_sessions(self, application: &str) -> Result<bool, Problem> {
-        let search = self.sample(application, false, |is_found, key, _| {
-            *is_found |= has_database_fallback(key);
-            ControlFlow::Continue(())
-        });
-        search.await
     }
 
     /// Returns the kinds of ID tokens found in a sample of unlinked sessions.
@@ -133,26 +131,10 @@ impl ServiceCall<'_> {
         let service = self.service.clone();
         let application = application.to_owned();
         let count = move || {
-            let cluster = &service.cluster;
-            let mut next = Some(0);
-            let mut scanned = 0;
             let mut logins = 0;
-            while let Some(from) = next.filter(|_| scanned < SAMPLE_MAX) {
-                let now = cluster.now();
-                let values;
-                (values, next) = cluster.view().read().scan_non_session_values(
-                    &application,
-                    now,
-                    from,
-                    usize::MAX,
-                );
-                for value in values {
-                    let key = service.decrypt_non_session_key(&value).unwrap_or_default();
-                    let user = inspect(&key, &value.content.value.0, &[]).user;
-                    scanned += 1;
-                    logins += u64::from(user.is_some());
-                }
-            }
+            service.visit_non_session_sample(&application, |key, value| {
+                logins += u64::from(inspect(key, value, &[]).user.is_some());
+            });
             logins
         };
         let result = tokio::task::spawn_blocking(count).await;
@@ -178,6 +160,28 @@ impl ServiceCall<'_> {
 }
 
 impl Service {
+    /// Calls `visit` with the key and the value of the application's first non-session values.
+    fn visit_non_session_sample(&self, application: &str, mut visit: impl FnMut(&[u8], &[u8])) {
+        let (mut next, mut scanned) = (Some(0), 0);
+        while let Some(from) = next.filter(|_| scanned < SAMPLE_MAX) {
+            let now = self.cluster.now();
+            let values;
+            (values, next) = (self.cluster.view().read()).scan_non_session_values(
+                application,
+                now,
+                from,
+                usize::MAX,
+            );
+            for value in values {
+                visit(
+                    &self.decrypt_non_session_key(&value).unwrap_or_default(),
+                    &value.content.value.0,
+                );
+                scanned += 1;
+            }
+        }
+    }
+
     fn sample_users(&self, application: &str) -> UserSample {
         let (view, now) = (self.cluster.view(), self.cluster.now());
         let total = view.read().application_stored_counts(application).with_user;
@@ -200,7 +204,7 @@ impl Service {
         };
         let encoded: Vec<_> = users.iter().filter(|user| looks_encrypted(user)).collect();
         UserSample {
-            is_encrypted: encoded.len() > 1 && !encoded.iter().any(repeats),
+            is_encrypted: !encoded.is_empty() && !encoded.iter().any(repeats),
             examples: users.into_iter().take(EXAMPLE_USERS_MAX).collect(),
         }
     }

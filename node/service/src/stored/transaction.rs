@@ -4,10 +4,10 @@
 //! the keys involved and applies the writes. If a key has changed, the node starts over. To avoid most of these
 //! conflicts, transactions on the same key and node commit one at a time.
 
-use super::handle::{StoredSessions, hash_key};
+use super::handle::StoredSessions;
 use super::transaction_draft::{SessionDraft, TransactionDraft};
 use super::write::map_key_conflict;
-use crate::error::{Kind, Problem};
+use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::write::partial_write_error;
 use curfew_consensus::propose::NotApplied;
@@ -15,7 +15,7 @@ use curfew_model::command::{
     Command, PutCondition, RemoveCondition, RequestedLifetime, StoreSession, StoredVersion,
     StoredWrite, Transaction,
 };
-use curfew_model::domain::{ProviderLink, TokenHash};
+use curfew_model::domain::{ProviderLink, TokenHash, non_session_slot};
 use curfew_telemetry::names;
 use std::cell::RefCell;
 
@@ -57,7 +57,7 @@ impl StoredSessions<'_> {
                             .map(|stored| stored.version()),
                     )
                 } else {
-                    let token = hash_key(key)?;
+                    let token = self.token(key)?;
                     (
                         token,
                         self.find_active(&token)?.map(|active| active.version),
@@ -103,7 +103,7 @@ impl StoredSessions<'_> {
         let mut guard = None;
         loop {
             self.catch_up().await?;
-            if !self.versions_match(&watched.0) {
+            if !self.versions_match(&self.with_other_kinds(watched.0.clone())) {
                 return Ok(None);
             }
             let draft = RefCell::default();
@@ -131,7 +131,7 @@ impl StoredSessions<'_> {
     /// Same as [`Self::atomically`].
     pub async fn remove_if_equal(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
-        let token = hash_key(key)?;
+        let token = self.token(key)?;
         self.atomically(async |store| {
             if let Some(non_session_key) = store.resolve_non_session_key(key).await? {
                 let is_equal = store
@@ -145,6 +145,19 @@ impl StoredSessions<'_> {
             Ok(removed? == Some(true))
         })
         .await
+    }
+
+    /// A missing session key must not have become a record either.
+    fn with_other_kinds(
+        self,
+        mut read_set: Vec<(TokenHash, Option<StoredVersion>)>,
+    ) -> Vec<(TokenHash, Option<StoredVersion>)> {
+        let missing = read_set.iter().filter(|(_, version)| version.is_none());
+        let slots = missing.map(|(token, _)| non_session_slot(self.application(), token));
+        let mut slots: Vec<_> = slots.map(|slot| (slot, None)).collect();
+        slots.retain(|(slot, _)| read_set.iter().all(|(token, _)| token != slot));
+        read_set.append(&mut slots);
+        read_set
     }
 
     fn versions_match(self, read_set: &[(TokenHash, Option<StoredVersion>)]) -> bool {
@@ -171,13 +184,8 @@ impl StoredSessions<'_> {
             .non_session_keys
             .iter()
             .map(|key| (key.slot, key.original_version));
-        let read_set: Vec<_> = watched
-            .0
-            .iter()
-            .copied()
-            .chain(session_reads)
-            .chain(non_session_reads)
-            .collect();
+        let mut read_set = self.with_other_kinds(watched.0.clone());
+        read_set.extend(self.with_other_kinds(session_reads.chain(non_session_reads).collect()));
         if !self.versions_match(&read_set) {
             return Ok(false);
         }
@@ -205,7 +213,7 @@ impl StoredSessions<'_> {
                 "a transaction after WATCH that renames a key cannot start another session; no changes were made",
             ));
         }
-        let late_tokens = self.find_late_saves(&writes, &starts);
+        let late_saves = self.find_late_saves(&writes, &starts);
         let start_count = u64::from(!starts.is_empty());
         // A save that removes or changes the user also ends a login.
         let replaced = draft.keys.iter().filter_map(|key| {
@@ -232,6 +240,7 @@ impl StoredSessions<'_> {
                 .map(|original| &original.session)
                 .chain(replaced),
         );
+        let write_count = writes.len() + starts.len();
         let may_skip = draft.may_skip_renewal
             && watched.is_empty()
             && writes.iter().all(|write| self.can_skip(write));
@@ -249,17 +258,18 @@ impl StoredSessions<'_> {
             metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(start_count);
             metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(removed.count() as u64);
             self.write_remaining(starts).await?;
-            for key in draft
-                .keys
-                .iter()
-                .filter(|key| late_tokens.contains(&key.token))
-            {
+            for (token, _) in &late_saves {
                 let tombstone = self
                     .call
                     .state()
-                    .last_dropped_save(&key.token, self.application());
-                let name = key.pending.as_ref().map_or(&[][..], |pending| &pending.key);
-                self.report_late_write(name, tombstone);
+                    .last_dropped_save(token, self.application());
+                self.report_late_write(tombstone);
+            }
+            if late_saves.iter().any(|(_, may_be_login)| *may_be_login) {
+                return Err(match write_count {
+                    1 => problems::late_save(),
+                    _ => partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save()),
+                });
             }
         } else {
             self.call.audit.discard();
@@ -273,7 +283,11 @@ impl StoredSessions<'_> {
         writes: &mut Vec<StoredWrite>,
         starts: &mut Vec<StoreSession>,
     ) -> Result<(), Problem> {
-        if let Some(original) = key.original.as_ref().filter(|_| key.is_removed) {
+        if let Some(original) = key
+            .original
+            .as_ref()
+            .filter(|_| key.is_removed && !key.is_converted)
+        {
             writes.push(StoredWrite::End(
                 self.remove_command(&original.session, RemoveCondition::Always),
             ));
@@ -291,20 +305,16 @@ impl StoredSessions<'_> {
         };
         let always = PutCondition::Always;
         let mut put = store
-            .store_command(
-                key.token,
-                &pending.key,
-                &pending.value,
-                key.lifetime,
-                always,
-            )
+            .store_command(&pending.key, &pending.value, key.lifetime, always)
             .await?;
         if let Some(renamed) = &pending.renamed_from {
             put.condition = PutCondition::Moved;
             put.metadata.continues = renamed.continues;
             put.metadata.is_age_uncertain = false;
+            put.metadata.moved_from = None;
             if put.metadata.is_unreadable {
                 put.user_id.clone_from(&renamed.user_id);
+                put.metadata.is_provisional = renamed.is_provisional;
             }
             let link =
                 ProviderLink::merge_optional(renamed.link, put.metadata.link.as_deref().copied());
@@ -324,23 +334,25 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    /// Predicts which saves `apply` will drop, because its outcome does not report them.
-    fn find_late_saves(self, writes: &[StoredWrite], starts: &[StoreSession]) -> Vec<TokenHash> {
+    /// Predicts which saves `apply` will drop, because its outcome does not report them. Also says
+    /// whether each may be a real login.
+    fn find_late_saves(
+        self,
+        writes: &[StoredWrite],
+        starts: &[StoreSession],
+    ) -> Vec<(TokenHash, bool)> {
         let now = self.call.now();
         let state = self.call.state();
         let updates = writes.iter().filter_map(|write| match write {
             StoredWrite::Store(put) => Some(put),
             StoredWrite::End(_) | StoredWrite::Renew(_) | StoredWrite::NonSession(_) => None,
         });
-        let is_late = |put: &&StoreSession| {
+        let late_save = |put: &StoreSession| {
             let current = state.active_session_by_token(&put.token, now);
-            state.blocking_tombstone(current.as_deref(), put).is_some()
+            let (_, reason) = state.blocking_tombstone(current.as_deref(), put)?;
+            Some((put.token, state.may_drop_login(put, reason)))
         };
-        updates
-            .chain(starts)
-            .filter(is_late)
-            .map(|put| put.token)
-            .collect()
+        updates.chain(starts).filter_map(late_save).collect()
     }
 
     /// If the entry hits a limit, this still applies the logouts among the `later` writes.

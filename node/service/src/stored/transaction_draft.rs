@@ -15,9 +15,9 @@ const KEYS_MAX: usize = 512;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredValue {
     pub value: Bytes,
-    /// The remaining TTL. `None` means as long as the policy allows.
+    /// The remaining TTL, if the application has set one.
     pub ttl_ms: Option<u64>,
-    /// The expiration time, which can be later than `ttl_ms` implies.
+    /// The expiration time. A session without a TTL gets one from the policy.
     pub expires_at: Option<Timestamp>,
     pub read_at: Timestamp,
 }
@@ -37,15 +37,9 @@ pub(super) struct ActiveSession {
 }
 
 impl ActiveSession {
-    /// `remaining_ms` maps the requested TTL to the remaining TTL.
-    pub(super) fn new(
-        session: Arc<Session>,
-        data: Option<SessionData>,
-        now: Timestamp,
-        remaining_ms: impl FnOnce(u64) -> u64,
-    ) -> Self {
+    pub(super) fn new(session: Arc<Session>, data: Option<SessionData>, now: Timestamp) -> Self {
         let requested_ttl_ms = data.as_ref().and_then(|data| data.ttl_ms);
-        let expires_at = requested_ttl_ms.map(|_| session.expires_at);
+        let expires_at = session.expires_at;
         Self {
             version: StoredVersion::new(&session, data.as_ref().map_or(0, |data| data.version)),
             session,
@@ -54,8 +48,8 @@ impl ActiveSession {
             origin: data.as_ref().and_then(|data| data.origin),
             value: data.map(|data| StoredValue {
                 value: Bytes::from(data.data.0),
-                ttl_ms: requested_ttl_ms.map(remaining_ms),
-                expires_at,
+                ttl_ms: requested_ttl_ms.map(|ms| ms.min(expires_at.ms_since(now))),
+                expires_at: Some(expires_at),
                 read_at: now,
             }),
         }
@@ -86,6 +80,8 @@ pub(super) struct SessionDraft {
     pub(super) original: Option<ActiveSession>,
     /// Whether the transaction revokes `original`.
     pub(super) is_removed: bool,
+    /// Whether a record replaces `original`. That write removes the session if it succeeds.
+    pub(super) is_converted: bool,
     pub(super) pending: Option<PendingValue>,
     pub(super) lifetime: RequestedLifetime,
     first_used_at: Timestamp,
@@ -110,6 +106,7 @@ pub(super) struct PendingValue {
 #[derive(Default)]
 pub(super) struct RenamedSession {
     pub(super) user_id: Option<String>,
+    pub(super) is_provisional: bool,
     pub(super) link: Option<ProviderLink>,
     /// The start index of the old session, if it has a maximum age.
     pub(super) continues: Option<LogIndex>,
@@ -136,6 +133,7 @@ impl TransactionDraft {
             token,
             original: load()?,
             is_removed: false,
+            is_converted: false,
             pending: None,
             lifetime: RequestedLifetime::Keep,
             first_used_at,
@@ -162,6 +160,12 @@ impl TransactionDraft {
             original_version: original.as_ref().map(|value| value.version()),
             content: original.map(|value| value.content.clone()),
         }))
+    }
+
+    /// Returns whether a non-session key has a value, or `None` if the transaction hasn't used it.
+    pub(super) fn has_non_session_value(&self, slot: TokenHash) -> Option<bool> {
+        let key = self.non_session_keys.iter().find(|key| key.slot == slot)?;
+        Some(key.content.is_some())
     }
 
     /// Queues a write to a non-session key, which the transaction must already have read.

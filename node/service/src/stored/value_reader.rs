@@ -6,10 +6,14 @@ use crate::service::Service;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::command::ReindexedSession;
 use curfew_model::domain::{
-    LogIndex, Provider, ProviderLink, Session, SessionFields, Timestamp, check_user_id,
+    DatabaseCopy, LogIndex, NonSessionPatterns, Provider, ProviderLink, Session, SessionFields,
+    Timestamp, check_user_id,
 };
 use curfew_state::{ApplicationStore, SessionData, State};
-use curfew_values::{Inspection, ParseStatus, extract_text, inspect, inspect_quickly};
+use curfew_values::{
+    Guess, Inspection, ParseStatus, empty_session, extract_text, guess_user, inspect,
+    inspect_quickly, is_credential_key,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -25,12 +29,16 @@ static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user_paths: Arc<[String]>,
+    /// Whether every node can guess users and store records, as of level 27.
+    pub(super) needs_no_settings: bool,
     /// The application's identity providers, if any, and the current time.
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
 }
 
 pub(super) struct ParsedValue {
     pub(super) inspection: Inspection,
+    /// Set if the inspection's user is a guess.
+    pub(super) guess: Option<Guess>,
     /// The user agent and IP address, as JSON attributes.
     pub(super) device: Option<String>,
     pub(super) link: Option<ProviderLink>,
@@ -41,6 +49,7 @@ impl Service {
         ValueReader {
             store: state.application_store(application).cloned(),
             default_user_paths: self.user_fields.clone(),
+            needs_no_settings: state.needs_no_store_settings(),
             providers: state
                 .application_providers(application)
                 .map(|providers| (providers.clone(), self.cluster.now())),
@@ -56,10 +65,9 @@ impl Service {
         let key = data
             .and_then(|data| self.decrypt_session_key(session, &data))
             .unwrap_or_default();
-        Ok(reader
-            .inspect(&key, value)?
-            .user
-            .is_some_and(|user| user != session.user()))
+        let parsed = reader.inspect(&key, value, true)?;
+        let counts = parsed.guess.is_none() || session.is_provisional;
+        Ok(counts && (parsed.inspection.user).is_some_and(|user| user != session.user()))
     }
 }
 
@@ -69,17 +77,56 @@ impl ValueReader {
     }
 
     pub(super) fn is_non_session_key(&self, key: &[u8]) -> bool {
-        (self.store.as_ref()).is_some_and(|store| store.non_session_patterns.contains(key))
+        self.patterns().contains(key)
     }
 
     pub(super) fn new_key_at_login(&self) -> Option<bool> {
         self.store.as_ref()?.new_key_at_login
     }
 
-    pub(super) fn has_quarantine(&self) -> bool {
-        self.store
-            .as_ref()
-            .is_some_and(|store| store.quarantine_ms > 0)
+    /// Whether a value without a TTL is a permanent record, and not a session or a one-time token.
+    pub(super) fn is_record(
+        &self,
+        patterns: &NonSessionPatterns,
+        key: &[u8],
+        parsed: &ParsedValue,
+    ) -> bool {
+        self.needs_no_settings
+            && parsed.inspection.user.is_none()
+            && parsed.link.is_none()
+            && !parsed.inspection.is_session_format
+            && !is_credential_key(key)
+            && !patterns.has_exception_for(key)
+    }
+
+    pub(super) fn patterns(&self) -> &NonSessionPatterns {
+        static NONE: NonSessionPatterns = NonSessionPatterns {
+            patterns: Vec::new(),
+            exceptions: Vec::new(),
+        };
+        (self.store.as_ref()).map_or(&NONE, |store| &store.non_session_patterns)
+    }
+
+    /// Describes the copy of a login that the framework keeps in its database until `expires_at`.
+    pub(super) fn database_copy(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Timestamp,
+    ) -> Option<DatabaseCopy> {
+        let empty_value = empty_session(key, value).filter(|_| self.needs_no_settings)?;
+        Some(DatabaseCopy {
+            expires_at,
+            empty_value,
+        })
+    }
+
+    pub(super) fn has_no_logins(&self) -> bool {
+        (self.store.as_ref()).is_some_and(|store| store.has_no_logins)
+    }
+
+    fn guesses_users(&self) -> bool {
+        self.needs_no_settings && self.configured_user_paths().is_none() && !self.has_no_logins()
     }
 
     fn fields(&self) -> Option<&SessionFields> {
@@ -101,17 +148,27 @@ impl ValueReader {
         inspect(key, value, self.user_paths())
     }
 
-    /// Identifies the user and the framework. Fails if the value is too large to parse.
-    pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspection, Problem> {
-        let inspection = self.parse(key, value);
-        Ok(self.finish_parsing(key, value, inspection)?.inspection)
+    /// Identifies the user, the framework, the device, and the provider's login. Fails if the value
+    /// is too large to parse.
+    pub(super) fn inspect(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        has_ttl: bool,
+    ) -> Result<ParsedValue, Problem> {
+        self.finish_parsing((key, value), self.parse(key, value), has_ttl)
     }
 
-    /// Like [`Self::inspect`], but also extracts the device and provider link. Large values are
-    /// parsed on a blocking thread to avoid stalling other clients.
-    pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ParsedValue, Problem> {
+    /// Like [`Self::inspect`], but parses large values on a blocking thread to avoid stalling other
+    /// clients.
+    pub(super) async fn read(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        has_ttl: bool,
+    ) -> Result<ParsedValue, Problem> {
         if let Some(inspection) = inspect_quickly(key, value, self.user_paths()) {
-            return self.finish_parsing(key, value, inspection);
+            return self.finish_parsing((key, value), inspection, has_ttl);
         }
         let permit = LARGE_VALUE_PERMITS.acquire().await;
         let reader = self.clone();
@@ -119,16 +176,16 @@ impl ValueReader {
         let value = value.to_vec();
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            reader.finish_parsing(&key, &value, reader.parse(&key, &value))
+            reader.inspect(&key, &value, has_ttl)
         });
         task.await.map_err(|_| NotApplied::Draining)?
     }
 
     fn finish_parsing(
         &self,
-        key: &[u8],
-        value: &[u8],
+        (key, value): (&[u8], &[u8]),
         inspection: Inspection,
+        has_ttl: bool,
     ) -> Result<ParsedValue, Problem> {
         let mut inspection = validate_inspection(inspection)?;
         let providers = self.providers.as_ref();
@@ -138,6 +195,11 @@ impl ValueReader {
         if inspection.status == ParseStatus::Parsed {
             inspection.user = inspection.user.or(sub.flatten());
         }
+        let guess = (inspection.user.is_none() && self.guesses_users())
+            .then(|| guess_user((key, value), &inspection, has_ttl))
+            .flatten()
+            .filter(|guess| check_user_id(&guess.user).is_ok());
+        inspection.user = (inspection.user).or_else(|| Some(guess.as_ref()?.user.clone()));
         let may_have_user =
             inspection.user.is_some() || inspection.status == ParseStatus::Unreadable;
         let device = may_have_user
@@ -145,6 +207,7 @@ impl ValueReader {
             .flatten();
         Ok(ParsedValue {
             inspection,
+            guess,
             device,
             link,
         })
@@ -176,21 +239,33 @@ impl ValueReader {
     ) -> Option<ReindexedSession> {
         let has_key = key.is_some();
         let key = key.unwrap_or_default();
-        let inspection = self.parse(key, &data.data.0);
-        let parsed = self.finish_parsing(key, &data.data.0, inspection).ok();
+        let has_ttl = data.ttl_ms.is_some();
+        let parsed = (self.inspect(key, &data.data.0, has_ttl || session.is_provisional)).ok();
+        let is_record = has_key
+            && !has_ttl
+            && !is_linked
+            && session.user_id.is_none()
+            && parsed
+                .as_ref()
+                .is_some_and(|parsed| self.is_record(self.patterns(), key, parsed));
+        let guess = parsed.as_ref().and_then(|parsed| parsed.guess.clone());
         let (inspection, link) = parsed
             .map(|parsed| (parsed.inspection, parsed.link))
             .unzip();
         let link = link.flatten().filter(|_| !is_linked);
         let inspection = inspection.filter(|inspection| inspection.status == ParseStatus::Parsed);
-        let was_unreadable = session
+        let old = session
             .stored_key
             .filter(|_| session.actor.is_none())?
-            .metadata
-            .is_unreadable;
+            .metadata;
         let is_unreadable = inspection.is_none();
-        let current_user = || session.user_id.clone();
-        let user_id = match inspection.map(|inspection| inspection.user) {
+        let parsed_user = inspection
+            .as_ref()
+            .map(|inspection| inspection.user.clone());
+        // Unlike a configured user, a guess lasts only as long as the value supports it.
+        let current_user =
+            || (session.user_id.clone()).filter(|_| is_unreadable || !session.is_provisional);
+        let user_id = match parsed_user.clone() {
             None => current_user(),
             Some(parsed_user) if has_key && self.configured_user_paths().is_some() => parsed_user,
             // Earlier releases kept the JSON quotes around the IDs in actix-session.
@@ -200,20 +275,35 @@ impl ValueReader {
             Some(parsed_user) if has_key && self.version() > 0 => parsed_user.or_else(current_user),
             Some(parsed_user) => current_user().or(parsed_user),
         };
+        let is_provisional = match parsed_user {
+            Some(user) if user == user_id => guess.is_some(),
+            _ => session.is_provisional,
+        };
+        let copy = (user_id.is_some() && old.copy.is_none())
+            .then(|| self.database_copy(key, &data.data.0, session.expires_at))
+            .flatten();
         let has_device = user_id.is_some() && has_only_device_attributes(&session.attributes);
         let device = has_device
             .then(|| self.extract_device(key, &data.data.0))
             .flatten();
         let attributes = device.unwrap_or_else(|| session.attributes.clone());
-        let is_same = (&user_id, is_unreadable, &attributes)
-            == (&session.user_id, was_unreadable, &session.attributes);
-        (!is_same || link.is_some()).then_some(ReindexedSession {
+        let is_same = (&user_id, is_provisional, is_unreadable, &attributes)
+            == (
+                &session.user_id,
+                session.is_provisional,
+                old.is_unreadable,
+                &session.attributes,
+            );
+        (!is_same || is_record || link.is_some() || copy.is_some()).then_some(ReindexedSession {
             link,
             rev: session.rev,
             versions: (session.version, data.version),
             user_id,
             is_unreadable,
             attributes,
+            is_provisional,
+            is_record,
+            copy,
         })
     }
 }

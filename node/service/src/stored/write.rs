@@ -1,11 +1,11 @@
 //! Stores the value under a key.
 
-use super::handle::fields_changed_error;
-use super::handle::{Lifetime, StoredSessions, hash_key, locked_key, wrong_application_error};
+use super::handle::{Lifetime, StoredSessions, locked_key, wrong_application_error};
+use super::non_session::NonSessionKey;
 use super::transaction_draft::{ActiveSession, PendingValue};
 use super::value_reader::{ParsedValue, ValueReader};
-use crate::actors::closed_keys::Continuation;
-use crate::error::{Kind, Problem, problems};
+use crate::actors::closed_keys::{Continuation, Found};
+use crate::error::{Kind, Problem, RejectionCause, problems};
 use crate::scope::ApiScope;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use curfew_model::domain::{
 };
 use curfew_platform::random;
 use curfew_telemetry::names;
-use curfew_values::{ParseStatus, StoredHash, Writer, has_database_fallback};
+use curfew_values::{ParseStatus, StoredHash, Writer, is_credential_key};
 
 /// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
@@ -38,11 +38,12 @@ impl Condition {
 }
 
 impl StoredSessions<'_> {
-    /// Stores a value and returns whether the condition was met. A late save is dropped but
-    /// reported as stored, because some frameworks would otherwise save the login under a new key.
+    /// Stores a value and returns whether the condition was met. A save that is certainly late is
+    /// dropped but reported as stored, because some frameworks would otherwise save the login under
+    /// a new key.
     ///
     /// # Errors
-    /// If a limit is reached, no leader responds, or the key belongs to another application.
+    /// If a dropped save may be a real login, a limit is reached, no leader responds, or the key belongs to another application.
     pub async fn put(
         self,
         key: &[u8],
@@ -67,56 +68,131 @@ impl StoredSessions<'_> {
         condition: Condition,
     ) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
-        let token = hash_key(key)?;
         let lifetime = self.resolve_lifetime(lifetime);
+        self.retry_if_moved(async || self.put_once(key, value, lifetime, condition).await)
+            .await
+    }
+
+    /// Returns the non-session key to write, unless the value is to be stored as a session.
+    pub(super) async fn non_session_target<'k>(
+        self,
+        key: &'k [u8],
+        value: &[u8],
+        lifetime: RequestedLifetime,
+    ) -> Result<Option<NonSessionKey<'k>>, Problem> {
+        let current = self.resolve_non_session_key(key).await?;
+        let reader = self.reader();
+        if current.is_some() && reader.is_non_session_key(key) {
+            return Ok(current);
+        }
+        if lifetime.ms().is_some() || is_credential_key(key) {
+            return Ok(None);
+        }
+        let token = self.token(key)?;
+        let is_session = self
+            .call
+            .state()
+            .last_login(&token, self.application())
+            .is_some()
+            || current.is_none() && self.has_ttl(&token, lifetime)?;
+        let is_record = !is_session
+            && reader.is_record(
+                reader.patterns(),
+                key,
+                &reader.read(key, value, false).await?,
+            );
+        is_record.then(|| self.non_session_key(key)).transpose()
+    }
+
+    /// Whether the key's session will have a TTL after a write with this lifetime.
+    fn has_ttl(self, token: &TokenHash, lifetime: RequestedLifetime) -> Result<bool, Problem> {
+        if lifetime != RequestedLifetime::Keep {
+            return Ok(lifetime.ms().is_some());
+        }
+        let pending = self.draft.and_then(|draft| {
+            let draft = draft.try_borrow().ok()?;
+            Some(draft.keys.iter().find(|key| key.token == *token)?.value())
+        });
+        let stored = match pending {
+            Some(stored) => stored,
+            None => self.find_active(token)?.and_then(|active| active.value),
+        };
+        Ok(stored.is_some_and(|stored| stored.ttl_ms.is_some()))
+    }
+
+    async fn put_non_session(
+        self,
+        (key, target): (&[u8], NonSessionKey<'_>),
+        value: &[u8],
+        lifetime: RequestedLifetime,
+        mut condition: Condition,
+    ) -> Result<bool, Problem> {
+        if self.draft.is_some() && !self.is_non_session_key(key) {
+            if !condition.is_met(self.exists_in_draft(key).await?) {
+                return Ok(false);
+            }
+            condition = Condition::Always;
+            self.with_draft_entry(target.token, |session| {
+                session.is_converted |= session.retained_session().is_some();
+                session.remove()
+            })?;
+        }
+        let set = SetValue {
+            value: Blob(value.into()),
+            lifetime,
+            must_exist: (condition != Condition::Always).then(|| condition.is_met(true)),
+            is_login_lock: self.is_login_lock(key, value),
+        };
+        Ok(self
+            .update_non_session(target, NonSessionChange::Set(set))
+            .await?
+            > 0)
+    }
+
+    async fn put_once(
+        self,
+        key: &[u8],
+        value: &[u8],
+        lifetime: RequestedLifetime,
+        condition: Condition,
+    ) -> Result<bool, Problem> {
+        let token = self.token(key)?;
         if let Err(problem) = self.check_value_size(value)
-            && !Box::pin(self.would_end_login(token, key, value)).await?
+            && !Box::pin(self.would_end_login(key, value)).await?
         {
             return Err(problem);
         }
-        if let Some(non_session_key) = self.resolve_non_session_key(key).await? {
-            let set = SetValue {
-                value: Blob(value.into()),
-                lifetime,
-                must_exist: (condition != Condition::Always).then(|| condition.is_met(true)),
-                is_login_lock: self.is_login_lock(key, value),
-            };
-            return Ok(Box::pin(
-                self.update_non_session(non_session_key, NonSessionChange::Set(set)),
-            )
-            .await?
-                > 0);
-        }
         self.reindex_if_needed(key, &token).await?;
-        let draft_result = self.with_draft_entry(token, |draft| {
-            let is_met = condition.is_met(draft.has_session());
+        if let Some(target) = self.non_session_target(key, value, lifetime).await? {
+            return Box::pin(self.put_non_session((key, target), value, lifetime, condition)).await;
+        }
+        if self.draft.is_some() {
+            let is_met = condition.is_met(self.exists_in_draft(key).await?);
             if is_met {
-                draft.pending = Some(PendingValue {
-                    key: key.to_vec(),
-                    value: Bytes::copy_from_slice(value),
-                    database: self.database,
-                    renamed_from: None,
-                });
-                draft.renew(lifetime);
+                self.remove_record_in_draft(key).await?;
+                self.with_draft_entry(token, |draft| {
+                    draft.pending = Some(PendingValue {
+                        key: key.to_vec(),
+                        value: Bytes::copy_from_slice(value),
+                        database: self.database,
+                        renamed_from: None,
+                    });
+                    draft.renew(lifetime);
+                })?;
             }
-            is_met
-        })?;
+            return Ok(is_met);
+        }
         let mut current = None;
-        let early_result = match draft_result {
-            Some(is_stored) => Some(is_stored),
-            None => {
-                self.try_skip_write(&mut current, token, value, lifetime, condition)
-                    .await?
-            }
-        };
+        let early_result = self
+            .try_skip_write(&mut current, (key, token), value, lifetime, condition)
+            .await?;
         let build_command = async || {
             let condition = match condition {
                 Condition::Always => PutCondition::Always,
                 Condition::IfAbsent => PutCondition::IfAbsent,
                 Condition::IfPresent => PutCondition::IfPresent,
             };
-            self.store_command(token, key, value, lifetime, condition)
-                .await
+            self.store_command(key, value, lifetime, condition).await
         };
         let last_dropped_save = || {
             self.call
@@ -143,7 +219,11 @@ impl StoredSessions<'_> {
                 let replaced =
                     login.filter(|old| may_have_ended && self.call.state().was_replaced(old.rev));
                 self.audit_revocations(replaced.iter());
-                let is_stored = result?;
+                let is_stored = result.inspect_err(|problem| {
+                    if problem.has_cause(&RejectionCause::LateSave) {
+                        self.report_late_write(last_dropped_save());
+                    }
+                })?;
                 // A logout that keeps the key still meets the condition of a late `SET XX`.
                 is_blocked = !is_stored
                     && condition == Condition::IfPresent
@@ -154,38 +234,28 @@ impl StoredSessions<'_> {
         };
         // The key may have become a non-session key while this node caught up.
         if !is_stored && self.is_non_session_key(key) {
-            return Err(fields_changed_error());
+            return Err(problems::key_moved());
         }
         let is_late = !is_stored
             && (condition == Condition::Always
                 || is_blocked
                 || self.login_has_ended(key, &token, value).await?);
         if is_late {
-            self.report_late_write(key, last_dropped_save());
+            self.report_late_write(last_dropped_save());
         }
         self.record_close(self.last_read(&token));
+        self.close_read(&token, Found::ClosedLogin);
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }
 
     /// Whether saving this value would end a login, which succeeds even if the value is too large.
-    async fn would_end_login(
-        self,
-        token: TokenHash,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<bool, Problem> {
+    async fn would_end_login(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
         self.catch_up().await?;
         if self.is_non_session_key(key) {
             return Ok(false);
         }
         let put = self
-            .store_command(
-                token,
-                key,
-                value,
-                RequestedLifetime::Keep,
-                PutCondition::Always,
-            )
+            .store_command(key, value, RequestedLifetime::Keep, PutCondition::Always)
             .await?;
         let now = self.call.now();
         Ok(self.call.state().ends_login(&put, now))
@@ -194,7 +264,7 @@ impl StoredSessions<'_> {
     /// Whether the write locks a login, as some frameworks must do before they can end it.
     fn is_login_lock(self, key: &[u8], value: &[u8]) -> bool {
         let Some(locked) =
-            locked_key(key).and_then(|key| self.find_active(&hash_key(key).ok()?).ok())
+            locked_key(key).and_then(|key| self.find_active(&self.token(key).ok()?).ok())
         else {
             return false;
         };
@@ -210,34 +280,25 @@ impl StoredSessions<'_> {
         is_login && value.len() <= LOCK_MAX_BYTES
     }
 
-    /// Counts a dropped save. Most are harmless, but two kinds indicate a wrong setting.
-    pub(super) fn report_late_write(self, key: &[u8], tombstone: Option<StoredSessionKey>) {
+    /// Counts a dropped save. Most are harmless, but repeated ones can indicate a wrong setting.
+    pub(super) fn report_late_write(self, tombstone: Option<StoredSessionKey>) {
         let metadata = tombstone.map(|key| key.metadata).unwrap_or_default();
         let mut labels = vec![("application", self.application().to_owned())];
         if let Some(reason @ DropReason::Quarantine) = metadata.drop_reason {
             labels.push(("reason", reason.name().to_owned()));
         }
         metrics::counter!(names::LATE_WRITES_DROPPED_TOTAL, &labels).increment(1);
-        let (kind, message) = if has_database_fallback(key) {
-            (
-                RejectionKind::Copy,
-                "the save of an ended session was dropped, but Django has it in its database",
-            )
-        } else if metadata.dropped_writes >= OLD_KEY_WRITES_MIN
-            && metadata
-                .drop_reason
-                .is_none_or(|reason| reason == DropReason::OldKey)
+        if metadata.dropped_writes >= OLD_KEY_WRITES_MIN
+            && (metadata.drop_reason).is_none_or(|reason| reason == DropReason::OldKey)
             && self.uses_new_key_at_login(&self.reader())
         {
-            (
+            let service = self.call.service;
+            let (kind, message) = (
                 RejectionKind::OldKey,
                 "the save was dropped because of --new-key-at-login",
-            )
-        } else {
-            return;
-        };
-        let service = self.call.service;
-        (service.rejections).record(&service.cluster, self.application(), kind, message);
+            );
+            (service.rejections).record(&service.cluster, self.application(), kind, message);
+        }
     }
 
     fn uses_new_key_at_login(self, reader: &ValueReader) -> bool {
@@ -250,7 +311,7 @@ impl StoredSessions<'_> {
     async fn try_skip_write(
         self,
         current: &mut Option<ActiveSession>,
-        token: TokenHash,
+        (key, token): (&[u8], TokenHash),
         value: &[u8],
         lifetime: RequestedLifetime,
         condition: Condition,
@@ -260,7 +321,11 @@ impl StoredSessions<'_> {
                 .session
                 .stored_key
                 .map_or(0, |key| key.metadata.database);
-            current.has_value(value) && label == self.database
+            // A value that gains or loses its TTL may gain or lose its guessed user.
+            let keeps_kind = current.session.user_id.is_some()
+                || lifetime == RequestedLifetime::Keep
+                || lifetime.ms().is_some() == current.requested_ttl_ms.is_some();
+            current.has_value(value) && label == self.database && keeps_kind
         };
         let can_skip = |current: Option<&ActiveSession>| {
             !condition.is_met(current.is_some()) || current.is_some_and(is_same)
@@ -272,7 +337,11 @@ impl StoredSessions<'_> {
         // This node may be behind, so catch up before responding without a log entry.
         self.catch_up().await?;
         *current = self.find_active(&token)?;
+        if self.token(key)? != token {
+            return Err(problems::key_moved());
+        }
         Ok(match &*current {
+            None if self.resolve_non_session_key(key).await?.is_some() => None,
             current if !condition.is_met(current.is_some()) => Some(false),
             Some(current) if is_same(current) => {
                 self.announce_unchanged_save(current, value).await;
@@ -293,19 +362,11 @@ impl StoredSessions<'_> {
         if !self.call.state().has_session_history(token, application) {
             return Ok(false);
         }
-        let user = self.reader().read(key, value).await?.inspection.user;
+        let user = self.reader().read(key, value, true).await?.inspection.user;
         Ok(self
             .call
             .state()
             .has_login_ended(token, application, user.as_deref(), now))
-    }
-
-    /// Attributes an unreadable value to the key's last user. `apply` repeats this check against
-    /// its own state.
-    fn last_user(self, token: &TokenHash, status: ParseStatus) -> Option<String> {
-        let is_unreadable = status == ParseStatus::Unreadable;
-        let login = is_unreadable.then(|| self.call.state().last_login(token, self.application()));
-        login.flatten()?.user_id.clone()
     }
 
     pub(super) fn reader(self) -> ValueReader {
@@ -328,6 +389,7 @@ impl StoredSessions<'_> {
                 Ok(SaveOutcome::EndedWithoutSaving) if is_login => {
                     return Err(problems::ended_without_saving());
                 }
+                Ok(SaveOutcome::Refused) => return Err(problems::late_save()),
                 Ok(outcome) => return Ok(outcome != SaveOutcome::NotSaved),
                 Err(problem) if problem.kind() == Kind::VersionMismatch => self.catch_up().await?,
                 Err(problem) => return Err(map_key_conflict(problem)),
@@ -337,7 +399,6 @@ impl StoredSessions<'_> {
 
     pub(super) async fn store_command(
         self,
-        token: TokenHash,
         key: &[u8],
         value: &[u8],
         lifetime: RequestedLifetime,
@@ -345,46 +406,23 @@ impl StoredSessions<'_> {
     ) -> Result<StoreSession, Problem> {
         let reader = self.reader();
         if reader.is_non_session_key(key) {
-            return Err(fields_changed_error());
+            return Err(problems::key_moved());
         }
+        let token = self.token(key)?;
+        let last_login = || self.call.state().last_login(&token, self.application());
+        // Some stores set the TTL with a second command, which must not end a guessed login.
+        let has_ttl = self.has_ttl(&token, lifetime)?
+            || last_login().is_some_and(|login| login.is_provisional);
         let ParsedValue {
             inspection,
+            guess,
             device,
             link,
-        } = reader.read(key, value).await?;
-        let user_id = inspection
-            .user
-            .or_else(|| self.last_user(&token, inspection.status));
+        } = reader.read(key, value, has_ttl).await?;
         let has_new_key =
             self.uses_new_key_at_login(&reader) || inspection.writer == Writer::NewKeyAtLogin;
-        let continuation = match (inspection.writer, &user_id) {
-            (Writer::ReadsBeforeWrite, Some(user_id)) => {
-                self.regenerated_login(&token, user_id, value)
-            }
-            _ => Continuation::default(),
-        };
-        let metadata = WriteMetadata {
-            reindexed_rev: self.reindexed_rev(key, &token),
-            has_new_key_at_login: has_new_key,
-            database: self.database,
-            is_unreadable: inspection.status == ParseStatus::Unreadable,
-            fields_version: reader.version(),
-            device: device.filter(|_| user_id.is_some()),
-            link: link.map(Box::new),
-            value_digest: (user_id.is_none() && reader.has_quarantine())
-                .then(|| digest(key, value)),
-            is_remembered: inspection.is_remembered,
-            is_login_lock: user_id.is_none() && self.is_login_lock(key, value),
-            continues: continuation.login,
-            is_age_uncertain: continuation.is_uncertain,
-            ..WriteMetadata::default()
-        };
-        let granted_lifetime = self
-            .call
-            .state()
-            .stored_lifetime(lifetime.ms(), user_id.is_some());
-        self.report_capped_lifetime(granted_lifetime, user_id.is_some());
-        Ok(StoreSession {
+        let secrets = &self.call.service.secrets;
+        let mut put = StoreSession {
             session_id: random::session_id(),
             token,
             client_id: self.application().to_owned(),
@@ -392,27 +430,65 @@ impl StoredSessions<'_> {
             data: Blob(value.into()),
             // Always include the key, because an existing session may end before this write is
             // applied.
-            encrypted_key: Some(
-                self.call
-                    .service
-                    .secrets
-                    .seal_key(&token.0, key, random::bytes()),
-            ),
+            encrypted_key: Some(secrets.seal_key(&token.0, key, random::bytes())),
             condition,
             writer: match inspection.writer {
-                // For anonymous sessions, the framework determines whether a save after `DEL` is
-                // late.
-                _ if has_new_key && user_id.is_some() => SessionWriter::NewKeyAtLogin,
-                Writer::Unknown if has_new_key => SessionWriter::NewKeyAtLogin,
                 Writer::ReadsBeforeWrite => SessionWriter::ReadsBeforeWrite,
                 Writer::NewKeyIfEmpty => SessionWriter::NewKeyIfEmpty,
                 Writer::NewKeyAtLogin => SessionWriter::NewKeyAtLogin,
                 Writer::Unknown => SessionWriter::Unknown,
             },
-            user_id,
+            user_id: inspection.user,
             last_read: self.last_read(&token).map_or(0, |read| read.index),
-            metadata,
-        })
+            metadata: WriteMetadata {
+                reindexed_rev: self.reindexed_rev(key, &token),
+                has_new_key_at_login: has_new_key,
+                database: self.database,
+                is_unreadable: inspection.status == ParseStatus::Unreadable,
+                fields_version: reader.version(),
+                link: link.map(Box::new),
+                is_remembered: inspection.is_remembered,
+                is_provisional: guess.is_some(),
+                has_login_flag: guess.is_some_and(|guess| guess.has_flag),
+                ..WriteMetadata::default()
+            },
+        };
+        // `apply` repeats this against its own state.
+        self.call.state().apply_last_login(&mut put);
+        // For anonymous sessions, the framework determines whether a save after `DEL` is late.
+        if has_new_key && (put.user_id.is_some() || put.writer == SessionWriter::Unknown) {
+            put.writer = SessionWriter::NewKeyAtLogin;
+        }
+        let metadata = &mut put.metadata;
+        if let Some(user_id) = &put.user_id {
+            let continuation = match inspection.writer {
+                Writer::ReadsBeforeWrite => self.regenerated_login(&token, user_id, value),
+                _ => Continuation::default(),
+            };
+            metadata.continues = continuation.login;
+            metadata.is_age_uncertain = continuation.is_uncertain;
+            metadata.moved_from = (condition != PutCondition::Import)
+                .then(|| self.moved_login(&token, (user_id, inspection.writer), value))
+                .flatten();
+            metadata.device = device;
+            let expires_at = lifetime.ms().map(|ms| self.call.now().plus_ms(ms));
+            metadata.copy = expires_at.and_then(|at| reader.database_copy(key, value, at));
+        } else {
+            let may_be_login = !value.is_empty()
+                && !reader.has_no_logins()
+                && !self.call.state().has_visible_users(self.application());
+            // Encryption changes a value at every save, so all unreadable values count as equal.
+            let compared = if metadata.is_unreadable { &[] } else { value };
+            metadata.value_digest = may_be_login.then(|| digest(key, compared));
+            metadata.is_login_lock = self.is_login_lock(key, value);
+        }
+        if inspection.is_session_format {
+            self.close_all_reads();
+        }
+        let has_user = put.user_id.is_some();
+        let granted_lifetime = self.call.state().stored_lifetime(lifetime.ms(), has_user);
+        self.report_capped_lifetime(granted_lifetime, has_user);
+        Ok(put)
     }
 
     pub(super) fn check_value_size(self, value: &[u8]) -> Result<(), Problem> {

@@ -23,14 +23,17 @@ pub(crate) fn run(
         user: if_specified(&args.user),
         browser: if_specified(&args.browser),
         address: if_specified(&args.address),
-        plain: (keys.clear_plain || !keys.plain.is_empty()).then(|| NonSessionKeysView {
-            patterns: keys.plain.clone(),
-            exceptions: keys.except.clone(),
+        plain: (keys.clear_plain || !keys.plain.is_empty() || !keys.except.is_empty()).then(|| {
+            NonSessionKeysView {
+                patterns: keys.plain.clone(),
+                exceptions: keys.except.clone(),
+            }
         }),
         end_logins: keys.end_logins.then_some(true),
         plain_quota_bytes: keys.quota_mib.map(|mib| u64::from(mib) << 20),
         new_key_at_login: keys.new_key_at_login,
         quarantine_ms: keys.quarantine,
+        no_logins: args.no_logins,
         dry_run: None,
     };
     let has_changes = [&request.user, &request.browser, &request.address]
@@ -39,6 +42,7 @@ pub(crate) fn run(
         || request.plain.is_some()
         || request.plain_quota_bytes.is_some()
         || request.quarantine_ms.is_some()
+        || request.no_logins.is_some()
         || request.new_key_at_login.is_some();
     let client = admin_client(target)?;
     let path = format!("{application_path}/fields");
@@ -69,6 +73,7 @@ pub(crate) fn run(
         && !view.names.is_empty()
         && view.stored.with_user == 0
         && !view.stored.has_visible_users
+        && !view.stored.has_no_logins
         && view.proposed.user.is_empty()
     {
         console.print(&format!(
@@ -77,14 +82,7 @@ pub(crate) fn run(
         ))?;
     }
     suggest_command(&args.name, &view).map_or(Ok(()), |command| console.print(&command))?;
-    let command = format!("curfew applications fields {}", quote(&args.name));
-    if let Some(quarantine) = view.keys.proposed_quarantine_ms.map(format_duration) {
-        console.print(&format!("\nA request in flight may undo a logout in this application. To prevent that, run:\n  {command} --quarantine {quarantine}"))?;
-    }
-    if view.keys.proposes_new_key_at_login {
-        console.print(&format!("\nYou can also block late saves however slow they are, but this locks out any browser that keeps its session ID. Check that each login gets a new session ID, even after a revocation, then run:\n  {command} --new-key-at-login"))?;
-    }
-    let may_have_non_session_keys = view.stored.without_lifetime + view.stored.unreadable > 0;
+    let may_have_non_session_keys = view.stored.unreadable > 0;
     if !has_changes && may_have_non_session_keys && view.keys.proposed_plain.patterns.is_empty() {
         let name = quote(&args.name);
         console.print(&format!(
@@ -140,7 +138,10 @@ pub(crate) fn report_lines(report: &StoreReport) -> Vec<String> {
 
 fn format_settings(view: &FieldsView) -> String {
     let user = match (&*view.user, &*view.default_user) {
-        ([], []) => "the framework's login".to_owned(),
+        ([], []) if view.stored.has_no_logins => {
+            "none, because the application has no logins".to_owned()
+        }
+        ([], []) => "the framework's login, or a field with a common name".to_owned(),
         ([], default) => format!("{} (redis.user_fields)", format_value(&default)),
         (configured, _) => format_value(&configured),
     };
@@ -161,10 +162,7 @@ fn format_settings(view: &FieldsView) -> String {
         ("plain keys", format_non_empty(&keys.plain.patterns)),
         ("except", format_non_empty(&keys.plain.exceptions)),
         ("quota", has_non_session_patterns.then_some(quota)),
-        (
-            "quarantine",
-            (keys.quarantine_ms > 0).then(|| format_duration(keys.quarantine_ms)),
-        ),
+        ("quarantine", Some(format_duration(keys.quarantine_ms))),
         (
             "new key at login",
             keys.new_key_at_login.map(|enabled| format_value(&enabled)),
@@ -193,6 +191,9 @@ fn format_key_patterns(keys: &KeysView) -> String {
 }
 
 fn format_field_names(view: &FieldsView) -> String {
+    if view.names.is_empty() && view.has_more_names {
+        return "\nNo field is shown, because each name has digits or random parts and may be data. If the user ID is in one of them, end the path with *, as in --user 'app_user*'.".to_owned();
+    }
     let table = render::list(
         &view.names,
         &[
@@ -201,7 +202,7 @@ fn format_field_names(view: &FieldsView) -> String {
         ],
     );
     let heading = if view.has_more_names {
-        "The most common fields"
+        "Some of the fields"
     } else {
         "The fields"
     };
@@ -232,7 +233,7 @@ fn suggest_command(application: &str, view: &FieldsView) -> Option<String> {
         let checks = [
             (
                 fields.starts_with(" --user"),
-                "only a login sets the user field",
+                "only a completed login sets the user field, because it will also get JWTs",
             ),
             (!plain.is_empty(), "no session matches the --plain patterns"),
         ];

@@ -78,6 +78,10 @@ pub(crate) struct FieldsArgs {
     /// Path of the browser's IP address
     #[arg(long, value_name = "PATH")]
     pub(crate) address: Vec<String>,
+    /// Declare that the stored sessions contain no logins, so that revocations don't fail for lack
+    /// of a user ID. Use =false to turn this off
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) no_logins: Option<bool>,
     /// Remove all paths except those given in this command
     #[arg(long)]
     pub(crate) clear: bool,
@@ -91,10 +95,10 @@ pub(crate) struct KeyRuleArgs {
     /// previous patterns and exceptions, including for keys that are already stored
     #[arg(long, value_name = "PATTERN")]
     pub(crate) plain: Vec<String>,
-    /// Pattern of keys that are sessions even though they match --plain
-    #[arg(long, value_name = "PATTERN", requires = "plain")]
+    /// Pattern of keys that are sessions even if they match --plain or have no TTL
+    #[arg(long, value_name = "PATTERN", conflicts_with = "clear_plain")]
     pub(crate) except: Vec<String>,
-    /// Remove all patterns, so that every key is a session
+    /// Remove all patterns
     #[arg(long, conflicts_with = "plain")]
     pub(crate) clear_plain: bool,
     /// Treat sessions that match --plain and have a user as logins: revoke them and discard their
@@ -108,8 +112,8 @@ pub(crate) struct KeyRuleArgs {
     /// off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) new_key_at_login: Option<bool>,
-    /// Block a login from returning under the same session ID for this long after it ends, such as
-    /// 2s. Use 0 to turn this off
+    /// Block a login from returning under the same session ID for this long after it ends (initially
+    /// 2s). Use 0 to turn this off
     #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
     pub(crate) quarantine: Option<u64>,
     /// Skip the confirmation prompt when logins become non-session keys or non-session keys become

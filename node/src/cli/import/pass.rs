@@ -27,9 +27,8 @@ const SENDER_THREADS: usize = 4;
 const VANISHED_MAX: usize = 100;
 /// Replaces [`VANISHED_MAX`] if Redis failed during the pass.
 const VANISHED_AFTER_FAILURE_MAX: usize = 10;
-/// A renewal is sent only if it extends the TTL by more than 1/20. Curfew's 10% margin covers
-/// smaller ones.
-const RENEWAL_THRESHOLD_DIVISOR: u64 = 20;
+/// A renewal is sent only if it extends the TTL by more than 1/32, as a node would skip it.
+const RENEWAL_THRESHOLD_DIVISOR: u64 = 32;
 /// A fixed amount added to the renewal threshold.
 const RENEWAL_MIN_MS: u64 = 1_000;
 

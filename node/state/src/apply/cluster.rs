@@ -88,6 +88,9 @@ impl State {
             };
             self.tables.cluster.put(cluster, &mut self.ledger);
             self.ledger.digest.raise_level(level);
+            if old_rules::separates_databases(&added) {
+                self.upgrade_stores(old_rules::numbers_databases(&added));
+            }
             if old_rules::adds_max_age(&added) {
                 self.adopt_preset_max_age();
             }

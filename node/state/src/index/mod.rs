@@ -89,9 +89,12 @@ fn protected_key(session: &Session) -> Option<&StoredSessionKey> {
         .filter(|key| !key.metadata.was_deleted)
 }
 
-/// Returns when the retention period of a stored session's tombstone starts.
+/// Returns when the retention period of a stored session's tombstone starts. It must outlast the
+/// application's own copy of the login.
 fn retention_start(end: &SessionEnd, key: &StoredSessionKey) -> Timestamp {
-    key.rejected_at.map_or(end.at, |at| at.max(end.at))
+    let copy = key.metadata.copy.filter(|_| !end.is_deletion());
+    let latest = key.rejected_at.max(copy.map(|copy| copy.expires_at));
+    latest.map_or(end.at, |at| at.max(end.at))
 }
 
 /// Returns the key in [`Indexes::impersonations`] for a live impersonation session.

@@ -3,7 +3,8 @@
 use crate::State;
 use crate::rows::{ApplicationStore, Reindex};
 use curfew_model::domain::{
-    LogIndex, NON_SESSION_QUOTA_DEFAULT_BYTES, Session, SessionStatus, SessionWriter, Timestamp,
+    DEFAULT_QUARANTINE_MS, LogIndex, NON_SESSION_QUOTA_DEFAULT_BYTES, Session, SessionStatus,
+    Timestamp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,14 +26,8 @@ pub struct StoredCounts {
     pub capped_logins: u64,
     /// Anonymous sessions whose lifetime was capped by the policy.
     pub capped_anonymous: u64,
-    /// Sessions without a TTL, excluding logins from known frameworks. These may be permanent data.
-    pub without_lifetime: u64,
     /// Logins that reuse the key of the same user's revoked login.
     pub with_revoked_key: u64,
-    /// The logins in `with_reusable_key` for which the application switched to a new key.
-    pub with_new_key: u64,
-    /// Logins from frameworks that may reuse the key of an ended session.
-    pub with_reusable_key: u64,
     /// Logins restored from a remember-me cookie.
     pub remembered: u64,
 }
@@ -45,10 +40,7 @@ impl StoredCounts {
             unreadable: op(self.unreadable, other.unreadable),
             capped_logins: op(self.capped_logins, other.capped_logins),
             capped_anonymous: op(self.capped_anonymous, other.capped_anonymous),
-            without_lifetime: op(self.without_lifetime, other.without_lifetime),
             with_revoked_key: op(self.with_revoked_key, other.with_revoked_key),
-            with_new_key: op(self.with_new_key, other.with_new_key),
-            with_reusable_key: op(self.with_reusable_key, other.with_reusable_key),
             remembered: op(self.remembered, other.remembered),
         }
     }
@@ -73,18 +65,13 @@ impl StoredIndex {
         };
         let metadata = key.metadata;
         let has_user = session.user_id.is_some();
-        let is_unknown = key.writer == SessionWriter::Unknown;
-        let is_reusable = has_user && key.writer.may_reuse_keys();
         let delta = StoredCounts {
             sessions: 1,
             with_user: has_user.into(),
             unreadable: metadata.is_unreadable.into(),
             capped_logins: (metadata.is_capped && has_user).into(),
             capped_anonymous: (metadata.is_capped && !has_user).into(),
-            without_lifetime: (metadata.has_no_lifetime && (is_unknown || !has_user)).into(),
             with_revoked_key: metadata.reuses_revoked_key.into(),
-            with_new_key: (metadata.has_new_key && is_reusable).into(),
-            with_reusable_key: is_reusable.into(),
             remembered: metadata.is_remembered.into(),
         };
         let databases = match self.0.get_mut(&session.client_id) {
@@ -120,8 +107,11 @@ impl State {
     /// How long after a session ends the same user is blocked from logging in under the same key.
     #[must_use]
     pub fn quarantine_ms(&self, application: &str) -> u64 {
-        self.application_store(application)
-            .map_or(0, |store| store.quarantine_ms)
+        let store = self.application_store(application);
+        match self.needs_no_store_settings() {
+            true => store.map_or(DEFAULT_QUARANTINE_MS, |store| store.quarantine_ms()),
+            false => store.map_or(0, |store| store.quarantine_ms),
+        }
     }
 
     /// Whether Curfew has recently identified a user in the application's stored sessions, even if
@@ -133,6 +123,26 @@ impl State {
             .and_then(|store| store.behavior.login_ended_at);
         ended_at.is_some_and(|at| self.last_applied_at().ms_since(at) < LOGIN_EVIDENCE_MS)
             || self.application_stored_counts(application).with_user > 0
+    }
+
+    /// Whether the application may store logins, although Curfew has never found a user in them.
+    #[must_use]
+    pub fn hides_its_users(&self, application: &str) -> bool {
+        let counts = self.application_stored_counts(application);
+        let store = self.application_store(application);
+        let has_sessions = counts.sessions > 0 || self.has_undeclared_records(application);
+        has_sessions
+            && counts.with_user == 0
+            && store
+                .is_none_or(|store| !store.has_no_logins && store.behavior.login_ended_at.is_none())
+    }
+
+    /// Whether the application stores permanent values, and no operator has said what they are.
+    #[must_use]
+    pub fn has_undeclared_records(&self, application: &str) -> bool {
+        let store = self.application_store(application);
+        self.non_session_counts(application).permanent > 0
+            && store.is_none_or(|store| store.non_session_patterns == Default::default())
     }
 
     /// Returns the application's quota for non-session values, in bytes.
@@ -180,13 +190,18 @@ impl State {
         })
     }
 
-    /// Counts the active stored sessions of the applications that match `filter`. The work is
-    /// bounded, so the count is briefly too high after more than 1,000 sessions end at once.
+    /// Counts the active stored sessions whose application and database match `filter`.
+    /// The work is bounded, so the count is briefly too high after more than 1,000 sessions end at once.
     #[must_use]
-    pub fn count_stored_sessions(&self, filter: impl Fn(&str) -> bool, now: Timestamp) -> u64 {
-        let applications = self.stored_counts().iter().filter(|(name, _)| filter(name));
-        let databases = applications.flat_map(|(_, databases)| databases.values());
-        let live: u64 = databases.map(|counts| counts.sessions).sum();
+    pub fn count_stored_sessions(&self, filter: impl Fn(&str, u16) -> bool, now: Timestamp) -> u64 {
+        let live: u64 = (self.stored_counts().iter())
+            .flat_map(|(name, databases)| {
+                databases
+                    .iter()
+                    .filter(|(number, _)| filter(name, **number))
+            })
+            .map(|(_, counts)| counts.sessions)
+            .sum();
         let expired = self.overdue_sessions(now, PENDING_SCAN_MAX);
         let revoked = (self.tables.cutoffs.values())
             .flat_map(|cutoff| self.indexes.covered_revs(cutoff, PENDING_SCAN_MAX));
@@ -199,7 +214,10 @@ impl State {
         let ended = pending
             .into_iter()
             .filter_map(|rev| self.session_by_rev(rev))
-            .filter(|session| session.stored_key.is_some() && filter(&session.client_id))
+            .filter(|session| {
+                (session.stored_key)
+                    .is_some_and(|key| filter(&session.client_id, key.metadata.database))
+            })
             .filter(|session| self.session_status(session, now) != SessionStatus::Active);
         live.strict_sub(ended.count() as u64)
     }

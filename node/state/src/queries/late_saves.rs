@@ -1,8 +1,8 @@
 //! Decides whether a save is late, meaning that its request read the session before it ended.
 //!
-//! A real login reads its key before it saves, so a save is late unless the key has been read since
-//! the session ended. However, the redirect after a logout is also a read. An application can
-//! therefore have a *quarantine*, a period after a session ends during which reads don't count.
+//! A request that provably read the ended login can't save it, under any key. If the framework
+//! replaces an unknown ID, the key stays closed for good. Otherwise, it reopens when it is read after
+//! the *quarantine*: a real login reads its key first, but so does the redirect after a logout.
 
 use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::command::{PutCondition, StoreSession};
@@ -21,6 +21,9 @@ impl State {
         current: Option<&Session>,
         put: &StoreSession,
     ) -> Option<(Arc<Session>, DropReason)> {
+        if let Some(login) = self.revoked_origin(current, put) {
+            return Some((login, DropReason::NewKey));
+        }
         // Fast path: if no session under this key has ended, avoid decoding any records.
         let mut revs = self.indexes.by_token.candidates(&put.token.0);
         let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
@@ -38,7 +41,10 @@ impl State {
                 !was_deleted(tombstone) || key_record(tombstone).writer == put.writer
             })
             .find_map(|tombstone| {
-                let reason = self.drop_reason(&tombstone, current, put)?;
+                let reason = match self.needs_no_store_settings() {
+                    true => self.drop_reason(&tombstone, current, put),
+                    false => self.drop_reason_below_27(&tombstone, current, put),
+                }?;
                 Some((tombstone, reason))
             })
     }
@@ -52,19 +58,22 @@ impl State {
         put: &StoreSession,
     ) -> Option<DropReason> {
         let key = key_record(tombstone);
-        let is_php = put.writer == SessionWriter::ReadsBeforeWrite;
+        if tombstone.is_provisional && has_merely_expired(tombstone) {
+            return None;
+        }
         // A PHP connection serves one request, so its last read shows what that request saw.
-        let has_read = is_php && (put.last_read > 0 || !self.tracks_last_reads());
-        let expects_new_key = put.metadata.has_new_key_at_login && !key.metadata.was_deleted;
-        if has_read && put.last_read <= tombstone.rev && !expects_new_key {
+        let has_read = put.writer == SessionWriter::ReadsBeforeWrite && put.last_read > 0;
+        if has_read && put.last_read <= tombstone.rev {
             return Some(DropReason::StaleRead);
         }
         if current.is_some_and(|current| current.user_id == put.user_id) {
             return None;
         }
-        if expects_new_key
+        if put.metadata.has_new_key_at_login && !key.metadata.was_deleted
             || put.writer == SessionWriter::NewKeyAtLogin
             || put.writer == SessionWriter::NewKeyIfEmpty && current.is_none()
+            // Only the empty session that Curfew returned has kept Django from replacing this key.
+            || key.metadata.copy.is_some()
         {
             return Some(DropReason::OldKey);
         }
@@ -76,23 +85,52 @@ impl State {
         {
             return Some(DropReason::StaleRead);
         }
-        if key.metadata.was_deleted && !has_read {
+        if key.metadata.was_deleted && !has_read && !may_be_encrypted_login(key) {
             return None;
         }
-        let has_quarantine = self.quarantine_ms(&tombstone.client_id) > 0;
-        // Some PHP applications remove the user ID and restore it within one request. That is not a
-        // logout, so the restoring save is allowed. The exception is a user ID path with an `if`
-        // condition, because the condition identifies logouts exactly.
+        // Some PHP pages remove the user and restore it. A login flag tells that from a logout.
         let store = self.application_store(&tombstone.client_id);
-        let may_restore = has_read && !store.is_some_and(|store| has_condition(&store.fields.user));
-        if has_quarantine && !is_exempt_from_quarantine(tombstone, put, may_restore) {
-            return (!key.metadata.was_reopened).then_some(DropReason::Quarantine);
+        let has_flag = put.metadata.has_login_flag
+            || store.is_some_and(|store| has_condition(&store.fields.user));
+        match is_exempt_from_quarantine(tombstone, put, has_read && !has_flag) {
+            true => (!has_read && !key.was_read).then_some(DropReason::NotRead),
+            false => (!key.metadata.was_reopened).then_some(DropReason::Quarantine),
         }
-        // The key must have been read after the session ended. A read on any connection is enough,
-        // except that PHP applications with no quarantine period must read and save on the same
-        // connection.
-        let was_read = has_read || key.was_read && (has_quarantine || !is_php);
-        (!was_read).then_some(DropReason::NotRead)
+    }
+
+    /// Whether a save that is dropped for this reason may be a real login, and must therefore fail.
+    #[must_use]
+    pub fn may_drop_login(&self, put: &StoreSession, reason: DropReason) -> bool {
+        reason.is_uncertain()
+            && (put.user_id.is_some() || !self.has_visible_users(&put.client_id))
+            && self.needs_no_store_settings()
+    }
+
+    /// Returns the login that the save would bring back under a new key.
+    fn revoked_origin(
+        &self,
+        current: Option<&Session>,
+        put: &StoreSession,
+    ) -> Option<Arc<Session>> {
+        let moved = put.metadata.moved_from?;
+        let login = self.session_by_rev(moved.rev)?;
+        let SessionStatus::Ended(end) = self.session_status(&login, self.last_applied_at()) else {
+            return None;
+        };
+        let store = self.application_store(&login.client_id);
+        let bulk = store.map(|store| store.last_revocation).unwrap_or_default();
+        let revoked_at = (end.index.max(key_record(&login).metadata.revoked_again_at)).max(
+            if login.rev < bulk.rev_below {
+                bulk.index
+            } else {
+                0
+            },
+        );
+        let is_late = revoked_at >= moved.since
+            && !matches!(end.cause, EndCause::Expired(_))
+            && login.user_id == put.user_id
+            && current.is_none_or(|current| current.user_id != put.user_id);
+        is_late.then_some(login)
     }
 
     /// Returns whether a save has ended this login by changing or removing its user.
@@ -137,9 +175,12 @@ impl State {
     ) -> Option<StoredSessionKey> {
         let old = key_record(tombstone);
         let quarantine_ms = self.quarantine_ms(&tombstone.client_id);
+        let has_quarantine = quarantine_ms > 0 || self.needs_no_store_settings();
         let is_relevant = match old.writer {
-            SessionWriter::ReadsBeforeWrite => quarantine_ms > 0,
-            _ if old.metadata.was_deleted => false,
+            SessionWriter::ReadsBeforeWrite => has_quarantine,
+            _ if old.metadata.was_deleted => {
+                may_be_encrypted_login(old) && self.needs_no_store_settings()
+            }
             // Turning `--new-key-at-login` off must let locked-out browsers log in again.
             SessionWriter::NewKeyAtLogin => {
                 let store = self.application_store(&tombstone.client_id);
@@ -159,7 +200,7 @@ impl State {
         };
         let mut new = old;
         new.was_read = true;
-        new.metadata.was_reopened |= quarantine_ms > 0 && is_quarantine_over;
+        new.metadata.was_reopened |= has_quarantine && is_quarantine_over;
         (is_relevant && new != old).then_some(new)
     }
 
@@ -181,16 +222,29 @@ impl State {
 
 /// Returns whether this save may reuse the ended session's key without waiting for the quarantine
 /// period to pass.
-fn is_exempt_from_quarantine(tombstone: &Session, put: &StoreSession, may_restore: bool) -> bool {
+pub(super) fn is_exempt_from_quarantine(
+    tombstone: &Session,
+    put: &StoreSession,
+    may_restore: bool,
+) -> bool {
     let digest = put.metadata.value_digest;
     // Allow a changed anonymous value, because the login form may be saving a new CSRF token.
     let is_new_anonymous_value = tombstone.user_id.is_none()
         && (digest.is_none() || digest != key_record(tombstone).metadata.value_digest);
     is_new_anonymous_value
-        || tombstone.ended.as_ref().is_some_and(|end| {
-            matches!(end.cause, EndCause::Expired(_)) && !tombstone.has_reached_max_age()
-                || may_restore && is_replacement(end)
-        })
+        || has_merely_expired(tombstone)
+        || may_restore && tombstone.ended.as_ref().is_some_and(is_replacement)
+}
+
+/// A value has a digest only if the application's users are unknown.
+fn may_be_encrypted_login(key: StoredSessionKey) -> bool {
+    key.metadata.is_unreadable && key.metadata.value_digest.is_some()
+}
+
+/// A session that reaches its maximum age is in use, so it is treated like a revoked one.
+fn has_merely_expired(tombstone: &Session) -> bool {
+    let is_expiry = |end: &SessionEnd| matches!(end.cause, EndCause::Expired(_));
+    tombstone.ended.as_ref().is_some_and(is_expiry) && !tombstone.has_reached_max_age()
 }
 
 /// Returns whether the session ended because a save changed or removed its user.

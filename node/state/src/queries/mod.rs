@@ -2,12 +2,14 @@
 
 pub(crate) mod application_stores;
 mod applications;
+mod databases;
 pub(crate) mod disk_use;
 mod dropped_commands;
 pub(crate) mod encrypted_values;
 pub(crate) mod exclusions;
 mod export;
 pub(crate) mod late_saves;
+mod old_late_saves;
 mod read;
 pub(crate) mod search;
 mod stored_sessions;

@@ -1,11 +1,12 @@
 //! Queries about stored sessions and session data.
 
-use super::late_saves::was_deleted;
+use super::late_saves::{key_record, was_deleted};
 use crate::rows::SessionData;
-use crate::{Resource, State};
-use curfew_model::command::StoredVersion;
+use crate::{REQUEST_DURATION_MAX_MS, Resource, State};
+use curfew_model::command::{LISTED_SESSIONS_MAX, StoredVersion};
 use curfew_model::domain::{
-    LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash,
+    LogIndex, Session, SessionEnd, SessionStatus, SessionWriter, StoredLifetime, Timestamp,
+    TokenHash,
 };
 use std::sync::Arc;
 
@@ -83,14 +84,44 @@ impl State {
             .find(|session| session.user_id.is_some())
     }
 
+    /// Returns what a read of this missing key must find, so that the application doesn't load the
+    /// ended login from its own database.
+    #[must_use]
+    pub fn empty_value(&self, token: &TokenHash, client_id: &str) -> Option<[u8; 3]> {
+        Some(
+            self.last_login(token, client_id)?
+                .database_copy()?
+                .empty_value,
+        )
+    }
+
+    /// Returns the user's logins that a request may be moving to a new key,
+    /// because it has just deleted the old one.
+    #[must_use]
+    pub fn just_deleted_logins(&self, user: &str, now: Timestamp) -> Vec<Arc<Session>> {
+        let may_be_moving = |session: &Arc<Session>| {
+            let is_recent = |end: &SessionEnd| now.ms_since(end.at) < REQUEST_DURATION_MAX_MS;
+            key_record(session).writer == SessionWriter::ReadsBeforeWrite
+                && session.user() == user
+                && (session.ended.as_ref()).is_some_and(|end| end.is_deletion() && is_recent(end))
+        };
+        let revs = self.newest_user_revs(user, true, LogIndex::MAX, LISTED_SESSIONS_MAX);
+        (revs.into_iter())
+            .filter(|rev| !self.indexes.live.contains(*rev))
+            .filter_map(|rev| self.session_by_rev(rev))
+            .filter(may_be_moving)
+            .collect()
+    }
+
     /// Computes a stored session's lifetime from the requested TTL and the policy.
     #[must_use]
     pub fn stored_lifetime(&self, requested_ms: Option<u64>, has_user: bool) -> StoredLifetime {
-        if self.has_exact_lifetimes() {
-            StoredLifetime::new(self.policy(), requested_ms, has_user)
-        } else {
-            StoredLifetime::with_full_margin(self.policy(), requested_ms, has_user)
-        }
+        let lifetime = match () {
+            () if self.needs_no_store_settings() => StoredLifetime::new,
+            () if self.has_exact_lifetimes() => StoredLifetime::with_partial_margin,
+            () => StoredLifetime::with_full_margin,
+        };
+        lifetime(self.policy(), requested_ms, has_user)
     }
 
     /// Whether the index has exactly one session for this key. This does not decode any rows.

@@ -2,7 +2,9 @@
 
 use crate::table::Record;
 use curfew_model::codec::Since;
-use curfew_model::domain::{DropReason, LogIndex, NonSessionPatterns, SessionFields, Timestamp};
+use curfew_model::domain::{
+    DEFAULT_QUARANTINE_MS, DropReason, LogIndex, NonSessionPatterns, SessionFields, Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 // Key space 26: application stores, keyed by the log index of their creation. Updated on every
@@ -28,14 +30,38 @@ pub struct ApplicationStore {
     /// Whether each login gets a new key. If `None`, the API key's setting applies.
     #[serde(with = "Since::<22>")]
     pub new_key_at_login: Option<bool>,
-    /// How long a key is blocked from reuse after its session ends. 0 disables the quarantine.
+    /// How long a key is blocked from reuse after its session ends, or 0 if that isn't configured.
     #[serde(with = "Since::<23>")]
-    pub quarantine_ms: u64,
+    pub(crate) quarantine_ms: u64,
     #[serde(with = "Since::<23>")]
     pub behavior: ObservedBehavior,
+    /// Whether the operator has set the quarantine to 0.
+    #[serde(with = "Since::<27>")]
+    pub(crate) has_no_quarantine: bool,
+    /// Whether the operator has declared that the stored sessions contain no logins.
+    #[serde(with = "Since::<27>")]
+    pub has_no_logins: bool,
+    #[serde(with = "Since::<27>")]
+    pub(crate) last_revocation: BulkRevocation,
+}
+
+/// A revocation of all of an application's sessions that started before `rev_below`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct BulkRevocation {
+    pub(crate) index: LogIndex,
+    pub(crate) rev_below: LogIndex,
 }
 
 impl ApplicationStore {
+    /// How long the key of an ended login stays closed.
+    #[must_use]
+    pub fn quarantine_ms(&self) -> u64 {
+        match self.quarantine_ms {
+            0 if !self.has_no_quarantine => DEFAULT_QUARANTINE_MS,
+            configured => configured,
+        }
+    }
+
     /// Whether keys are still being reclassified after a change to `non_session_patterns`.
     #[must_use]
     pub fn is_migrating(&self) -> bool {

@@ -12,7 +12,7 @@ mod sessions;
 pub use access::{AuditChain, CompromiseRecovery, ExposedCredentials};
 pub(crate) use access::{AuditCounts, DeclarationOwner, RootKey, UsedSecret};
 pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
-pub(crate) use application_stores::{Exclusion, Import, KeyMigration};
+pub(crate) use application_stores::{BulkRevocation, Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
 pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit, VoterMemory};
 pub(crate) use outcomes::{IdempotentWrite, OutcomeRecord, StoredOutcome};

@@ -56,6 +56,12 @@ pub(crate) struct Watermarks {
     /// The first session that a stricter maximum age has yet to be applied to.
     #[serde(with = "Since::<25>")]
     pub(crate) max_age_cursor: Option<LogIndex>,
+    /// Before this index, all Redis databases shared their keys.
+    #[serde(with = "Since::<27>")]
+    pub(crate) shared_keys_below: LogIndex,
+    /// Before this index, a stored session didn't record its Redis database.
+    #[serde(with = "Since::<27>")]
+    pub(crate) unnumbered_below: LogIndex,
 }
 
 impl Record for Watermarks {

@@ -153,6 +153,9 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
         20..=22 => Command::Reread(Reread {
             reindex: env.state.reindex().map_or(0, |reindex| reindex.index),
             sessions: vec![ReindexedSession {
+                is_provisional: false,
+                is_record: false,
+                copy: None,
                 link,
                 rev,
                 versions: (
@@ -210,6 +213,6 @@ proptest! {
         env.state.assert_consistent();
         let stored_sessions = env.state.tables.sessions.range(..).filter(|session| session.stored_key.is_some());
         let active = stored_sessions.filter(|session| env.state.session_status(session, env.now) == SessionStatus::Active);
-        prop_assert_eq!(env.state.count_stored_sessions(|_| true, env.now), active.count() as u64);
+        prop_assert_eq!(env.state.count_stored_sessions(|_, _| true, env.now), active.count() as u64);
     }
 }

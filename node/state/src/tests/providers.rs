@@ -170,6 +170,9 @@ fn reindex_applies_logout_to_login_that_predates_provider() {
     env.run(Command::Reread(Reread {
         reindex: env.state.reindex().unwrap().index,
         sessions: vec![ReindexedSession {
+            is_provisional: false,
+            is_record: false,
+            copy: None,
             rev: session.rev,
             versions: (session.version, 1),
             user_id: session.user_id.clone(),

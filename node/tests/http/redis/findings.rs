@@ -62,21 +62,16 @@ fn each_kind_of_rejection_produces_a_finding() {
 fn restored_login_is_reported_until_fixed() {
     let mut app = TestApp::new("returning");
     let key = new_key();
-    app.set_fields(&json!({"user": ["uid"]}));
+    app.set_fields(&json!({"user": ["uid"], "quarantine_ms": 0}));
     let save = format!(r#"SET {key} {{"uid":"ann"}} EX 600"#);
     let read = format!("GET {key}");
     app.assert_replies(&[(&save, OK)]);
-    let suggests_new_key = |app: &TestApp| {
-        node().get(&app.fields_path()).body["keys"]["proposes_new_key_at_login"].clone()
-    };
-    assert_eq!(suggests_new_key(&app), true);
     assert_eq!(app.findings("login_returned"), [""; 0]);
     app.revoke("ann");
     app.assert_replies(&[(&read, NIL), (&save, OK), (&read, "$13")]);
-    assert_eq!(suggests_new_key(&app), false);
     let explanation = app.explain(&key);
     assert_eq!(explanation["returned"], true);
-    assert!(app.findings("login_returned")[0].contains("--new-key-at-login"));
+    assert!(app.findings("login_returned")[0].contains("a new session ID at each login"));
     let audit = node()
         .get("/admin/v1/audit?limit=1000")
         .expect(200, "")
@@ -92,7 +87,6 @@ fn restored_login_is_reported_until_fixed() {
     app.revoke("ann");
     app.assert_replies(&[(&read, NIL), (&save, OK), (&read, NIL)]);
     assert_eq!(app.findings("login_returned"), [""; 0]);
-    assert_eq!(suggests_new_key(&app), false);
 }
 
 #[test]
@@ -109,9 +103,9 @@ fn unmatched_field_is_reported() {
 #[test]
 fn stored_session_findings_clear_when_resolved() {
     let mut app = TestApp::new("doubtful");
-    app.store(&json!({"member": 7}));
+    app.store(&json!({"who": 7}));
     assert_eq!(app.findings("users_not_seen").len(), 1);
-    app.set_fields(&json!({"user": ["member"]}));
+    app.set_fields(&json!({"user": ["who"]}));
     assert_eq!(app.findings("users_seen").len(), 1);
 
     let key = new_key();
@@ -153,7 +147,7 @@ fn info_includes_monitoring_statistics() {
 }
 
 #[test]
-fn restored_encrypted_login_is_reported() {
+fn encrypted_login_stays_deleted_until_the_quarantine_passes() {
     let mut app = TestApp::new("encrypted");
     let key = new_key();
     let save = format!("SET {key} Zm9vYmFy EX 600");
@@ -162,7 +156,12 @@ fn restored_encrypted_login_is_reported() {
     app.assert_replies(&[lock, lock].concat());
     app.assert_replies(&[(&save, OK)]);
     assert_eq!(app.findings("login_returned"), [""; 0]);
-    app.assert_replies(&[(&delete, ":1"), (&save, OK)]);
+    let (read, late_save) = (format!("GET {key}"), format!("SET {key} YmF6 EX 600"));
+    app.assert_replies(&[(&delete, ":1"), (&read, NIL), (&late_save, "-LATESAVE")]);
+    wait_until("the quarantine has passed", || {
+        app.redis.run(&read);
+        app.redis.run(&save) == OK
+    });
     assert_eq!(app.findings("login_returned").len(), 1);
 
     app.set_fields(&json!({"new_key_at_login": true}));
@@ -219,24 +218,6 @@ fn non_session_pattern_matching_logins_is_reported() {
     assert_eq!(app.findings("logins_are_plain").len(), 1);
     app.set_fields(&json!({"plain": {"patterns": ["rack::attack:*"]}}));
     assert_eq!(app.findings("logins_are_plain"), [""; 0]);
-}
-
-#[test]
-fn django_cached_db_sessions_are_reported() {
-    let mut app = TestApp::new("copies");
-    let key = new_key();
-    let save = |engine| {
-        format!(r#"SET :1:django.contrib.sessions.{engine}{key} {{"_auth_user_id":"7"}} EX 600"#)
-    };
-    app.assert_replies(&[(&save("cache"), OK)]);
-    assert_eq!(app.findings("sessions_copied"), [""; 0]);
-    app.assert_replies(&[(&save("cached_db"), OK)]);
-    assert!(app.findings("sessions_copied")[0].contains("keeps a copy"));
-    app.revoke("7");
-    app.assert_replies(&[(&save("cache"), OK)]);
-    assert_eq!(app.findings("sessions_copied"), [""; 0]);
-    app.assert_replies(&[(&save("cached_db"), OK)]);
-    assert!(app.findings("sessions_copied")[0].contains("restored an ended session"));
 }
 
 #[test]

@@ -97,6 +97,9 @@ fn spring_page_views_cause_no_writes() {
         ]);
     }
     assert_eq!(expiry_and_version(&mut app), before);
+    // A renewal that adds more is written, and still doesn't store the access time.
+    let renewal = format!("PEXPIREAT {key} {}", now_ms() + IDLE_MS + IDLE_MS / 16);
+    app.assert_replies(&[(&renewal, ":1")]);
     // The reply must contain a recent time, or Spring would expire the session early.
     let reply = app.redis.call(&["HGET", &key, "lastAccessedTime"]);
     let last_accessed_ms: u64 = reply.lines().nth(1).unwrap().parse().unwrap();

@@ -69,7 +69,7 @@ fn full_cluster_ends_a_login_however_it_is_overwritten() {
         assert_eq!(redis.call(&["SET", key, &passport(Some("ada"), 10)]), OK);
     }
     set_policy(&node, &json!({"sessions_max": keys.len()}));
-    assert!(redis.run("SET nobody_LOCK 1 NX").starts_with("-OOM"));
+    assert!(redis.run("SET nobody_LOCK 1 NX EX 300").starts_with("-OOM"));
     for (key, (value, option, expected)) in keys.iter().zip(&cases) {
         assert_eq!(redis.run(&format!("SET {key}_LOCK 1 NX EX 300")), OK);
         let login = redis.call(&["SET", &new_key(), &passport(Some("bob"), 10)]);
@@ -88,10 +88,10 @@ fn full_cluster_lets_a_logout_lock_a_regenerated_key() {
     let mut redis = node.redis_as(ROOT_KEY);
     assert_eq!(redis.call(&["SET", "old", LOGIN]), OK);
     set_policy(&node, &json!({"sessions_max": 1}));
-    assert!(redis.run("SET new_LOCK 1 NX").starts_with("-OOM"));
+    assert!(redis.run("SET new_LOCK 1 NX EX 300").starts_with("-OOM"));
     assert_eq!(redis.run("GET old"), bulk(LOGIN));
     assert_eq!(redis.call(&["SET", "old", LOGIN]), OK);
-    assert_eq!(redis.run("SET new_LOCK 1 NX"), OK);
+    assert_eq!(redis.run("SET new_LOCK 1 NX EX 300"), OK);
 }
 
 #[test]

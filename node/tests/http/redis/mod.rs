@@ -3,7 +3,10 @@
 mod atomic;
 
 mod findings;
+mod guesses;
 mod hashes;
+mod keyspace;
+mod late_saves;
 mod limits;
 mod non_session;
 mod scripts;

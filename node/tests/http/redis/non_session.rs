@@ -76,6 +76,8 @@ fn flush_with_admin_scope_deletes_non_session_keys() {
     let mut redis = node().redis_as(&key);
     let commands = ["SET p:0 x", "SELECT 1", "SET p:1 x", "FLUSHDB"];
     assert_eq!(commands.map(|command| redis.run(command)), [OK; 4]);
+    assert_eq!(redis.run("GET p:1"), NIL);
+    assert_eq!(redis.run("SELECT 0"), OK);
     assert_eq!(
         redis.run("MGET p:0 p:1"),
         format!("*2\r\n{}{NIL}", bulk("x"))
@@ -146,9 +148,8 @@ fn changing_patterns_converts_existing_keys() {
     let ann = r#"{"uid":"ann"}"#;
     let bob = r#"{"uid":"bob"}"#;
     for (key, value) in [("m:ann", ann), ("m:bob", bob), ("m:none", "{}")] {
-        assert_eq!(app.redis.call(&["SET", key, value]), OK);
+        assert_eq!(app.redis.call(&["SET", key, value, "EX", "600"]), OK);
     }
-    assert_eq!(app.findings("values_will_end").len(), 1);
     app.revoke("bob");
     let mut dry_run = patterns_request(&["m:*"]);
     dry_run["dry_run"] = json!(true);
@@ -167,12 +168,11 @@ fn changing_patterns_converts_existing_keys() {
         [&app.report()["sessions"], &app.report()["plain_values"]],
         [0, 2]
     );
-    assert_eq!(app.findings("values_will_end"), [""; 0]);
     assert_eq!(app.revoke("ann")["revoked"], 0);
     app.assert_replies(&[
         ("GET m:ann", &bulk(ann)),
         ("GET m:bob", NIL),
-        ("TTL m:none", ":-1"),
+        ("INCR m:none", "-ERR value is not an integer"),
     ]);
 
     // A late save to a non-session key must not be converted back into a login.
@@ -207,7 +207,7 @@ fn invalid_patterns_are_rejected() {
             .post(&app.fields_path(), &patterns_request(patterns))
             .expect(400, "invalid_field");
     }
-    app.assert_replies(&[("SET large:1 x", OK)]);
+    app.assert_replies(&[("SET large:1 x EX 600", OK)]);
     let too_small = json!({"plain": {"patterns": ["large:*"]}, "plain_quota_bytes": 10});
     node()
         .post(&app.fields_path(), &too_small)
@@ -292,8 +292,8 @@ fn non_session_hash_keeps_its_ttl_type_and_size_limit() {
 fn value_that_cannot_become_a_session_can_be_deleted() {
     let mut owner = TestApp::new("key-owner");
     let mut other_app = TestApp::with_non_session_keys("stuck", &["contested"]);
-    owner.assert_replies(&[("SET contested mine", OK)]);
-    other_app.assert_replies(&[("SET contested ours", OK)]);
+    owner.assert_replies(&[("SET contested mine EX 600", OK)]);
+    other_app.assert_replies(&[("SET contested ours EX 600", OK)]);
     node()
         .post(&other_app.fields_path(), &patterns_request(&[]))
         .expect(200, "");

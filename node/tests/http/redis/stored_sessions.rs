@@ -140,17 +140,12 @@ fn login(user: &str) -> Value {
 }
 
 #[test]
-fn unrecognized_user_field_is_suggested_and_can_be_configured() {
+fn guessed_user_field_is_suggested_and_can_be_configured() {
     let mut app = TestApp::new("unseen");
     let fields = json!({"userId": "ann-4711", "userAgent": FIREFOX, "ip": "192.0.2.7"});
     let key = app.store(&fields);
     let _ = app.store(&json!({"cart": 1}));
-    let revocation = app.revoke("ann-4711");
-    assert_eq!(revocation["revoked"], 0);
-    assert_eq!(
-        revocation["stored_sessions"][0]["summary"],
-        "unseen: 2 sessions, 0 with a user"
-    );
+    assert_eq!(app.report()["summary"], "unseen: 2 sessions, 1 with a user");
     let metrics = node().get("/metrics").text;
     assert!(
         metrics.contains("curfew_stored_sessions{application=\"unseen\"} 2"),
@@ -162,7 +157,8 @@ fn unrecognized_user_field_is_suggested_and_can_be_configured() {
         response.body["proposed"],
         json!({"user": ["userId"], "browser": "userAgent", "address": "ip"})
     );
-    assert!(!response.text.contains("ann-4711") && !response.text.contains("192.0.2.7"));
+    assert_eq!(response.body["example_users"], json!(["ann-4711"]));
+    assert!(!response.text.contains("192.0.2.7"));
     let rejection = node().post(&app.fields_path(), &json!({"user": ["a..b"]}));
     assert_eq!(rejection.status, 400, "{}", rejection.text);
 
@@ -228,24 +224,15 @@ fn php_can_reuse_a_key_after_deleting_it() {
 fn flushdb_affects_only_the_selected_database() {
     let mut app = TestApp::new("labels");
     let cache_key = app.store(&json!({"page": 1}));
-    let moved_key = app.store(&json!({"cart": 1}));
     app.redis.run("SELECT 1");
     let session = app.store(&json!({"cart": 2}));
-    app.redis.call(&[
-        "SET",
-        &moved_key,
-        &express_session(&json!({"cart": 1})),
-        "EX",
-        "3600",
+    app.assert_replies(&[
+        ("SELECT 0", OK),
+        ("FLUSHDB", OK),
+        (&format!("EXISTS {cache_key}"), ":0"),
+        ("SELECT 1", OK),
+        (&format!("EXISTS {session}"), ":1"),
     ]);
-    assert!(app.has_warning("databases [0, 1]"));
-    assert_eq!(app.call_integer(&["DBSIZE"]), 3);
-    app.redis.run("SELECT 0");
-    assert_eq!(app.redis.run("FLUSHDB"), OK);
-    assert_eq!(
-        [&cache_key, &moved_key, &session].map(|key| app.call_integer(&["EXISTS", key])),
-        [0, 1, 1]
-    );
     assert_eq!(app.redis.run("FLUSHALL"), OK);
     assert_eq!(app.call_integer(&["DBSIZE"]), 0);
 }

@@ -35,7 +35,7 @@ fn save_express(key: &str, fields: &str) -> String {
 }
 
 #[test]
-fn fixes_converge_for_a_logout_that_keeps_its_key() {
+fn logout_is_approved_only_after_it_has_ended_a_session() {
     let mut app = TestApp::new("keeps-key");
     let key = new_key();
     let login = save_express(&key, r#","userId":7"#);
@@ -43,23 +43,26 @@ fn fixes_converge_for_a_logout_that_keeps_its_key() {
     app.expect_verdict(&["logins_missing"]);
     app.assert_replies(&[(&login, OK)]);
     assert!(
-        app.expect_verdict(&["users_not_seen"])
-            .contains("`curfew applications fields keeps-key --user userId`")
-    );
-    app.set_fields(&json!({"user": ["userId"]}));
-    assert!(
-        app.expect_verdict(&["users_seen", "logout_safe"])
-            .contains("log out once")
+        app.expect_verdict(&["users_seen"])
+            .contains("logout is unverified")
     );
     app.assert_replies(&[(&logout, OK)]);
+    assert!(
+        !app.expect_verdict(&["users_seen", "logout_safe"])
+            .contains("unverified")
+    );
+
+    app.set_fields(&json!({"quarantine_ms": 0}));
     assert!(
         app.expect_verdict(&["users_seen", "logout_unsafe"])
             .contains("`curfew applications fields keeps-key --quarantine 2s`")
     );
-
+    node()
+        .post(&app.fields_path(), &json!({"quarantine_ms": 600_001}))
+        .expect(400, "invalid_field");
     app.set_fields(&json!({"quarantine_ms": 600_000}));
     let read = format!("GET {key}");
-    app.assert_replies(&[(&read, "$"), (&login, OK)]);
+    app.assert_replies(&[(&read, "$"), (&login, "-LATESAVE")]);
     assert!(!app.redis.run(&read).contains("userId"));
     assert_eq!(app.explain(&key)["last_dropped_reason"], "quarantine");
     assert!(
@@ -69,7 +72,7 @@ fn fixes_converge_for_a_logout_that_keeps_its_key() {
 
     app.set_fields(&json!({"quarantine_ms": 1}));
     wait_until("the quarantine has passed", || {
-        app.assert_replies(&[(&login, OK)]);
+        app.redis.run(&login);
         app.redis.run(&read).contains("userId")
     });
     let verdict = app.expect_verdict(&["users_seen", "login_returned"]);
@@ -81,36 +84,11 @@ fn safe_application_stays_safe_when_everyone_has_logged_out() {
     let mut app = TestApp::new("destroys");
     let key = app.store(&json!({"passport": {"user": 7}}));
     app.assert_replies(&[(&format!("DEL {key}"), ":1")]);
-    assert!(
-        app.expect_verdict(&["users_seen", "logout_safe"])
-            .contains("It has seen the application log a user out")
-    );
+    app.expect_verdict(&["users_seen", "logout_safe"]);
     // An unreadable cache entry is refilled.
     let refill = ("SET destroys:cache Zm9vYmFy EX 600", OK);
     app.assert_replies(&[refill, ("DEL destroys:cache", ":1"), refill]);
     assert_eq!(app.findings("login_returned"), [""; 0]);
-}
-
-#[test]
-fn php_application_is_warned_before_a_logout_is_undone() {
-    let mut app = TestApp::new("rereads");
-    let key = new_key();
-    app.set_fields(&json!({"user": ["uid"]}));
-    let login = format!(r#"SETEX {key} 1440 uid|s:3:"ada";"#);
-    app.assert_replies(&[(&login, OK)]);
-    app.expect_verdict(&["users_seen", "logout_unsafe"]);
-    let keys = &node().get(&app.fields_path()).body["keys"];
-    assert_eq!(keys["proposed_quarantine_ms"], 2_000);
-    assert_eq!(keys["proposes_new_key_at_login"], true);
-    app.revoke("ada");
-    app.assert_replies(&[(&login, OK)]);
-    assert!(
-        app.expect_verdict(&["users_seen", "logout_unsafe"])
-            .contains("may have been a real login")
-    );
-    node()
-        .post(&app.fields_path(), &json!({"quarantine_ms": 600_001}))
-        .expect(400, "invalid_field");
 }
 
 #[test]
@@ -129,7 +107,7 @@ fn lockout_is_reported_even_if_no_user_is_visible() {
     }
     assert!(
         app.expect_verdict(&["users_not_seen", "application_refused"])
-            .contains("--new-key-at-login=false --quarantine 2s")
+            .contains("--new-key-at-login=false")
     );
     app.set_fields(&json!({"new_key_at_login": false, "quarantine_ms": 2_000}));
     app.assert_replies(&[(&read, NIL), (&save, OK), (&read, "$11")]);
@@ -154,7 +132,7 @@ fn application_that_uses_http_has_no_warning() {
 fn returned_login_is_reported_after_it_ends_until_the_settings_change() {
     let mut app = TestApp::new("second-cookie");
     let key = new_key();
-    app.set_fields(&json!({"user": ["uid"]}));
+    app.set_fields(&json!({"user": ["uid"], "quarantine_ms": 0}));
     let login = format!("SETEX {key} 1440 uid|i:7;");
     for _ in 0..2 {
         app.assert_replies(&[(&format!("GET {key}"), NIL), (&login, OK)]);
@@ -165,13 +143,10 @@ fn returned_login_is_reported_after_it_ends_until_the_settings_change() {
             .contains("a day after")
     );
     app.set_fields(&json!({"quarantine_ms": 2_000}));
+    let other_key = app.store(&json!({"uid": 8}));
+    app.assert_replies(&[(&format!("DEL {other_key}"), ":1")]);
     let verdict = app.expect_verdict(&["users_seen", "logout_safe"]);
-    for limit in [
-        "log out once",
-        "other cookies",
-        "earlier session IDs",
-        "WebSockets",
-    ] {
+    for limit in ["other cookies", "WebSockets"] {
         assert!(verdict.contains(limit), "{verdict}");
     }
 }
@@ -180,7 +155,7 @@ fn returned_login_is_reported_after_it_ends_until_the_settings_change() {
 #[test]
 fn actix_identity_needs_no_settings() {
     let mut app = TestApp::new("actix");
-    for ending in [None, Some("DEL KEY"), Some("SET KEY {} XX EX 600")] {
+    for ending in [Some("DEL KEY"), None, Some("SET KEY {} XX EX 600")] {
         let key = new_key();
         let save = |condition| {
             format!(r#"SET {key} {{"actix_identity.user_id":"\"ada\""}} {condition} EX 600"#)

@@ -122,6 +122,7 @@ impl<'a> Generator<'a> {
                 user_id: Some(self.user()),
                 rev: state.last_applied(),
                 is_deleted: self.one_in(2),
+                is_stale: self.one_in_at_27(2),
             }),
             Kind::ResumeApiKey => {
                 Command::ResumeApiKey(self.pick(state.api_keys_after(None, usize::MAX))?.id)
@@ -299,6 +300,22 @@ impl Generator<'_> {
         })
     }
 
+    /// Like [`Self::one_in`], for a field that needs level 27.
+    fn one_in_at_27(&self, odds: u64) -> bool {
+        self.state.has_level(27) && self.one_in(odds)
+    }
+
+    fn moved_login(&self, user: Option<&str>) -> Option<MovedLogin> {
+        let user = user.filter(|_| self.one_in_at_27(2))?;
+        let logins = (self.sessions())
+            .filter(|session| session.stored_key.is_some() && session.user() == user);
+        Some(MovedLogin {
+            rev: self.pick(logins)?.rev,
+            since: self.one_of([0, self.state.last_applied()]),
+            is_same_login: self.one_in(2),
+        })
+    }
+
     fn store_session(&self) -> StoreSession {
         let (token, client_id, user_id) =
             match self.pick(self.stored_sessions()).filter(|_| self.one_in(3)) {
@@ -340,6 +357,13 @@ impl Generator<'_> {
                 link: self.link(&client_id).map(Box::new),
                 value_digest: self.one_in(2).then(|| self.random_below(2)),
                 is_remembered: user_id.is_some() && self.one_in(8),
+                database: self.one_in_at_27(8).into(),
+                is_provisional: user_id.is_some() && self.one_in_at_27(4),
+                moved_from: self.moved_login(user_id.as_deref()),
+                copy: self.one_in_at_27(8).then(|| DatabaseCopy {
+                    expires_at: self.now.plus_ms(86_400_000),
+                    empty_value: *b"{ }",
+                }),
                 ..WriteMetadata::default()
             },
             user_id,
@@ -389,7 +413,7 @@ impl Generator<'_> {
             application,
             token: self.session_key(),
             encrypted_key: Some(self.sealed_secret()),
-            database: 0,
+            database: self.one_in_at_27(4).into(),
             change: match self.random_below(14) {
                 0 | 1 => NonSessionChange::Add(CounterIncrement {
                     amount: self.one_of([1, -3, i64::MAX]),
@@ -451,6 +475,7 @@ impl Generator<'_> {
                 new_key_at_login: self.one_in(4).then(|| self.one_in(2)),
                 quarantine_ms: self.one_in(2).then(|| self.random_below(3) * 1_000),
                 resets_new_key_at_login: false,
+                has_no_logins: self.one_in_at_27(4).then(|| self.one_in(2)),
             },
         }
     }
@@ -461,6 +486,9 @@ impl Generator<'_> {
             .stored_sessions()
             .filter(|session| self.state.pending_reindex(session.rev).is_some());
         let sessions = pending.take(2).map(|session| ReindexedSession {
+            is_provisional: false,
+            is_record: session.user_id.is_none() && self.one_in_at_27(4),
+            copy: None,
             rev: session.rev,
             versions: (
                 self.maybe_stale(session.version),

@@ -312,7 +312,7 @@ fn application_sees_only_its_own_sessions() {
     assert_eq!(parse_diagnosis(&output), diagnosis(0, "logins_missing"));
     assert!(!format!("{output:?}").contains("blog"), "{output:?}");
     store("shop");
-    let per_app_findings = "users_not_seen values_will_end";
+    let per_app_findings = "users_not_seen";
     assert_eq!(fixture.diagnose(""), diagnosis(0, per_app_findings));
     let operator_diagnosis = parse_diagnosis(&fixture.run_on_node_host(&["doctor", "--json"]));
     assert_eq!(

@@ -44,7 +44,7 @@ pub(crate) fn looks_like_php(value: &[u8]) -> bool {
 }
 
 /// Whether a string starts with a name, a `|`, and a value, as PHP sessions do by default.
-pub(super) fn starts_with_variable(text: &[u8]) -> bool {
+pub(crate) fn starts_with_variable(text: &[u8]) -> bool {
     let start = &text[..text.len().min(256)];
     let pipe = start
         .iter()

@@ -60,6 +60,20 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         user: user.into_option(),
         status,
         is_remembered,
+        is_session_format: is_session_format(framework, &fields),
+    }
+}
+
+/// Some frameworks are detected by a serializer that caches use too, so they need one of their fields.
+fn is_session_format(framework: Framework, fields: &Fields) -> bool {
+    let has = |name| fields.has(fields.top(), name);
+    match framework {
+        Framework::Laravel => has("_token"),
+        Framework::Rack => has("_csrf_token"),
+        // Apache::Session, which LemonLDAP::NG uses.
+        Framework::Other => has("_session_id"),
+        Framework::Php | Framework::NoBuiltInLogin => false,
+        _ => true,
     }
 }
 

@@ -1,10 +1,7 @@
 //! Finds the fields in a session that may identify the user.
 
-use std::slice;
-
 use super::common_fields::{self, UserRank};
 use super::inventory::FieldInventory;
-use crate::extract_text;
 use crate::formats::Format;
 
 const CANDIDATES_MAX: usize = 8;
@@ -28,7 +25,7 @@ impl UserCandidate {
 }
 
 /// Returns a value's candidates, best first.
-pub(super) fn find(key: &[u8], value: &[u8], inventory: &FieldInventory) -> Vec<UserCandidate> {
+pub(super) fn find(key: &[u8], inventory: &FieldInventory) -> Vec<UserCandidate> {
     let has = |path: &[&str]| inventory.paths.keys().any(|known| known == path);
     let ranked = inventory
         .paths
@@ -39,40 +36,41 @@ pub(super) fn find(key: &[u8], value: &[u8], inventory: &FieldInventory) -> Vec<
                     && key.starts_with(b"s:")
                     && has(&["idc", "sub"]) =>
             {
-                Some((UserRank::default(), path))
+                Some((UserRank::default(), path, field))
             }
             // In oidc-provider records, `uid` identifies the session.
             [name] if name == "uid" && has(&["jti"]) && has(&["kind"]) => None,
-            _ => Some((field.user_rank?, path)),
+            _ => Some((field.user_rank?, path, field)),
         });
     let mut ranked: Vec<_> = ranked.collect();
-    ranked.sort_by_key(|(rank, path)| (*rank, path.concat().len()));
+    ranked.sort_by_key(|(rank, path, _)| (*rank, path.concat().len()));
     let mut is_anonymous = None;
-    let candidates = ranked
-        .into_iter()
-        .take(CANDIDATES_MAX)
-        .filter_map(|(mut rank, names)| {
-            let path = names.join(".");
-            let id = extract_text(key, value, slice::from_ref(&path))?;
-            // FreshRSS sets `currentUser` even for anonymous users. Trust it only together with a
-            // field like `loginOk`, which is absent until the user logs in.
-            rank.needs_flag |= path == "currentUser" && inventory.format == Format::Php;
-            // Treat `id` as a user ID only if it is a small integer. Others tend to be session IDs.
-            if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {
-                return None;
-            }
-            let is_placeholder = is_placeholder(&id);
-            let is_anonymous = *is_anonymous.get_or_insert(is_placeholder);
-            let is_placeholder = is_placeholder || is_anonymous && rank.is_name;
-            let flag = login_flag(names, inventory);
-            Some(UserCandidate {
-                path,
-                rank,
-                id,
-                is_placeholder,
-                flag,
-            })
-        });
+    let candidates =
+        ranked
+            .into_iter()
+            .take(CANDIDATES_MAX)
+            .filter_map(|(mut rank, names, field)| {
+                let path = names.join(".");
+                let id = field.id.clone()?;
+                // FreshRSS sets `currentUser` even for anonymous users. Trust it only together with a
+                // field like `loginOk`, which is absent until the user logs in.
+                rank.needs_flag |= path == "currentUser" && inventory.format == Format::Php;
+                // Treat `id` as a user ID only if it is a small integer. Others tend to be session IDs.
+                if path == "id" && !matches!(id.parse(), Ok(-1..100_000_000)) {
+                    return None;
+                }
+                let is_placeholder = is_placeholder(&id);
+                let is_anonymous = *is_anonymous.get_or_insert(is_placeholder);
+                let is_placeholder = is_placeholder || is_anonymous && rank.is_name;
+                let flag = login_flag(names, inventory);
+                Some(UserCandidate {
+                    path,
+                    rank,
+                    id,
+                    is_placeholder,
+                    flag,
+                })
+            });
     candidates.collect()
 }
 

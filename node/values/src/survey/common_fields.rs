@@ -27,7 +27,7 @@ const USER_NAMES: &str = "userusername userlocalusername userlogin useremail use
 /// Other paths consist of an object, optional containers, and a field: `userInfo.claims.sub`.
 const OBJECTS: &str = "user account auth authentication identity logindetails principal";
 const CONTAINERS: &str =
-    "*attributes attributes claims credentials data details info local profile storage";
+    "*attributes attributes claims credentials data details fields info local profile storage";
 const ID_FIELDS: &str = "userid uid id uuid guid pk sub homeaccountid";
 const NAME_FIELDS: &str = "username login loginname edupersonprincipalname email mail";
 
@@ -148,6 +148,13 @@ fn strip_words<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'
     })
 }
 
+/// Whether a path to the user can lead through a nested group with this name.
+pub(super) fn may_contain_user(name: &str) -> bool {
+    let name = normalize(name);
+    let lists = [QUALIFIERS, OBJECTS, CONTAINERS, ID_FIELDS, NAME_FIELDS];
+    (lists.into_iter()).any(|list| strip_word(list, &name).next().is_some())
+}
+
 pub(super) fn is_login_flag(name: &str) -> bool {
     word_position(LOGIN_FLAGS, &normalize(name)).is_some()
 }
@@ -216,4 +223,25 @@ fn word_position(list: &str, name: &str) -> Option<usize> {
 fn normalize(name: &str) -> String {
     let name = name.strip_prefix(SPRING_ATTRIBUTE_PREFIX).unwrap_or(name);
     name.replace(['_', '-', '.'], "").to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::field_names::may_identify_user;
+
+    #[test]
+    fn guess_retains_every_known_name() {
+        let lists = [
+            USER_IDS,
+            USER_NAMES,
+            ID_FIELDS,
+            NAME_FIELDS,
+            AMBIGUOUS_NAMES,
+            LOGIN_FLAGS,
+        ];
+        for name in lists.into_iter().flat_map(|list| list.split(' ')) {
+            assert!(may_identify_user(name.as_bytes()), "{name}");
+        }
+    }
 }

@@ -19,6 +19,8 @@ pub(super) struct FieldInfo {
     pub(super) is_declared: bool,
     pub(super) is_truthy: bool,
     pub(super) user_rank: Option<common_fields::UserRank>,
+    /// The value, if the field may be a user ID.
+    pub(super) id: Option<String>,
     pub(super) is_browser: bool,
     pub(super) is_address: bool,
     pub(super) may_be_id_token: bool,
@@ -72,6 +74,15 @@ impl FieldInventory {
                 // SimpleSAMLphp stores a login under the name of its authentication source.
                 let is_source = parent == ["authData"]
                     && matches!(value, Value::Group(source) if fields.has(source, "Attributes"));
+                let is_dead_end = || {
+                    matches!(value, Value::Group(_))
+                        && !(parent.is_empty()
+                            || is_source
+                            || common_fields::may_contain_user(name))
+                };
+                if fields.scan().is_guessing && is_dead_end() {
+                    continue;
+                }
                 let masked = mask::mask(if is_source { "*" } else { name });
                 let path = [&parent[..], &[masked]].concat();
                 self.paths.entry(path.clone()).or_default().is_declared |= is_declared;
@@ -120,15 +131,20 @@ impl FieldInventory {
             return self.add_leaf(fields, &path, item);
         }
         if let Some(field) = self.paths.get_mut(path) {
+            let rank = common_fields::user_rank(path);
+            let id = (rank.is_some() || path == [common_fields::OPENIDC_USER])
+                .then(|| frameworks::parse_user_id(value))
+                .flatten();
+            let is_survey = !fields.scan().is_guessing;
             *field = FieldInfo {
                 is_leaf: true,
                 is_declared: field.is_declared,
                 is_truthy: fields.is_truthy(value),
-                user_rank: common_fields::user_rank(path)
-                    .filter(|_| frameworks::parse_user_id(value).is_some()),
-                is_browser: common_fields::is_browser(path, value),
-                is_address: common_fields::is_address(path, value),
-                may_be_id_token: common_fields::may_be_id_token(path, value),
+                user_rank: rank.filter(|_| id.is_some()),
+                id,
+                is_browser: is_survey && common_fields::is_browser(path, value),
+                is_address: is_survey && common_fields::is_address(path, value),
+                may_be_id_token: is_survey && common_fields::may_be_id_token(path, value),
             };
         }
     }

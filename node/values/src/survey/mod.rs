@@ -3,8 +3,10 @@
 
 mod candidates;
 mod common_fields;
+pub(crate) mod guess;
 mod inventory;
 mod key_groups;
+mod key_kind;
 mod mask;
 mod non_session;
 mod pattern;
@@ -61,7 +63,7 @@ pub struct SurveyReport {
     pub sessions: u64,
     /// The number of values whose fields could not be read.
     pub unreadable: u64,
-    /// At most 200 fields, the most frequent first.
+    /// At most 200 fields, the most frequent first. Those with `user` in their path are omitted last.
     pub fields: Vec<SurveyedField>,
     /// Whether fields were omitted, because of a limit or because their names may be data.
     pub has_more_fields: bool,
@@ -112,7 +114,7 @@ impl Survey {
         let inventory = decode(value, &scan, inventory::collect_fields).flatten();
         let candidates = inventory
             .as_ref()
-            .map(|inventory| candidates::find(key, value, inventory));
+            .map(|inventory| candidates::find(key, inventory));
         let candidates = candidates.unwrap_or_default();
         let best = candidates.iter().find(|field| field.may_be_login());
         let inspection = inspect(key, value, &[]);
@@ -152,7 +154,10 @@ impl Survey {
         let mut fields = self.masked_fields();
         let field_count = fields.len();
         fields.retain(|field| check_path(&field.path).is_ok());
+        // A large configuration must not crowd out the fields that the operator is looking for.
+        fields.sort_by_key(|field| !field.path.to_ascii_lowercase().contains("user"));
         fields.truncate(SHOWN_PATHS_MAX);
+        fields.sort_by(|a, b| (b.sessions, &a.path).cmp(&(a.sessions, &b.path)));
         let has_more_fields = self.has_more_fields || fields.len() < field_count;
         SurveyReport {
             sessions: samples.len() as u64,

@@ -3,6 +3,7 @@
 mod applications;
 mod encode;
 mod evasion;
+mod guesses;
 mod injection;
 mod key_patterns;
 mod malformed;

@@ -6,10 +6,9 @@ use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
-use curfew_findings::application::LogoutEvidence;
 use curfew_findings::logouts::linking_command;
 use curfew_model::command::{SetFields, SetKeyRules};
-use curfew_model::domain::{NonSessionPatterns, SUGGESTED_QUARANTINE_MS};
+use curfew_model::domain::NonSessionPatterns;
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
@@ -57,10 +56,14 @@ pub struct FieldsRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new_key_at_login: Option<bool>,
     /// For this long after a login ends, reading its key does not allow the same user to log in under
-    /// that key again. The default is 0, which turns the quarantine off.
+    /// that key again. The default is 2000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = QUARANTINE_MAX_MS))]
     pub quarantine_ms: Option<u64>,
+    /// If `true`, the application's stored sessions contain no logins. Curfew then guesses no users,
+    /// and a revocation succeeds although Curfew has found none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_logins: Option<bool>,
     /// If `true`, nothing is changed, and the response includes `moves`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
@@ -74,7 +77,7 @@ pub struct FieldsRequest {
 pub struct NonSessionKeysView {
     /// The patterns that match non-session keys.
     pub patterns: Vec<String>,
-    /// The patterns of keys that are sessions even though they match `patterns`.
+    /// The patterns of keys that are sessions even if they match `patterns` or have no TTL.
     #[serde(default)]
     pub exceptions: Vec<String>,
 }
@@ -97,12 +100,8 @@ pub struct KeysView {
     pub has_more_shapes: bool,
     /// Patterns for the sampled keys that don't appear to be sessions.
     pub proposed_plain: NonSessionKeysView,
-    /// Whether the logins need `new_key_at_login` and have all used new keys so far.
-    pub proposes_new_key_at_login: bool,
     /// How long the key of an ended login is quarantined, or 0 if it isn't.
     pub quarantine_ms: u64,
-    /// The suggested quarantine, if the application needs one and has none.
-    pub proposed_quarantine_ms: Option<u64>,
     /// In a dry run, how the new patterns would affect the stored keys.
     pub moves: Option<KeyMovesView>,
 }
@@ -220,6 +219,7 @@ impl ChangeFields {
             plain_quota_bytes,
             new_key_at_login,
             quarantine_ms,
+            no_logins,
             dry_run,
         } = request;
         for (field, paths) in [
@@ -246,6 +246,7 @@ impl ChangeFields {
             new_key_at_login,
             quarantine_ms,
             resets_new_key_at_login: false,
+            has_no_logins: no_logins,
         };
         Ok(Self {
             command: SetFields {
@@ -403,7 +404,6 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
         .cloned()
         .unwrap_or_default();
     let fields = store.fields.clone();
-    let evidence = LogoutEvidence::new(&state, application);
     let key_groups = survey.key_patterns.into_iter().map(|group| KeyPatternView {
         pattern: group.pattern,
         keys: group.keys,
@@ -424,11 +424,7 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
             patterns: survey.plain_patterns,
             exceptions: survey.plain_exceptions,
         },
-        proposes_new_key_at_login: evidence.suggests_new_key_at_login(),
-        quarantine_ms: store.quarantine_ms,
-        proposed_quarantine_ms: evidence
-            .needs_quarantine()
-            .then_some(SUGGESTED_QUARANTINE_MS),
+        quarantine_ms: state.quarantine_ms(application),
         moves: None,
     };
     let names = survey.fields.into_iter().map(|field| FieldName {

@@ -35,7 +35,7 @@ pub struct ImportRequest {
     /// uses `GET /admin/v1/applications/{application}/imported` to detect logouts in the source
     /// store.
     pub source: Option<String>,
-    /// The Redis database number to label the sessions with.
+    /// The Redis database to import into. The default is 0.
     pub database: Option<u16>,
     /// If `true`, logouts since an earlier import are ignored.
     pub anew: Option<bool>,

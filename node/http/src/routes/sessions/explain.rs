@@ -303,7 +303,8 @@ pub struct ExplainResponse<'a> {
     /// When the most recent late save arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_dropped_at: Option<AsText<Timestamp>>,
-    /// Why the most recent late save was dropped: `stale_read`, `old_key`, `not_read`, or `quarantine`.
+    /// Why the most recent late save was dropped: `stale_read`, `old_key`, `new_key`, `not_read`, or
+    /// `quarantine`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_dropped_reason: Option<Cow<'static, str>>,
     /// `true` if the session was created under the key of a revoked login by the same user, or from

@@ -168,6 +168,18 @@ pub(super) async fn confirm_and_respond(
     Ok(response)
 }
 
+/// Confirms a revocation that is about to fail for another reason, and therefore gets no receipt.
+pub(super) async fn confirm_silently(
+    call: &Call,
+    mut written: AppliedWrite,
+    confirm: ConfirmLevel,
+) -> Result<(), Problem> {
+    if let Some(pending) = confirm.begin(call, &mut written).await? {
+        run_confirmation(call, pending, None, watch::Sender::default()).await?;
+    }
+    Ok(())
+}
+
 /// Runs a confirmation and stores its receipt.
 ///
 /// If an operator disconnects, the confirmation continues so that the receipt is still written. If

@@ -23,9 +23,6 @@ pub struct StoreReport {
     pub unreadable: u64,
     /// The number of sessions whose TTL is shorter than the application requested.
     pub cut: u64,
-    /// The number of values that may be permanent records, because they have no TTL and are not
-    /// logins from a known framework. The policy will expire them.
-    pub without_lifetime: u64,
     /// The number of logins created under the key of a revoked login by the same user.
     pub returned: u64,
     /// The number of non-session keys that the application has.
@@ -41,6 +38,9 @@ pub struct StoreReport {
     /// Whether a user has been identified recently, even if nobody is logged in now.
     #[serde(default)]
     pub has_visible_users: bool,
+    /// Whether the application is declared to have no logins.
+    #[serde(default)]
+    pub has_no_logins: bool,
 }
 
 impl StoreReport {
@@ -66,7 +66,6 @@ impl StoreReport {
             with_user: counts.with_user,
             unreadable: counts.unreadable,
             cut: counts.capped_logins + counts.capped_anonymous,
-            without_lifetime: counts.without_lifetime,
             returned: counts.with_revoked_key,
             plain_values,
             databases: databases
@@ -84,13 +83,14 @@ impl StoreReport {
             ),
             warnings: Vec::new(),
             has_visible_users: state.has_visible_users(application),
+            has_no_logins: (state.application_store(application))
+                .is_some_and(|store| store.has_no_logins),
         };
         report.warnings = report.warnings(counts);
         let reuse_warning = LogoutEvidence::new(state, application).fix_for_reappeared_logins().map(|fix| {
 format!("{} started under the key of a revoked login of the same user, or from a remember-me cookie. {fix}", format_session_count(counts.with_revoked_key))
 });
         report.warnings.extend(reuse_warning);
-        report.warnings.extend(report.lifetime_warning());
         report
     }
 
@@ -103,18 +103,18 @@ format!("{} started under the key of a revoked login of the same user, or from a
         suggested: &[String],
     ) -> Vec<Finding> {
         let name = &self.application;
-        let ttl_warning = self.lifetime_warning();
         let mut steps = self.warnings(counts);
-        let no_users_identified = !self.reading_again && !self.has_visible_users;
+        let no_users_identified =
+            !self.reading_again && !self.has_visible_users && !self.has_no_logins;
         let (check, effect) = if no_users_identified {
             steps = [
                 vec![self.user_detection_advice(suggested)],
-                self.setting_warnings(counts),
+                Self::setting_warnings(counts),
             ]
             .concat();
             (
                 Check::UsersNotSeen,
-                "Curfew cannot identify any users, so revoking a user's sessions has no effect, and a request in flight may undo a logout.",
+                "Curfew cannot identify any users, so revoking a user fails, and a request in flight may undo a logout.",
             )
         } else if steps.is_empty() {
             (Check::UsersSeen, "")
@@ -129,11 +129,6 @@ format!("{} started under the key of a revoked login of the same user, or from a
         };
         let steps = steps.iter().map(|step| format!("{step}."));
         let primary = steps.fold(check.finding(&self.summary, effect), Finding::step);
-        let ttl_finding = ttl_warning.map(|remedy| {
-            let title = format!("{name}: values without a TTL will expire");
-            let effect = "`TTL` returns -1, but Curfew treats these values as sessions. The policy will expire them, and values without a user can be evicted.";
-            Check::ValuesWillEnd.finding(title, effect).step(format!("{remedy}."))
-        });
         let unmatched = (!unmatched.is_empty()).then(|| {
             let title = format!(
                 "{name}: no sampled session contains `{}`",
@@ -150,10 +145,7 @@ return primary.remedy.iter().fold(finding, Finding::step);
                 "Compare the path with the output of `curfew applications fields {name}`."
             ))
         });
-        [Some(primary), unmatched, ttl_finding]
-            .into_iter()
-            .flatten()
-            .collect()
+        [Some(primary), unmatched].into_iter().flatten().collect()
     }
 
     /// Returns a finding if any sampled non-session keys contain logins.
@@ -182,26 +174,19 @@ return primary.remedy.iter().fold(finding, Finding::step);
             )
         } else {
             format!(
-                "Run this command again while a user is logged in. If it still suggests no field, run `curfew applications fields {name}` to list the fields, and choose one with `--user`"
+                "Run this command again while a user is logged in. If it still suggests no field, run `curfew applications fields {name}` to list the fields, and choose one with `--user`. If the application has no logins, use `--no-logins`"
             )
         }
     }
 
-    fn lifetime_warning(&self) -> Option<String> {
-        (self.without_lifetime > 0).then(|| format!(
-            "the policy will expire {} for which the application has not set a TTL. If some of them are not sessions, declare them as non-session keys: `curfew applications fields {}` shows how",
-            format_session_count(self.without_lifetime),
-            self.application
-        ))
-    }
-
     /// Returns whether some sessions could belong to users that Curfew has not identified.
     pub(super) fn may_have_unidentified_logins(&self) -> bool {
-        self.reading_again || self.unreadable > 0 || self.with_user < self.sessions
+        !self.has_no_logins
+            && (self.reading_again || self.unreadable > 0 || self.with_user < self.sessions)
     }
 
     fn has_only_unidentified_sessions(&self) -> bool {
-        !self.reading_again && !self.has_visible_users && self.sessions > 0
+        !self.reading_again && !self.has_visible_users && !self.has_no_logins && self.sessions > 0
     }
 
     fn warnings(&self, counts: StoredCounts) -> Vec<String> {
@@ -210,29 +195,23 @@ return primary.remedy.iter().fold(finding, Finding::step);
             warnings.push("Curfew is reindexing the sessions. A revocation also applies to sessions whose user is identified later".to_owned());
         } else if self.has_only_unidentified_sessions() {
             warnings.push(format!(
-                "Curfew cannot identify any users. If users are logged in, revocations will miss their sessions: run `curfew applications fields {}`",
+                "Curfew cannot identify any users. If users are logged in, their sessions can't be revoked: run `curfew applications fields {}`",
                 self.application
             ));
         }
-        if counts.unreadable > 0 {
+        if counts.unreadable > 0 && !self.has_no_logins {
             warnings.push(format!(
                 "Curfew cannot read the value or the user of {}: run `curfew applications fields {}`. If it shows no fields, the values are encrypted, in an unknown format, or cache entries",
                 format_session_count(counts.unreadable),
                 self.application
             ));
         }
-        warnings.extend(self.setting_warnings(counts));
+        warnings.extend(Self::setting_warnings(counts));
         warnings
     }
 
-    fn setting_warnings(&self, counts: StoredCounts) -> Vec<String> {
+    fn setting_warnings(counts: StoredCounts) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.databases.len() > 1 {
-            warnings.push(format!(
-                "the application writes to databases {:?}, which share one keyspace in Curfew. If one of them is a cache, move it to a separate Redis server",
-                self.databases
-            ));
-        }
         for (capped, has_user) in [
             (counts.capped_logins, true),
             (counts.capped_anonymous, false),

@@ -2,9 +2,13 @@
 
 use crate::domain::{Policy, Timestamp};
 
-/// Lifetimes shorter than this are stored exactly, without extra time to absorb renewals.
+/// Shorter lifetimes are renewed exactly.
 const MARGIN_THRESHOLD_MS: u64 = 60_000;
-/// Long lifetimes are extended by a margin of one tenth, so that most renewals need no log entry.
+/// A renewal is skipped if it would add at most 1/32 of the lifetime.
+const SKIP_DIVISOR: u64 = 32;
+/// How much later than requested a session may expire, because its last write took time.
+const DELAY_TOLERANCE_MS: u64 = 100;
+/// Below level 27, long lifetimes are extended by a margin of one tenth.
 const MARGIN_DIVISOR: u64 = 10;
 /// The clock skew between nodes to tolerate when comparing expiry times.
 const CLOCK_TOLERANCE_MS: u64 = 1_000;
@@ -14,17 +18,27 @@ const CLOCK_TOLERANCE_MS: u64 = 1_000;
 pub struct StoredLifetime {
     /// The lifetime that the application requested, capped by the policy.
     pub requested_ms: u64,
-    /// The requested lifetime plus a margin, which lets most renewals skip the log.
+    /// Equal to `requested_ms`, except that it includes a margin below level 27.
     pub stored_ms: u64,
     /// Whether the application requested more than the policy allows.
     pub is_capped: bool,
 }
 
 impl StoredLifetime {
-    /// Computes a session's lifetime, using the policy's default if `requested_ms` is `None`. The
-    /// margin shrinks as needed to stay within the policy's limit.
+    /// Computes a session's lifetime, using the policy's default if `requested_ms` is `None`.
     #[must_use]
     pub fn new(policy: &Policy, requested_ms: Option<u64>, has_user: bool) -> Self {
+        let (default_ms, max_ms) = limits(policy, has_user);
+        Self {
+            is_capped: requested_ms > Some(max_ms),
+            ..Self::exact(requested_ms.unwrap_or(default_ms).min(max_ms))
+        }
+    }
+
+    /// Adds as much of the margin as the policy's limit allows. From level 21 to level 26, all
+    /// lifetimes are computed this way (G9).
+    #[must_use]
+    pub fn with_partial_margin(policy: &Policy, requested_ms: Option<u64>, has_user: bool) -> Self {
         let (_, max_ms) = limits(policy, has_user);
         match requested_ms {
             Some(requested_ms) => Self {
@@ -82,10 +96,17 @@ impl StoredLifetime {
         }
     }
 
-    /// Returns whether `expires_at` already provides this lifetime, so that the renewal can be
-    /// skipped.
+    /// Returns whether a renewal would change `expires_at` so little that it can be skipped.
     #[must_use]
     pub fn can_skip_renewal(self, expires_at: Timestamp, now: Timestamp) -> bool {
+        let earliest = now.plus_ms(self.requested_ms - self.requested_ms / SKIP_DIVISOR);
+        let latest = now.plus_ms(self.stored_ms.saturating_add(DELAY_TOLERANCE_MS));
+        self.requested_ms >= MARGIN_THRESHOLD_MS && (earliest..=latest).contains(&expires_at)
+    }
+
+    /// Returns whether the margin in `expires_at` covers a renewal, as `apply` asks below level 21.
+    #[must_use]
+    pub fn is_within_margin(self, expires_at: Timestamp, now: Timestamp) -> bool {
         self.stored_ms > self.requested_ms
             && now.plus_ms(self.requested_ms) <= expires_at
             && expires_at <= now.plus_ms(self.stored_ms.saturating_add(CLOCK_TOLERANCE_MS))
@@ -115,23 +136,20 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// A session never expires earlier than requested, and most renewals need no log entry.
+        /// A session never outlives its TTL, and frequent renewals need no log entry.
         #[test]
         fn session_lasts_for_requested_lifetime(requested_ms in 1u64..40 * 86_400_000, has_user: bool, elapsed_ms: u64) {
             let policy = Policy::default();
             let lifetime = StoredLifetime::new(&policy, Some(requested_ms), has_user);
-            prop_assert!(lifetime.stored_ms >= lifetime.requested_ms);
+            prop_assert_eq!(lifetime.stored_ms, lifetime.requested_ms);
             let max_ms = if has_user { policy.session_ttl_max_ms } else { policy.visitor_ttl_ms };
             prop_assert!(lifetime.stored_ms <= max_ms);
             prop_assert_eq!((lifetime.requested_ms, lifetime.is_capped), (requested_ms.min(max_ms), requested_ms > max_ms));
             let start = Timestamp(1_000);
-            let now = Timestamp(1_000 + elapsed_ms % requested_ms);
-            let expires_at = start.plus_ms(lifetime.stored_ms);
-            if lifetime.can_skip_renewal(expires_at, now) {
-                prop_assert!(expires_at >= now.plus_ms(lifetime.requested_ms));
-            } else if requested_ms + requested_ms / MARGIN_DIVISOR <= max_ms {
-                prop_assert!(requested_ms < MARGIN_THRESHOLD_MS || now.ms_since(start) > lifetime.requested_ms / MARGIN_DIVISOR - 1);
-            }
+            let elapsed_ms = elapsed_ms % (lifetime.requested_ms / 16 + 1);
+            let can_skip = lifetime.can_skip_renewal(start.plus_ms(lifetime.stored_ms), start.plus_ms(elapsed_ms));
+            prop_assert_eq!(can_skip, requested_ms >= 60_000 && elapsed_ms <= lifetime.requested_ms / 32);
+            prop_assert!(!lifetime.can_skip_renewal(start.plus_ms(lifetime.stored_ms + 1_000), start));
         }
     }
 

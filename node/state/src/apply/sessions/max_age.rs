@@ -51,19 +51,6 @@ impl State {
         Outcome::Done
     }
 
-    /// Announces that the application has saved a login, or is about to delete a session.
-    pub(crate) fn announce_closed_session(&mut self, rev: LogIndex, is_deleted: bool) {
-        if self.policy().session_max_age_ms.is_some()
-            && let Some(session) = self.session_by_rev(rev)
-            && let Some(data) = self.session_data(rev)
-            && let Some(key) = ClosedKey::for_session(&session, &data.data.0, is_deleted)
-            // Every visitor changes its session, so such a save says nothing about a login.
-            && (is_deleted || key.user_id.is_some())
-        {
-            self.announce_closed_key(key);
-        }
-    }
-
     /// Whether a maximum age of `age_ms` would make this active login expire earlier.
     #[must_use]
     pub fn would_max_age_shorten(&self, session: &Session, age_ms: u64, now: Timestamp) -> bool {

@@ -100,18 +100,20 @@ impl State {
         revoked: RevocationDetails,
     ) -> Result<CommandResult, Rejection> {
         let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_SESSIONS_MAX).copied().collect();
-        let sessions = listed
-            .into_iter()
-            .filter_map(|rev| self.session_by_rev(rev));
-        let active: Vec<Arc<Session>> = sessions
-            .filter(|session| self.session_status(session, entry.at) == SessionStatus::Active)
-            .collect();
+        let (active, ended): (Vec<_>, Vec<_>) = (listed.into_iter())
+            .filter_map(|rev| self.session_by_rev(rev))
+            .partition(|session| self.session_status(session, entry.at) == SessionStatus::Active);
+        if let Some(first) = active.first() {
+            let headroom = (active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION;
+            self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
+            self.check_revocation_share(&first.client_id, Share::Logout)?;
+        }
+        for session in &ended {
+            self.revoke_again(entry, session);
+        }
         if active.is_empty() {
             return Ok(CommandResult::no_op());
         }
-        let headroom = (active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION;
-        self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
-        self.check_revocation_share(&active[0].client_id, Share::Logout)?;
         self.publish_revocations(
             entry,
             active
@@ -201,6 +203,7 @@ impl State {
             self.revoke_orphaned_impersonations(entry);
         }
         self.add_exclusion(None, &ExclusionTarget::All, rev_below);
+        self.revoke_moving_logins(None, rev_below);
         Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
 
@@ -224,6 +227,7 @@ impl State {
             self.revoke_orphaned_impersonations(entry);
         }
         self.add_exclusion(Some(name), &ExclusionTarget::All, entry.index);
+        self.revoke_moving_logins(Some(name), entry.index);
         Ok(CommandResult::applied(StoredOutcome::Count(count)))
     }
 

@@ -133,12 +133,13 @@ impl State {
         self.update_session(
             session,
             Session {
-                ended: Some(end),
+                ended: Some(end.clone()),
                 ..session.clone()
             },
         );
         self.ledger.emit(Event::Ended(session.rev));
         self.revoke_impersonations_by_actor(entry, session.rev);
+        self.revoke_earlier_keys(session, &end);
         if should_delete {
             self.remove_tombstone(session.rev);
         }

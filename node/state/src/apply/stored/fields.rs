@@ -29,6 +29,8 @@ impl State {
         set: SetFields,
     ) -> Result<CommandResult, Rejection> {
         let index = Some(entry.index).filter(|_| self.versions_fields());
+        let needs_no_settings = self.needs_no_store_settings();
+        let has_records = self.non_session_counts(&set.application).permanent > 0;
         self.update_store(entry, &set.application, |store| {
             if set
                 .user
@@ -40,6 +42,13 @@ impl State {
                     paths_replaced_at: index.filter(|_| !store.fields.user.is_empty()),
                     ..ObservedBehavior::default()
                 };
+                // The new paths may show that some permanent values are logins.
+                if has_records && needs_no_settings {
+                    let revokes_logins = false;
+                    store
+                        .migration
+                        .get_or_insert(KeyMigration { revokes_logins });
+                }
             }
             let old = std::mem::take(&mut store.fields);
             store.fields = SessionFields {
@@ -51,11 +60,22 @@ impl State {
             let keys = set.keys;
             store.non_session_quota_bytes =
                 keys.plain_quota_bytes.or(store.non_session_quota_bytes);
-            let old_protection = (store.new_key_at_login, store.quarantine_ms);
+            let protection = |store: &ApplicationStore| {
+                (
+                    store.new_key_at_login,
+                    store.quarantine_ms,
+                    store.has_no_quarantine,
+                )
+            };
+            let old_protection = protection(store);
             store.new_key_at_login = keys.new_key_at_login.or(store.new_key_at_login);
             (store.new_key_at_login).take_if(|_| keys.resets_new_key_at_login);
             store.quarantine_ms = keys.quarantine_ms.unwrap_or(store.quarantine_ms);
-            if old_protection != (store.new_key_at_login, store.quarantine_ms) {
+            if let Some(ms) = keys.quarantine_ms.filter(|_| needs_no_settings) {
+                store.has_no_quarantine = ms == 0;
+            }
+            store.has_no_logins = keys.has_no_logins.unwrap_or(store.has_no_logins);
+            if old_protection != protection(store) {
                 store.behavior.dropped = None;
                 store.behavior.relogin_delay_ms = None;
                 store.behavior.relogin_at = None;
@@ -97,6 +117,27 @@ impl State {
             .insert(application.to_owned(), store.index);
         self.tables.stores.put(store, &mut self.ledger);
         Ok(())
+    }
+
+    /// Adapts existing stores to level 27. Values that a node has parsed by the old rules are
+    /// rejected, so that it parses them again.
+    pub(crate) fn upgrade_stores(&mut self, lacks_database_numbers: bool) {
+        let index = self.last_applied;
+        for store in Vec::from_iter(self.tables.stores.values().cloned()) {
+            let store = ApplicationStore {
+                fields_version: index,
+                ..ApplicationStore::clone(&store)
+            };
+            self.tables.stores.put(store, &mut self.ledger);
+        }
+        if !self.stored_counts().is_empty() || self.tables.non_session.len() > 0 {
+            let marks = Watermarks {
+                shared_keys_below: index,
+                unnumbered_below: if lacks_database_numbers { index } else { 0 },
+                ..self.watermarks()
+            };
+            self.tables.watermarks.put(marks, &mut self.ledger);
+        }
     }
 
     /// Starts a reindex, in which the leader parses all stored sessions again.
@@ -153,11 +194,17 @@ impl State {
         {
             return false;
         }
+        if parsed.is_record {
+            let converted = self.convert_to_non_session(entry, &old.client_id, old.rev, false);
+            return converted == Ok(1);
+        }
         let mut key = key_record(&old);
         key.metadata.is_unreadable = parsed.is_unreadable;
+        key.metadata.copy = key.metadata.copy.or(parsed.copy);
         let new = Session {
             stored_key: Some(key),
             attributes: parsed.attributes,
+            is_provisional: parsed.is_provisional,
             version: old.version.saturating_add(1),
             ..Session::clone(&old)
         };

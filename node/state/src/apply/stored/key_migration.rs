@@ -48,7 +48,7 @@ impl State {
 
     /// Converts a stored session to a non-session key. The quota is not enforced, so that no value
     /// is lost.
-    fn convert_to_non_session(
+    pub(super) fn convert_to_non_session(
         &mut self,
         entry: Entry,
         application: &str,

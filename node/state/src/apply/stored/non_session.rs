@@ -8,7 +8,7 @@ use crate::rows::Watermarks;
 use curfew_model::command::{
     ExclusionTarget, NonSessionChange, NonSessionWrite, Rejection, ValueError,
 };
-use curfew_model::domain::{StateLimit, Timestamp, non_session_slot};
+use curfew_model::domain::{StateLimit, Timestamp, TokenHash, non_session_slot};
 use curfew_model::paging::page_size;
 
 /// The maximum number of expired values deleted per write. This exceeds the number that a write can
@@ -21,11 +21,23 @@ impl State {
     pub(crate) fn apply_non_session_write(
         &mut self,
         entry: Entry,
-        write: NonSessionWrite,
+        mut write: NonSessionWrite,
     ) -> Result<i64, Rejection> {
         let application = &write.application;
         let token = write.token;
         self.check_fields_version(application, write.fields_version)?;
+        self.check_database(&token, application, write.database)?;
+        // A permanent value can replace an anonymous session, as it replaces any value in Redis.
+        let replaced = (self.active_session_by_token(&token, entry.at))
+            .filter(|session| session.client_id == *application && self.needs_no_store_settings());
+        match (&replaced, &mut write.change) {
+            (Some(_), NonSessionChange::Set(set)) if set.must_exist == Some(false) => return Ok(0),
+            (Some(session), NonSessionChange::Set(set)) if session.user_id.is_none() => {
+                set.must_exist = None;
+            }
+            (None, _) => {}
+            (Some(_), _) => return Err(Rejection::VersionConflict(0)),
+        }
         if matches!(write.change, NonSessionChange::Import(_))
             && self.is_key_excluded(application, token)
         {
@@ -65,6 +77,9 @@ impl State {
             let bytes = added as usize;
             self.ensure_memory(entry, application, AddedData { bytes, owner: None })?;
         }
+        if let Some(session) = replaced.filter(|session| self.indexes.live.contains(session.rev)) {
+            self.remove_anonymous_session(entry, &session);
+        }
         self.put_non_session_value(NonSessionValue {
             id: old.map_or(0, |old| old.id),
             version: entry.index,
@@ -76,6 +91,19 @@ impl State {
             content,
         });
         Ok(result)
+    }
+
+    /// Rejects a write by a node that didn't know yet that another database has this key.
+    pub(super) fn check_database(
+        &self,
+        token: &TokenHash,
+        application: &str,
+        database: u16,
+    ) -> Result<(), Rejection> {
+        match self.is_in_other_database(token, application, database) {
+            true => Err(Rejection::VersionConflict(0)),
+            false => Ok(()),
+        }
     }
 
     fn ensure_within_quota(

@@ -12,13 +12,14 @@ use crate::queries::late_saves::key_record;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
+    CACHED_OUTCOMES_MAX, ClosedKey, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
     RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start, StoreSession,
     ValueError,
 };
 use curfew_model::domain::{
-    EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails,
-    Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey, TokenHash,
+    DropReason, EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink,
+    RevocationDetails, Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey,
+    TokenHash,
 };
 use std::sync::Arc;
 
@@ -84,6 +85,7 @@ impl State {
         may_create: bool,
     ) -> Result<SaveOutcome, Rejection> {
         self.check_fields_version(&put.client_id, put.metadata.fields_version)?;
+        self.check_database(&put.token, &put.client_id, put.metadata.database)?;
         let existing = self.find_active_or_finalize(entry, &put.token);
         if existing
             .as_ref()
@@ -91,10 +93,15 @@ impl State {
         {
             return Err(Rejection::AlreadyInUse);
         }
-        if !self.is_condition_met(existing.as_deref(), &put) {
+        // A session replaces a permanent value under the same key.
+        let record = (self.stored_record(&put.token, &put.client_id))
+            .filter(|record| self.is_unexpired(record, entry.at) && self.needs_no_store_settings())
+            .map(|record| (record.id, record.content.origin.is_some()));
+        let is_imported = record.map(|(_, is_imported)| is_imported);
+        if !self.is_condition_met(existing.as_deref(), is_imported, put.condition) {
             return Ok(SaveOutcome::NotSaved);
         }
-        self.inherit_user_if_unreadable(&mut put);
+        self.apply_last_login(&mut put);
         if let Some(existing) = &existing
             && self.reveals_revoked_user(existing, &put)
         {
@@ -102,8 +109,8 @@ impl State {
             self.assign_user(entry, existing, put.user_id);
             return Ok(SaveOutcome::NotSaved);
         }
-        if self.drop_if_late_save(entry, existing.as_deref(), &put)? {
-            return Ok(SaveOutcome::NotSaved);
+        if let Some(outcome) = self.drop_if_late_save(entry, existing.as_deref(), &put)? {
+            return Ok(outcome);
         }
         let old_link = existing
             .as_ref()
@@ -123,7 +130,10 @@ impl State {
             self.check_revocation_capacity()?;
         }
         let is_new_login = put.condition != PutCondition::Moved && !is_logged_out;
-        let is_saved_by_application = put.condition != PutCondition::Import;
+        // Every visitor changes its session, so only the save of a login may begin a move.
+        let may_move = put.condition != PutCondition::Import
+            && put.writer == SessionWriter::ReadsBeforeWrite
+            && put.user_id.is_some();
         let (rev, version) = match existing {
             Some(existing) if existing.user_id == put.user_id => (
                 existing.rev,
@@ -142,8 +152,11 @@ impl State {
         if let Some(link) = link {
             self.link_session(entry, rev, link);
         }
-        if is_saved_by_application {
-            self.announce_closed_session(rev, false);
+        if let Some((id, _)) = record {
+            self.remove_non_session_value(id);
+        }
+        if let Some(session) = may_move.then(|| self.session_by_rev(rev)).flatten() {
+            self.announce_closed_key(ClosedKey::new(&session, false));
         }
         Ok(SaveOutcome::decode(version))
     }
@@ -185,16 +198,25 @@ impl State {
     }
 
     /// Attributes an unreadable value to the key's last user, so that a login cannot pass as
-    /// anonymous.
-    fn inherit_user_if_unreadable(&self, put: &mut StoreSession) {
-        if put.metadata.is_unreadable
-            && put.condition != PutCondition::Moved
-            && let Some(login) = self.last_login(&put.token, &put.client_id)
+    /// anonymous. Ignores a guess of that user, which a logout has merely left behind.
+    pub fn apply_last_login(&self, put: &mut StoreSession) {
+        if !(put.metadata.is_unreadable || put.metadata.is_provisional)
+            || put.condition == PutCondition::Moved
         {
+            return;
+        }
+        let Some(login) = self.last_login(&put.token, &put.client_id) else {
+            return;
+        };
+        if put.metadata.is_unreadable {
             put.user_id.clone_from(&login.user_id);
+            put.metadata.is_provisional = login.is_provisional;
             if put.writer == SessionWriter::Unknown {
                 put.writer = key_record(&login).writer;
             }
+        } else if login.authenticated_user() == put.user_id.as_deref() {
+            put.user_id = None;
+            put.metadata.is_provisional = false;
         }
     }
 
@@ -224,12 +246,21 @@ impl State {
             .then_some(data.version)
     }
 
-    fn is_condition_met(&self, existing: Option<&Session>, put: &StoreSession) -> bool {
-        match put.condition {
+    /// `record` says whether the key's permanent value is imported, if it has one.
+    fn is_condition_met(
+        &self,
+        existing: Option<&Session>,
+        record: Option<bool>,
+        condition: PutCondition,
+    ) -> bool {
+        let exists = existing.is_some() || record.is_some();
+        match condition {
             PutCondition::Always | PutCondition::Moved => true,
-            PutCondition::IfAbsent => existing.is_none(),
-            PutCondition::IfPresent => existing.is_some(),
-            PutCondition::Import => existing.is_none_or(|existing| self.is_imported(existing)),
+            PutCondition::IfAbsent => !exists,
+            PutCondition::IfPresent => exists,
+            PutCondition::Import => {
+                existing.is_none_or(|existing| self.is_imported(existing)) && record != Some(false)
+            }
         }
     }
 
@@ -238,14 +269,14 @@ impl State {
             .is_some_and(|data| data.is_imported)
     }
 
-    /// Returns `true` if the write would restore an ended session, and records the attempt in its
-    /// tombstone.
+    /// Returns an outcome if the write would restore an ended session, and records the attempt in
+    /// its tombstone.
     fn drop_if_late_save(
         &mut self,
         entry: Entry,
         existing: Option<&Session>,
         put: &StoreSession,
-    ) -> Result<bool, Rejection> {
+    ) -> Result<Option<SaveOutcome>, Rejection> {
         if put.condition == PutCondition::Import {
             // A closed import no longer records logouts, so reject its writes. Importers that send
             // no `origin` are exempt, because they track logouts themselves.
@@ -262,10 +293,14 @@ impl State {
                 self.refresh_newest_tombstone(entry, put);
             }
             let creates_session = existing.is_none_or(|existing| existing.user_id != put.user_id);
-            return Ok(has_ended || creates_session && self.is_import_excluded(put));
+            let is_late = has_ended || creates_session && self.is_import_excluded(put);
+            return Ok(is_late.then_some(SaveOutcome::NotSaved));
+        }
+        if let Some(moved) = put.metadata.moved_from {
+            self.finalize_session(entry, moved.rev);
         }
         let Some((tombstone, reason)) = self.blocking_tombstone(existing, put) else {
-            return Ok(false);
+            return Ok(None);
         };
         if self.counts_dropped_saves() {
             let mut key = key_record(&tombstone);
@@ -277,7 +312,16 @@ impl State {
         } else {
             self.refresh_newest_tombstone(entry, put);
         }
-        Ok(true)
+        if reason == DropReason::StaleRead && tombstone.user_id.is_some() {
+            self.announce_closed_key(ClosedKey {
+                is_stale: true,
+                ..ClosedKey::new(&tombstone, false)
+            });
+        }
+        Ok(Some(match self.may_drop_login(put, reason) {
+            true => SaveOutcome::Refused,
+            false => SaveOutcome::NotSaved,
+        }))
     }
 
     /// Keeps the key's newest tombstone longer, because writes to the ended session still arrive.
@@ -296,7 +340,7 @@ impl State {
         }
     }
 
-    fn update_stored_key(&mut self, session: &Session, key: StoredSessionKey) {
+    pub(super) fn update_stored_key(&mut self, session: &Session, key: StoredSessionKey) {
         self.update_session(
             session,
             Session {
@@ -331,6 +375,7 @@ impl State {
         let revoked = self.find_revoked_login(entry, &put);
         let inherited_max_age = self.inherited_max_age(&put);
         let has_new_key = self.is_login_with_new_key(entry, &put);
+        let first_rev = self.first_rev(&put);
         let old_data = replaced.and_then(|session| self.session_data(session.rev));
         let audience = match self.application(&put.client_id) {
             Some(application) => Some(application.audience.clone()),
@@ -359,7 +404,7 @@ impl State {
             sessions_per_user_max: None,
             restrictions: Default::default(),
             browser: None,
-            is_provisional: false,
+            is_provisional: put.metadata.is_provisional,
         };
         let key = StoredSessionKey {
             writer: put.writer,
@@ -376,6 +421,8 @@ impl State {
                 value_digest: put.metadata.value_digest,
                 is_remembered: put.metadata.is_remembered,
                 is_login_lock: put.metadata.is_login_lock,
+                first_rev,
+                copy: put.metadata.copy,
                 ..KeyMetadata::default()
             },
         };
@@ -385,7 +432,8 @@ impl State {
             replaced.cloned().as_slice(),
             Some(key),
             added,
-            is_new_login,
+            // A wrong guess must not push out a real login.
+            is_new_login && !put.metadata.is_provisional,
         )?;
         if !matches!(put.condition, PutCondition::Import) {
             self.activity.record_start(&session);
@@ -483,8 +531,13 @@ impl State {
         key.metadata.database = put.metadata.database;
         key.metadata.is_unreadable = put.metadata.is_unreadable;
         key.metadata.value_digest = put.metadata.value_digest;
+        key.metadata.copy = put.metadata.copy.or(key.metadata.copy);
         new.stored_key = Some(key);
         new.version = version_after_data_write(existing);
+        if new.is_provisional != put.metadata.is_provisional {
+            new.is_provisional = put.metadata.is_provisional;
+            new.version = new.version.saturating_add(1);
+        }
         if let Some(device) = put.metadata.device.filter(|_| existing.attributes == "{}") {
             new.attributes = device;
             new.version = new.version.saturating_add(1);
@@ -517,7 +570,7 @@ impl State {
     ) -> (Session, Option<u64>) {
         let lifetime = self.stored_lifetime(requested_ms, session.user_id.is_some());
         let mut new = session.clone();
-        if self.has_exact_lifetimes() || !lifetime.can_skip_renewal(new.expires_at, entry.at) {
+        if self.has_exact_lifetimes() || !lifetime.is_within_margin(new.expires_at, entry.at) {
             new.expires_at = entry.at.plus_ms(lifetime.stored_ms);
         }
         new.expires_at = new.expires_at.min(self.latest_expiry(session));
@@ -604,7 +657,12 @@ impl State {
             reason: Some(EndReason::Logout),
         };
         self.observe_deletion(entry, &session);
-        self.announce_closed_session(session.rev, true);
+        let data = self.session_data(session.rev);
+        if let Some(key) =
+            data.and_then(|data| ClosedKey::for_session(&session, &data.data.0, true))
+        {
+            self.announce_closed_key(key);
+        }
         if session.user_id.is_some() {
             return self.revoke_one(entry, Some(session), revoked);
         }

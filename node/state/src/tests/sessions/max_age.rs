@@ -103,6 +103,7 @@ fn late_save_does_not_restart_the_age() {
             "{writer:?}"
         );
         env.put(writer, other_request, 1, "", "login form");
+        env.advance(2 * SECOND);
         let login = env.read_key(1);
         assert_eq!(
             env.put(writer, slow_request, 1, "ada", "late"),
@@ -120,7 +121,6 @@ fn late_save_does_not_restart_the_age() {
 #[test]
 fn quarantine_blocks_late_saves_on_a_shared_connection() {
     let mut env = TestEnv::with_max_age(HOUR);
-    env.set_key_rules(Some(2 * SECOND), None);
     for (wait_ms, version) in [(0, 1), (HOUR, 0), (2 * SECOND, 1)] {
         env.advance(wait_ms);
         let read = env.read_key(1);

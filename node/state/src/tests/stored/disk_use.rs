@@ -106,8 +106,7 @@ fn renewal_uses_the_reserve_only_if_it_moves_the_deadline_earlier() {
         (HOUR, DAY - HOUR, Rewrite),
         (HOUR, DAY - HOUR - 999, Rewrite),
         (HOUR, DAY - HOUR - 2_000, Minimal),
-        // The requested TTL has elapsed, and only the margin that Curfew adds to it remains.
-        (DAY, 1_000, Minimal),
+        (DAY - 10 * SECOND, 1_000, Minimal),
         (2 * DAY, 1_000, Rewrite),
     ] {
         let renew = Command::RenewStoredSession(RenewStoredSession {

@@ -46,6 +46,9 @@ impl TestEnv {
         let sessions = users.iter().map(|(key, user)| {
             let session = self.state.session_by_token(&token(*key)).unwrap();
             ReindexedSession {
+                is_provisional: false,
+                is_record: false,
+                copy: None,
                 link: None,
                 rev: session.rev,
                 versions: (

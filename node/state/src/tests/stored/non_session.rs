@@ -43,7 +43,10 @@ fn value_expires_exactly_at_its_deadline() {
     assert!(env.has_value(1));
     env.advance(1);
     assert!(!env.has_value(1));
-    assert_eq!(env.state.count_non_session_values("shop", env.now), 1);
+    assert_eq!(
+        env.state.count_non_session_values("shop", env.now)[&0].values,
+        1
+    );
     assert!(env.state.has_expired_records(env.now));
     env.advance(1_000 * DAY);
     env.delete_expired();

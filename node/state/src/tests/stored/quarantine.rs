@@ -10,9 +10,16 @@ use curfew_model::domain::SessionWriter;
 const QUARANTINE_MS: u64 = 2 * SECOND;
 
 impl TestEnv {
-    fn with_quarantine() -> Self {
+    /// Level 26 has no quarantine by default.
+    fn at_level_26() -> Self {
+        let mut env = Self::new();
+        env.run(Command::RaiseLevel(26));
+        env
+    }
+
+    fn with_quarantine_off() -> Self {
         let mut env = Self::at_newest_level();
-        env.set_key_rules(Some(QUARANTINE_MS), None);
+        env.set_key_rules(Some(0), None);
         env
     }
 
@@ -72,7 +79,7 @@ impl TestEnv {
 #[test]
 fn only_a_read_after_the_quarantine_reopens_a_key() {
     for writer in [PHP, GORILLA] {
-        let mut env = TestEnv::with_quarantine();
+        let mut env = TestEnv::at_newest_level();
         env.read_and_save(writer, "ann");
         env.revoke_user("ann", None);
         env.advance(QUARANTINE_MS - 1);
@@ -92,7 +99,7 @@ fn only_a_read_after_the_quarantine_reopens_a_key() {
 
 #[test]
 fn reads_of_revoked_key_append_at_most_two_log_entries() {
-    let mut env = TestEnv::with_quarantine();
+    let mut env = TestEnv::at_newest_level();
     env.read_and_save(PHP, "ann");
     env.revoke_key(1);
     let before = env.index;
@@ -106,8 +113,9 @@ fn reads_of_revoked_key_append_at_most_two_log_entries() {
 #[test]
 fn quarantine_blocks_late_save_after_logout_that_keeps_key() {
     for (mut env, expected) in [
-        (TestEnv::at_newest_level(), "stored"),
-        (TestEnv::with_quarantine(), "quarantine"),
+        (TestEnv::at_level_26(), "stored"),
+        (TestEnv::with_quarantine_off(), "stored"),
+        (TestEnv::at_newest_level(), "quarantine"),
     ] {
         env.read_and_save(EXPRESS, "ann");
         env.read_and_save(EXPRESS, "");
@@ -128,10 +136,10 @@ fn logout_that_saves_and_then_deletes_does_not_keep_its_key() {
 }
 
 #[test]
-fn php_relogin_on_new_connection_succeeds_only_with_quarantine() {
+fn php_relogin_on_new_connection_succeeds_only_at_newest_level() {
     for (mut env, expected) in [
-        (TestEnv::at_newest_level(), "not_read"),
-        (TestEnv::with_quarantine(), "stored"),
+        (TestEnv::at_level_26(), "not_read"),
+        (TestEnv::at_newest_level(), "stored"),
     ] {
         env.read_and_save(PHP, "ann");
         env.read_and_save(PHP, "");
@@ -144,7 +152,7 @@ fn php_relogin_on_new_connection_succeeds_only_with_quarantine() {
 #[test]
 fn provably_late_saves_stay_blocked_after_the_quarantine() {
     for (writer, reason) in [(PHP, "stale_read"), (EXPRESS, "old_key")] {
-        let mut env = TestEnv::with_quarantine();
+        let mut env = TestEnv::at_newest_level();
         env.read_and_save(writer, "ann");
         let stale_read = env.read_key(1);
         env.revoke_key(1);
@@ -156,12 +164,12 @@ fn provably_late_saves_stay_blocked_after_the_quarantine() {
 
 #[test]
 fn expired_sessions_and_restored_php_users_skip_quarantine() {
-    let mut env = TestEnv::with_quarantine();
+    let mut env = TestEnv::at_newest_level();
     env.read_and_save(GORILLA, "ann");
     env.now = env.state.session_by_token(&token(1)).unwrap().expires_at;
     assert_eq!(env.read_and_save(GORILLA, "ann"), "stored");
 
-    let mut env = TestEnv::with_quarantine();
+    let mut env = TestEnv::at_newest_level();
     for user in ["ann", "", "ann"] {
         assert_eq!(env.read_and_save(PHP, user), "stored");
     }
@@ -178,7 +186,7 @@ fn quarantine_blocks_anonymous_save_only_if_value_is_unchanged() {
         (Some(1), Some(2), "stored"),
         (None, None, "stored"),
     ] {
-        let mut env = TestEnv::with_quarantine();
+        let mut env = TestEnv::at_newest_level();
         env.save_with_metadata(GORILLA, LastRead::default(), "", digest(old));
         env.revoke_key(1);
         let read = env.read_key(1);
@@ -246,7 +254,8 @@ fn nothing_is_recorded_while_a_member_runs_an_earlier_release() {
     let mut env = TestEnv::new();
     env.run(Command::RaiseLevel(22));
     env.put(PHP, LastRead::default(), 1, "ann", "login");
-    assert_eq!(env.state.application_stored_counts("shop").with_new_key, 0);
+    let key = env.state.session_by_token(&token(1)).unwrap().stored_key;
+    assert!(!key.unwrap().metadata.has_new_key);
     env.delete_key(1);
     assert_eq!(env.put(PHP, LastRead::default(), 1, "ann", "late"), 0);
     assert_eq!(env.state.application_store("shop"), None);
@@ -265,7 +274,7 @@ fn deleting_login_does_not_reset_logout_keeps_key() {
 
 #[test]
 fn quarantine_blocks_php_relogin_if_user_path_has_condition() {
-    let mut env = TestEnv::with_quarantine();
+    let mut env = TestEnv::at_newest_level();
     env.run(Command::SetFields(SetFields {
         application: "shop".to_owned(),
         user: Some(vec!["currentUser if loginOk".to_owned()]),

@@ -1,6 +1,7 @@
 //! Stored sessions: late saves, logins, anonymous sessions, renewals, and session data.
 
 use crate::tests::*;
+use curfew_model::command::SaveOutcome;
 use curfew_model::command::{
     EndStoredSession, PutCondition, PutData, RemoveCondition, RenewStoredSession,
     RequestedLifetime, StoreSession, WriteMetadata,
@@ -63,6 +64,7 @@ impl TestEnv {
 
     pub(crate) fn apply_put(&mut self, put: StoreSession) -> u64 {
         match self.run(Command::StoreSession(put)) {
+            Outcome::Count(number) if SaveOutcome::decode(number) == SaveOutcome::Refused => 0,
             Outcome::Count(version) => version,
             other => panic!("expected a version, got {other:?}"),
         }

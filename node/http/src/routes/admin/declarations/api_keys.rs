@@ -106,7 +106,8 @@ async fn add_fields(
             Some(plan.draft.non_session_quota(name)),
         )
         || differs(new.keys.new_key_at_login, old.new_key_at_login)
-        || differs(new.keys.quarantine_ms, Some(old.quarantine_ms))
+        || differs(new.keys.quarantine_ms, Some(plan.draft.quarantine_ms(name)))
+        || differs(new.keys.has_no_logins, Some(old.has_no_logins))
     {
         change.check(plan.call).await?;
         plan.draft.set_fields(change.command)?;

@@ -161,7 +161,7 @@ impl Description {
     }
 }
 
-fn store_fields(store: &ApplicationStore, quota_bytes: u64) -> [(&'static str, Value); 7] {
+fn store_fields(store: &ApplicationStore, quota_bytes: u64) -> [(&'static str, Value); 8] {
     let plain = &store.non_session_patterns;
     [
         ("user", json!(store.fields.user)),
@@ -173,7 +173,8 @@ fn store_fields(store: &ApplicationStore, quota_bytes: u64) -> [(&'static str, V
         ),
         ("plain_quota_bytes", json!(quota_bytes)),
         ("new_key_at_login", json!(store.new_key_at_login)),
-        ("quarantine_ms", json!(store.quarantine_ms)),
+        ("quarantine_ms", json!(store.quarantine_ms())),
+        ("no_logins", json!(store.has_no_logins)),
     ]
 }
 

@@ -4,7 +4,7 @@ pub(super) mod wrong_field;
 
 use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
 use super::revoke_response::{
-    RevocationSummary, confirm_and_respond, respond_without_confirmation,
+    RevocationSummary, confirm_and_respond, confirm_silently, respond_without_confirmation,
 };
 use super::store_report::StoreReport;
 use super::validation;
@@ -139,6 +139,10 @@ impl RevokeParams {
         let summary = self
             .summarize(call, written.count.unwrap_or(0), Some(&written))
             .await;
+        if let Err(problem) = (call.service()).ensure_users_known(&self.target, summary.revoked) {
+            confirm_silently(call, written, self.confirm).await?;
+            return Err(problem);
+        }
         confirm_and_respond(
             call,
             written,
@@ -167,16 +171,9 @@ impl RevokeParams {
             .count_by_application((user, filter), revoked, written)
             .await;
         let state = service.state();
-        let affected_apps = (state.stored_counts().keys()).filter(|application| {
-            filter.allows_application(&state, application)
-                && call
-                    .caller
-                    .can_revoke_application_users(&state, application)
-        });
+        let affected_apps = service.covered_stores(&state, filter).into_iter();
         let may_have_missed_sessions = |report: &StoreReport| {
-            let no_users_identified =
-                report.with_user == 0 && !applications.contains_key(&report.application);
-            no_users_identified
+            state.hides_its_users(&report.application)
                 || report.reading_again
                 || report.unreadable > 0
                 || revoked == 0 && report.may_have_unidentified_logins()

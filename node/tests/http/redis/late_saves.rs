@@ -1,0 +1,186 @@
+//! With default settings, no request in flight undoes a logout, under the old key or a new one.
+
+use super::stored_sessions::{NIL, OK, TestApp, node};
+use crate::redis::new_key;
+use serde_json::json;
+use test_support::redis::{RedisClient, bulk};
+use test_support::wait_until;
+
+const REFUSED: &str = "-LATESAVE";
+
+fn php_login(user: u8, rest: &str) -> String {
+    format!("user_id|i:{user};{rest}")
+}
+
+impl TestApp {
+    /// Opens a connection that reads `key`, as a PHP request does when it starts.
+    fn open(&self, key: &str) -> RedisClient {
+        let mut request = node().redis_as(&self.key);
+        request.call(&["GET", key]);
+        request
+    }
+
+    /// Runs a whole PHP request, and returns the reply to its save.
+    fn page(&self, key: &str, value: &str) -> String {
+        self.open(key).call(&["SETEX", key, "1440", value])
+    }
+
+    fn log_in(&self, value: &str) -> String {
+        let key = new_key();
+        assert_eq!(self.page(&key, value), OK);
+        key
+    }
+
+    fn has(&mut self, key: &str) -> bool {
+        self.call_integer(&["EXISTS", key]) == 1
+    }
+}
+
+#[test]
+fn logout_that_keeps_its_key_holds_until_a_read_after_the_quarantine() {
+    let mut app = TestApp::new("late-keeps-key");
+    let key = new_key();
+    let save = |user| format!(r#"SET {key} {{"_permanent":true{user}}} EX 600"#);
+    let (login, logout) = (save(r#","_user_id":"ada""#), save(""));
+    let read = format!("GET {key}");
+    app.assert_replies(&[(&login, OK), (&logout, OK), (&read, "$"), (&login, REFUSED)]);
+    assert!(!app.redis.run(&read).contains("ada"));
+    assert_eq!(app.explain(&key)["last_dropped_reason"], "quarantine");
+    wait_until("a real login succeeds", || {
+        app.redis.run(&read);
+        app.redis.run(&login) == OK
+    });
+    assert!(app.redis.run(&read).contains("ada"));
+}
+
+#[test]
+fn dropped_hash_update_fails_if_it_may_be_a_login() {
+    let mut app = TestApp::new("late-hash");
+    let key = new_key();
+    let login = format!("HSET {key} userId 7");
+    app.assert_replies(&[(&login, ":1"), (&format!("EXPIRE {key} 600"), ":1")]);
+    assert_eq!(app.revoke("7")["revoked"], 1);
+    app.assert_replies(&[(&login, REFUSED), (&format!("HGET {key} userId"), NIL)]);
+}
+
+#[test]
+fn revoked_request_cannot_regenerate_its_id() {
+    let mut app = TestApp::new("late-regenerates");
+    // phpredis reconnects after it has closed the old key. Laravel neither reconnects nor closes it.
+    let cases = [
+        ("DEL", true),
+        ("SETEX", true),
+        ("DEL", false),
+        ("SETEX", false),
+        ("", false),
+    ];
+    for (user, (close, reconnects)) in (1..).zip(cases) {
+        let login = php_login(user, "");
+        let (old, new) = (app.log_in(&login), new_key());
+        let mut request = app.open(&old);
+        assert_eq!(app.revoke(&user.to_string())["revoked"], 1);
+        match close {
+            "DEL" => assert_eq!(request.call(&["DEL", &old]), ":0\r\n"),
+            "SETEX" => assert_eq!(request.call(&["SETEX", &old, "1440", &login]), OK),
+            _ => {}
+        }
+        if reconnects {
+            request = app.open(&new);
+        }
+        let reply = request.call(&["SETEX", &new, "1440", &login]);
+        assert!(reply.starts_with(REFUSED), "{close} {reconnects}: {reply}");
+        assert!(!app.has(&old) && !app.has(&new));
+        assert_eq!(app.explain(&old)["last_dropped_reason"], "new_key");
+    }
+}
+
+#[test]
+fn revocation_reaches_a_login_between_two_keys() {
+    let mut app = TestApp::new("late-between");
+    let everyone = json!({"application": app.name});
+    let cases = [
+        ("DEL", json!({"user_id": "1"})),
+        ("SETEX", json!({"user_id": "2"})),
+        ("DEL", everyone),
+    ];
+    for (user, (close, selector)) in (1..).zip(cases) {
+        let login = php_login(user, "");
+        let (old, new) = (app.log_in(&login), new_key());
+        match close {
+            "DEL" => assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n"),
+            _ => assert_eq!(app.page(&old, &login), OK),
+        }
+        let mut request = app.open(&new);
+        (node().request_as(&app.key, "POST", "/v1/sessions/revoke", Some(&selector)))
+            .expect(200, "");
+        let reply = request.call(&["SETEX", &new, "1440", &login]);
+        assert!(reply.starts_with(REFUSED), "{close} {selector}: {reply}");
+        assert!(!app.has(&new));
+    }
+}
+
+#[test]
+fn real_login_under_a_new_key_follows_a_revocation_at_once() {
+    let mut app = TestApp::new("late-real-login");
+    let login = php_login(1, "");
+    let old = app.log_in(&login);
+    assert_eq!(app.page(&old, &login), OK);
+    app.revoke("1");
+    let new = app.log_in(&login);
+    assert!(app.has(&new));
+
+    // Node.js shares one connection between all requests.
+    let passport = json!({"passport": {"user": "ada"}});
+    let old = app.store(&passport);
+    assert!(app.has(&old));
+    app.revoke("ada");
+    let new = app.store(&passport);
+    assert!(app.has(&new));
+}
+
+#[test]
+fn logout_ends_the_earlier_keys_of_its_own_device() {
+    let mut app = TestApp::new("late-earlier-keys");
+    let stamped =
+        |time, page| php_login(7, &format!("__ci_last_regenerate|i:{time};page|i:{page};"));
+    let mut keys = vec![app.log_in(&stamped(0, 0))];
+    let other_device = app.log_in(&stamped(0, 0));
+    for time in 1..=2 {
+        assert_eq!(app.page(&keys[time - 1], &stamped(time, 0)), OK);
+        keys.push(app.log_in(&stamped(time, 1)));
+    }
+    assert_eq!(app.page(&keys[2], &stamped(2, 2)), OK);
+    let newest_device = app.log_in(&stamped(3, 0));
+    assert!(keys.iter().all(|key| app.has(key)));
+
+    app.assert_replies(&[(&format!("DEL {newest_device}"), ":1")]);
+    assert!(keys.iter().all(|key| app.has(key)));
+    app.assert_replies(&[(&format!("DEL {}", keys[2]), ":1")]);
+    assert!(!keys.iter().any(|key| app.has(key)));
+    assert!(app.has(&other_device));
+}
+
+#[test]
+fn django_finds_an_empty_session_instead_of_its_database_copy() {
+    let mut app = TestApp::new("late-cached-db");
+    let mut log_in = |engine, user| {
+        let key = format!(":1:django.contrib.sessions.{engine}{}", new_key());
+        let save = format!(r#"SET {key} {{"_auth_user_id":"{user}"}} EX 600"#);
+        app.assert_replies(&[(&save, OK)]);
+        (key, save)
+    };
+    let (copied, late_save) = log_in("cached_db", 7);
+    let (cached, _) = log_in("cache", 7);
+    let (logged_out, _) = log_in("cached_db", 8);
+    app.revoke("7");
+    app.assert_replies(&[
+        (&late_save, OK),
+        (&format!("GET {copied}"), &bulk("{ }")),
+        (&format!("SET {copied} {{}} EX 600"), OK),
+        (&late_save, OK),
+        (&format!("GET {copied}"), &bulk("{}")),
+        (&format!("GET {cached}"), NIL),
+        (&format!("DEL {logged_out}"), ":1"),
+        (&format!("GET {logged_out}"), NIL),
+    ]);
+}

@@ -1,0 +1,90 @@
+//! What the name of a single key says about its value.
+
+use super::vocabulary::{WordCategory, categorize};
+
+/// No session ID is shorter.
+const ID_MIN_BYTES: usize = 16;
+const TOKEN_WORDS: [&str; 4] = ["reset", "token", "tokens", "verify"];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum KeyKind {
+    Session,
+    OneTimeToken,
+    /// A record, a lock, or a counter.
+    Data,
+    Unknown,
+}
+
+impl KeyKind {
+    /// The last meaningful word before the ID decides, as `session` does in `user:session:ID`.
+    pub(crate) fn classify(key: &[u8]) -> Self {
+        let key = String::from_utf8_lossy(key).to_ascii_lowercase();
+        let (prefix, last) = key.rsplit_once(':').unwrap_or(("", &key));
+        let mut segments = prefix.rsplit(':').chain([last]);
+        segments
+            .find_map(Self::from_segment)
+            .unwrap_or(Self::Unknown)
+    }
+
+    fn from_segment(segment: &str) -> Option<Self> {
+        if segment.contains('@') {
+            return None;
+        }
+        // Whatever follows the first digit belongs to an ID.
+        let name = segment.split(|c: char| c.is_ascii_digit()).next()?;
+        let mut words = name.rsplit(|c: char| !c.is_ascii_alphabetic());
+        words.find_map(Self::from_word)
+    }
+
+    fn from_word(word: &str) -> Option<Self> {
+        if word.starts_with("sess") || word.ends_with("session") || word.ends_with("sessid") {
+            return Some(Self::Session);
+        }
+        match categorize(word.as_bytes())? {
+            WordCategory::OneTime => Some(Self::OneTimeToken),
+            _ if TOKEN_WORDS.contains(&word) => Some(Self::OneTimeToken),
+            WordCategory::Lock | WordCategory::Counter | WordCategory::Record => Some(Self::Data),
+            _ => None,
+        }
+    }
+}
+
+/// Whether the key may contain a session ID. A key that contains the user's ID is a record or a
+/// cache entry.
+pub(super) fn may_contain_session_id(key: &[u8], user: &str) -> bool {
+    let key = String::from_utf8_lossy(key);
+    let last = key.rsplit(':').next().unwrap_or_default();
+    let is_users = last.strip_suffix(user).is_some_and(|rest| {
+        user.len() >= ID_MIN_BYTES || !rest.ends_with(|c: char| c.is_ascii_alphanumeric())
+    });
+    last.len() >= ID_MIN_BYTES && !is_users
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_meaningful_word_decides() {
+        use KeyKind::*;
+        for (key, kind) in [
+            ("sess:user-rl-3f", Session),
+            ("PHPREDIS_SESSION:q7m2", Session),
+            ("wiki:MWSession:4llco3", Session),
+            ("flask_cache_session5d0c7e21-a9b3", Session),
+            ("user:session:5d0c7e21", Session),
+            ("user:session:by-user-id:7", Data),
+            ("user:token:ada@example.org:5d0c", OneTimeToken),
+            ("app:verification:5d0c", OneTimeToken),
+            ("user:email:session@example.org", Data),
+            ("user:7:sessions", Data),
+            ("user:account:github:7", Data),
+            ("settings", Data),
+            ("assessment:12", Unknown),
+            ("ticket:12", Unknown),
+            ("d8c61eda7ed1522f", Unknown),
+        ] {
+            assert_eq!(KeyKind::classify(key.as_bytes()), kind, "{key}");
+        }
+    }
+}
