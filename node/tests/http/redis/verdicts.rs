@@ -110,7 +110,8 @@ fn lockout_is_reported_even_if_no_user_is_visible() {
             .contains("--new-key-at-login=false")
     );
     app.set_fields(&json!({"new_key_at_login": false, "quarantine_ms": 2_000}));
-    app.assert_replies(&[(&read, NIL), (&save, OK), (&read, "$11")]);
+    let login_form = save.replace(":1}", ":2}");
+    app.assert_replies(&[(&read, NIL), (&login_form, OK), (&read, "$11")]);
     app.expect_verdict(&["users_not_seen"]);
 }
 

@@ -85,6 +85,7 @@ fn php_save_without_prior_read_requires_active_login() {
     env.revoke_key(1);
     assert_eq!(env.put(PHP, LastRead::default(), 1, "ann", "late"), 0);
     assert_eq!(env.dropped_writes(1), 1);
+    env.advance(2 * SECOND);
     let login = env.read_key(1);
     env.put(PHP, login, 1, "ann", "second");
     assert_eq!(env.put(PHP, LastRead::default(), 1, "ann", "basket"), 2);

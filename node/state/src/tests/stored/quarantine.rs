@@ -206,6 +206,7 @@ fn turning_new_key_at_login_off_ends_a_lockout() {
     assert_eq!(env.read_and_save(writer, "ann"), "old_key");
     env.set_key_rules(None, Some(false));
     assert_eq!(env.behavior().dropped, None);
+    env.advance(QUARANTINE_MS);
     assert_eq!(env.read_and_save(GORILLA, "ann"), "stored");
 }
 
