@@ -6,6 +6,7 @@ use crate::bucket::is_s3;
 use crate::format::{BackupError, BackupHeader};
 use curfew_model::domain::{ClusterId, NodeId, Timestamp};
 use rustix::fs::{Access, access};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -179,17 +180,38 @@ impl BackupDirectory {
         let empty = candidates.extract_if(.., |(file, _)| is_empty(&file.path));
         let results = empty.map(|(file, _)| self.files.remove(&file.path));
         let result = results.fold(Ok(()), io::Result::and);
-        self.remove_all_but(0, &candidates).and(result)
+        self.remove_readable(&candidates, &BTreeSet::new())
+            .and(result)
     }
 
-    /// Deletes all but the newest `keep` backups. Backups of former members count as the oldest.
+    /// Deletes backups, except for this node's newest `keep`, and one for each of the last `keep`
+    /// intervals. The latter may come from former members, and unscheduled backups can't displace them.
     pub(crate) fn remove_old(
         &self,
         now_seconds: u64,
         keep: usize,
+        interval_seconds: u64,
         membership: &Membership<'_>,
     ) -> io::Result<()> {
-        self.remove_all_but(keep, &self.list_oldest_first(now_seconds, membership)?)
+        let backups = self.list_oldest_first(now_seconds, membership)?;
+        let readable = backups.iter().rev().filter(|(_, header)| header.is_ok());
+        let readable = readable.map(|(file, _)| file);
+        let own = readable.clone().filter(|file| file.node == self.node);
+        let mut kept: BTreeSet<_> = own.take(keep).map(|file| &*file.path).collect();
+        let span_seconds = interval_seconds * (keep as u64).saturating_sub(1);
+        let mut last_interval = None;
+        for file in readable.filter(|file| age_key(file.modified_at, now_seconds) > 0) {
+            // Fixed boundaries make every node choose the same files, at every cleanup.
+            let interval = Some(file.modified_at / interval_seconds);
+            let is_oldest = now_seconds.saturating_sub(file.modified_at) >= span_seconds;
+            if std::mem::replace(&mut last_interval, interval) != interval || is_oldest {
+                kept.insert(&file.path);
+            }
+            if is_oldest {
+                break;
+            }
+        }
+        self.remove_readable(&backups, &kept)
     }
 
     /// Deletes the revocation log files that none of the retained backups needs.
@@ -250,16 +272,15 @@ impl BackupDirectory {
         let mut backups = self.candidates(SUFFIX, membership)?;
         backups.sort_by_cached_key(|(file, _)| {
             let age = age_key(file.modified_at, now_seconds);
-            (file.node == self.node, age, file.path.clone())
+            (age, file.path.clone())
         });
         Ok(backups)
     }
 
-    /// Deletes all but the last `keep` readable files. A file with an unreadable header may belong
-    /// to another cluster, so it is reported instead of deleted. Continues after an error, and
-    /// reports all of them together.
-    fn remove_all_but(&self, keep: usize, candidates: &[Candidate]) -> io::Result<()> {
-        let mut readable = 0;
+    /// Deletes the files that are not in `kept`. A file with an unreadable header may belong to
+    /// another cluster, so it is reported instead of deleted. Continues after an error, and reports
+    /// all of them together.
+    fn remove_readable(&self, candidates: &[Candidate], kept: &BTreeSet<&Path>) -> io::Result<()> {
         let mut errors = Vec::new();
         for (file, header) in candidates.iter().rev() {
             if let Err(error) = header {
@@ -267,10 +288,7 @@ impl BackupDirectory {
                     "{} was kept because its cluster is unknown. The file {error}",
                     file.path.display()
                 )));
-                continue;
-            }
-            readable += 1;
-            if readable > keep {
+            } else if !kept.contains(&*file.path) {
                 errors.extend(self.files.remove(&file.path).err());
             }
         }
@@ -301,6 +319,7 @@ mod tests {
 
     const AT: Timestamp = Timestamp(1_767_261_600_123);
     const NOW: u64 = 1_800_000_000;
+    const DAY: u64 = 86_400;
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
     /// Node 2 has left the cluster.
     const MEMBERSHIP: Membership<'static> = Membership {
@@ -369,7 +388,7 @@ mod tests {
             .iter()
             .for_each(|name| write_backup(&dir.path().join(name), 1));
         directory(dir.path())
-            .remove_old(NOW, 2, &MEMBERSHIP)
+            .remove_old(NOW, 2, DAY, &MEMBERSHIP)
             .unwrap();
         let exists = |name: &str| dir.path().join(name).exists();
         assert_eq!(
@@ -380,37 +399,40 @@ mod tests {
     }
 
     #[test]
-    fn former_member_backups_are_removed_first() {
-        let dir = tempfile::tempdir().unwrap();
-        let create_backup = |node, hour: u64, cluster| {
-            let path = dir
-                .path()
-                .join(file_name(node, AT.plus_ms(hour * 3_600_000)));
-            write_cluster_backup(cluster, &path, NOW - 90 + hour);
-            path
-        };
-        let other_cluster = ClusterId(1);
-        let local = [create_backup(1, 0, CLUSTER), create_backup(1, 1, CLUSTER)];
-        let former = [create_backup(2, 2, CLUSTER), create_backup(2, 3, CLUSTER)];
-        let foreign = [
-            create_backup(2, 4, other_cluster),
-            create_backup(3, 5, CLUSTER),
-            create_backup(1, 6, other_cluster),
-        ];
-        let count_remaining = |paths: &[PathBuf]| paths.iter().filter(|path| path.exists()).count();
-        directory(dir.path())
-            .remove_old(NOW, 3, &MEMBERSHIP)
-            .unwrap();
-        assert!(count_remaining(&local) == 2 && !former[0].exists() && former[1].exists());
-        directory(dir.path())
-            .remove_old(NOW, 1, &MEMBERSHIP)
-            .unwrap();
-        assert!(
-            local[1].exists()
-                && count_remaining(&local) == 1
-                && count_remaining(&former) == 0
-                && count_remaining(&foreign) == 3
-        );
+    fn each_interval_keeps_a_backup_whatever_the_membership() {
+        // A machine lasts for this many days, and backs up this often each day.
+        for (lifetime, per_day, files_max) in [(99, 1, 7), (1, 1, 7), (3, 1, 7), (99, 4, 13)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut directory = directory(dir.path());
+            let foreign = [(1, ClusterId(1)), (99, CLUSTER)].map(|(node, cluster)| {
+                let path = dir.path().join(file_name(node, AT));
+                write_cluster_backup(cluster, &path, 1);
+                path
+            });
+            for number in 0..20 * per_day {
+                let (day, now) = (number / per_day, NOW + number * DAY / per_day);
+                let node = 1 + day / lifetime;
+                directory.node = node;
+                write_backup(
+                    &dir.path().join(file_name(node, Timestamp(now * 1_000))),
+                    now,
+                );
+                let membership = Membership {
+                    cluster: CLUSTER,
+                    has_left: &|other| other < node,
+                };
+                directory.remove_old(now, 7, DAY, &membership).unwrap();
+                let files = directory.list_oldest_first(now, &membership).unwrap();
+                let days: BTreeSet<_> =
+                    (files.iter().map(|(file, _)| file.modified_at / DAY)).collect();
+                assert!(
+                    (0..=day.min(6)).all(|ago| days.contains(&(now / DAY - ago))),
+                    "{days:?}"
+                );
+                assert!(files.len() <= files_max, "{} files", files.len());
+            }
+            assert!(foreign.iter().all(|path| path.exists()));
+        }
     }
 
     #[test]
@@ -456,7 +478,7 @@ mod tests {
 
             (1..=3).for_each(|hour| write_backup(&path(hour), NOW + hour));
             for (result, retained_path) in [
-                (directory.remove_old(NOW, 2, &MEMBERSHIP), &unreadable),
+                (directory.remove_old(NOW, 2, DAY, &MEMBERSHIP), &unreadable),
                 (directory.remove_unfinished(&MEMBERSHIP), &unfinished),
             ] {
                 let message = result.unwrap_err().to_string();
@@ -509,11 +531,11 @@ mod tests {
         fs::create_dir(&paths[0]).unwrap();
         (1..3).for_each(|index| write_backup(&paths[index], 1));
         let message = directory(dir.path())
-            .remove_old(NOW, 0, &MEMBERSHIP)
+            .remove_old(NOW, 1, DAY, &MEMBERSHIP)
             .unwrap_err()
             .to_string();
         assert!(message.contains(paths[0].to_str().unwrap()), "{message}");
-        assert_eq!(paths.map(|path| path.exists()), [true, false, false]);
+        assert_eq!(paths.map(|path| path.exists()), [true, false, true]);
     }
 
     #[test]

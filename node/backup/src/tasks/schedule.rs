@@ -36,7 +36,7 @@ pub struct TaskSettings {
     pub destination: PathBuf,
     pub s3: S3Settings,
     pub interval_seconds: u64,
-    /// The number of full backups to retain.
+    /// The number of intervals for which a full backup is retained.
     pub keep: usize,
     pub data_dir: PathBuf,
 }
@@ -206,7 +206,7 @@ impl BackupScheduler {
             ..header
         };
         let position = header.position();
-        let keep = self.settings.keep;
+        let (keep, interval_seconds) = (self.settings.keep, self.settings.interval_seconds);
         let (cleanup_result, last_backup) = run_blocking(move || {
             let key = BackupKey::derive(&header, Some(&ring), None).map_err(io::Error::other)?;
             let has_left = |node| cluster.view().read().retired_store_uuid(node).is_some();
@@ -229,7 +229,7 @@ impl BackupScheduler {
             let now = cluster.clock().wall_ms() / 1_000;
             directory.last_backup = Some((path, now));
             let cleanup_result = unfinished_removed
-                .and(directory.remove_old(now, keep, &membership))
+                .and(directory.remove_old(now, keep, interval_seconds, &membership))
                 .and(directory.prune_revocation_log(now, keep, &membership));
             Ok((cleanup_result, directory.last_backup))
         })
