@@ -138,6 +138,7 @@ backup:
   # For example, s3://backups/curfew.
   bucket: ""
   # For the bucket: a Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.
+  # Default: the role of the service account or the host. Set settings.backup.s3_region unless the platform sets AWS_REGION.
   existingSecret: ""
   # Instead of a bucket: a PersistentVolumeClaim that all pods can mount (ReadWriteMany).
   existingClaim: ""

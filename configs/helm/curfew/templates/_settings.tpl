@@ -47,8 +47,8 @@ node.advertise: {{ include "curfew.host" . }}
 {{- with .Values.backup }}
 {{- if and .bucket .existingClaim }}
 {{- fail "backup.bucket and backup.existingClaim are both set: choose one" }}
-{{- else if ne (empty .bucket) (empty .existingSecret) }}
-{{- fail "backup.bucket and backup.existingSecret must be used together: set both" }}
+{{- else if and .existingSecret (not .bucket) }}
+{{- fail "backup.existingSecret has no effect without a bucket: set backup.bucket" }}
 {{- else if or .bucket .existingClaim }}
 backup.directory: {{ .bucket | default "/backups" | quote }}
 {{- end }}

@@ -1,9 +1,11 @@
-//! Loads S3 credentials from the environment or a file.
+//! Gets S3 credentials from a file, the environment, or the platform's identity.
 
 use super::BucketError;
-use object_store::aws::AwsCredential;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
+use object_store::{RetryConfig, StaticCredentialProvider};
 use std::io::Read as _;
 use std::path::Path;
+use std::sync::Arc;
 
 const KEY_ID_VAR: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_VAR: &str = "AWS_SECRET_ACCESS_KEY";
@@ -12,17 +14,80 @@ const PROFILE_VAR: &str = "AWS_PROFILE";
 pub(super) const FILE_VAR: &str = "AWS_SHARED_CREDENTIALS_FILE";
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
+const IDENTITY_RETRIES_MAX: usize = 2;
+/// The variables with which a platform offers its identity.
+const IDENTITY_VARS: [(&str, AmazonS3ConfigKey); 8] = {
+    use AmazonS3ConfigKey as Key;
+    [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
+        ("AWS_ROLE_ARN", Key::RoleArn),
+        ("AWS_ROLE_SESSION_NAME", Key::RoleSessionName),
+        ("AWS_ENDPOINT_URL_STS", Key::StsEndpoint),
+        (
+            "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+            Key::ContainerCredentialsRelativeUri,
+        ),
+        (
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+            Key::ContainerCredentialsFullUri,
+        ),
+        (
+            "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+            Key::ContainerAuthorizationTokenFile,
+        ),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
+    ]
+};
+
 /// Reads an environment variable.
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Loads the credentials from `file` if it is given, and otherwise from the environment.
+/// Returns the configured credentials, or otherwise the platform's identity, without sending a
+/// request. The identity isn't shown to a provider other than Amazon unless a variable selects it.
 ///
 /// # Errors
 /// The credentials are missing or incomplete.
-pub(super) fn load(
+pub(super) fn provider(
     file: Option<&Path>,
     environment: Environment<'_>,
-) -> Result<AwsCredential, BucketError> {
+    region: &str,
+    is_amazon: bool,
+) -> Result<AwsCredentialProvider, BucketError> {
+    let is_set = |name| environment(name).is_some();
+    let has_identity = is_amazon || IDENTITY_VARS.iter().any(|(name, _)| is_set(name));
+    if file.is_some() || is_set(KEY_ID_VAR) || is_set(SECRET_VAR) || !has_identity {
+        return Ok(Arc::new(StaticCredentialProvider::new(load(
+            file,
+            environment,
+        )?)));
+    }
+    let mut builder = AmazonS3Builder::new()
+        .with_region(region)
+        .with_retry(RetryConfig {
+            max_retries: IDENTITY_RETRIES_MAX,
+            ..RetryConfig::default()
+        });
+    for (name, key) in IDENTITY_VARS {
+        if let Some(value) = environment(name) {
+            builder = builder.with_config(key, value.trim_end_matches('/'));
+        }
+    }
+    // `object_store` exposes its providers only through a client.
+    let client = builder.with_bucket_name("unused").build();
+    Ok(client
+        .map_err(|error| identity_error(&error))?
+        .credentials()
+        .clone())
+}
+
+pub(super) fn identity_error(error: &object_store::Error) -> BucketError {
+    BucketError::new(format!(
+        "there are no credentials for S3: give this machine a role, or set {KEY_ID_VAR} and {SECRET_VAR}. {error}"
+    ))
+}
+
+/// Loads the credentials from `file` if it is given, and otherwise from the environment.
+fn load(file: Option<&Path>, environment: Environment<'_>) -> Result<AwsCredential, BucketError> {
     let credential = load_unchecked(file, environment)?;
     // These values must be valid in HTTP headers.
     if [Some(&credential.key_id), credential.token.as_ref()]

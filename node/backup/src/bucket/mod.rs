@@ -2,10 +2,6 @@
 //!
 //! All functions block, so don't call them from async tasks. Each bucket has a dedicated runtime
 //! for its connections.
-//!
-//! By default, `object_store` falls back to the cloud's metadata service if credentials are
-//! missing. To prevent that, this module signs the requests itself and does not open a bucket
-//! without credentials.
 
 mod address;
 mod client;

@@ -5,6 +5,7 @@
 //! `Content-MD5`, but `object_store` can send only the newer `x-amz-checksum-` headers, which some
 //! providers reject.
 
+use super::credentials::identity_error;
 use super::large_put;
 use super::progress::ProgressReporter;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -14,7 +15,7 @@ use curfew_platform::clock::wait::{self, Deadline};
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use md5::{Digest as _, Md5};
-use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
@@ -41,7 +42,7 @@ const DOUBLINGS_MAX: u32 = 3;
 /// Creates HTTP clients that sign their requests.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
-    pub(super) credential: Arc<AwsCredential>,
+    pub(super) credentials: AwsCredentialProvider,
     pub(super) region: String,
     pub(super) reporter: Option<Arc<ProgressReporter>>,
 }
@@ -171,7 +172,10 @@ impl Connector {
                 md5.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?,
             );
         }
-        let authorizer = AwsAuthorizer::new(&self.credential, "s3", &self.region);
+        let credential = self.credentials.get_credential().await;
+        let credential = credential
+            .map_err(|error| HttpError::new(HttpErrorKind::Unknown, identity_error(&error)))?;
+        let authorizer = AwsAuthorizer::new(&credential, "s3", &self.region);
         let result = authorizer.try_authorize(&mut request, Some(sha256.finish().as_ref()));
         result
             .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
@@ -183,8 +187,9 @@ impl Connector {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use object_store::PutPayload;
+    use object_store::aws::AwsCredential;
     use object_store::client::HttpRequestBody;
+    use object_store::{PutPayload, StaticCredentialProvider};
 
     #[test]
     fn signature_covers_part_checksum() {
@@ -194,7 +199,7 @@ mod tests {
             token: None,
         };
         let connector = Connector {
-            credential: Arc::new(credential),
+            credentials: Arc::new(StaticCredentialProvider::new(credential)),
             reporter: None,
             region: "us-east-1".to_owned(),
         };

@@ -60,7 +60,6 @@ impl S3Settings {
             .credentials_file
             .clone()
             .or_else(|| first_set(&[credentials::FILE_VAR]).map(PathBuf::from));
-        let credentials = credentials::load(file.as_deref(), &environment)?;
         let region = match (region, &endpoint) {
             (Some(region), _) => region,
             (None, Some(_)) => "us-east-1".to_owned(),
@@ -78,6 +77,8 @@ impl S3Settings {
                 "the region of the bucket may have letters, digits and hyphens: correct AWS_REGION or backup.s3_region",
             ));
         }
+        let credentials =
+            credentials::provider(file.as_deref(), &environment, &region, endpoint.is_none())?;
         let options = ClientOptions::new()
             .with_allow_http(allow_http)
             .with_timeout_disabled();
@@ -86,9 +87,10 @@ impl S3Settings {
             .with_read_timeout(READ_TIMEOUT);
         let builder = AmazonS3Builder::new()
             .with_region(&region)
+            .with_credentials(credentials.clone())
             .with_skip_signature(true)
             .with_http_connector(Connector {
-                credential: Arc::new(credentials),
+                credentials,
                 reporter: self.reporter.clone(),
                 region,
             })

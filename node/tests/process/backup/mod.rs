@@ -8,6 +8,7 @@ mod restore_with_revocations;
 mod rollback;
 mod s3;
 mod s3_faults;
+mod s3_identity;
 mod set_aside;
 mod shared_destination;
 
