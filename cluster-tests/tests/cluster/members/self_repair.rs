@@ -4,7 +4,7 @@
 use cluster_tests::binary;
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
-use cluster_tests::conditions::{assert_holds_for, wait_until};
+use cluster_tests::conditions::{assert_holds_for, wait_for_finding, wait_until};
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
@@ -258,6 +258,28 @@ fn rolling_replacement_is_safe_at_full_speed() {
         is_explained.then_some(()).ok_or_else(|| status.clone())
     });
     assert!(!status.contains("Restart node"), "{status}");
+}
+
+#[test]
+fn advice_without_a_quorum_begins_with_the_nodes_to_restart() {
+    let cluster = prepare("quorum_advice", 0);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    (2..=3).for_each(|machine| cluster.kill(machine));
+    wait_until("node 1 notices that it is alone", || {
+        let reason = cluster.status(1).and_then(|status| status.waiting_for);
+        let is_alone = |reason: &String| reason.contains("no other member responds");
+        reason
+            .filter(is_alone)
+            .map(drop)
+            .ok_or("it has not".to_owned())
+    });
+    let finding = wait_for_finding(&cluster, 1, "no_majority");
+    let steps = finding["remedy"].to_string();
+    assert!(
+        steps.starts_with("[\"Restart node 2") && !steps.contains("aside"),
+        "{finding}"
+    );
 }
 
 #[test]

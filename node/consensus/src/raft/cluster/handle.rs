@@ -228,10 +228,7 @@ impl Cluster {
     /// member responds.
     #[must_use]
     pub fn peer_problem(&self) -> Option<String> {
-        self.0
-            .local
-            .describe_rejections()
-            .or_else(|| self.0.changes.announcer.isolation_problem())
+        self.0.local.describe_rejections()
     }
 
     /// Describes why other members cannot reach this node's advertised address. Returns `None` if
