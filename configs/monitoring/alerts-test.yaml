@@ -51,7 +51,20 @@ tests:
       - {series: 'curfew_webhook_paused{job="curfew", instance="node-1", webhook="crm"}', values: "1x120"}
       - {series: 'curfew_verifier_fresh{job="curfew-verifier", instance="shop"}', values: "0x120"}
       - {series: 'curfew_verifier_resyncs_total{job="curfew-verifier", instance="shop"}', values: "0x100 1x19"}
+      - {series: 'curfew_raft_commit_seconds_bucket{job="curfew", instance="node-1", le="0.25"}', values: "0+95x120"}
+      - {series: 'curfew_raft_commit_seconds_bucket{job="curfew", instance="node-1", le="0.5"}', values: "0+100x120"}
+      - {series: 'curfew_raft_commit_seconds_bucket{job="curfew", instance="node-1", le="+Inf"}', values: "0+100x120"}
+      - {series: 'curfew_raft_commit_seconds_bucket{job="curfew", instance="node-2", le="0.25"}', values: "0+100x120"}
+      - {series: 'curfew_raft_commit_seconds_bucket{job="curfew", instance="node-2", le="+Inf"}', values: "0+100x120"}
     alert_rule_test:
+      - alertname: CurfewWritesSlow
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: curfew, instance: node-1}
+            exp_annotations:
+              summary: "More than 1% of the writes through node-1 take longer than 250 ms."
+              description: "Run `curfew cluster status`, and compare the disk, network, and application panels of the dashboard."
+              runbook: docs/run/troubleshooting.md#requests-are-slow
       - alertname: CurfewProcessDown
         eval_time: 10m
         exp_alerts:

@@ -194,6 +194,16 @@ groups:
           description: "Run `journalctl -u curfew` on that machine, and look up the error code of the failed requests."
           runbook: docs/run/troubleshooting.md#requests-fail
 
+      # In a cluster that spans regions, raise the threshold to more than twice the longest round-trip time.
+      - alert: CurfewWritesSlow
+        expr: histogram_quantile(0.99, rate(curfew_raft_commit_seconds_bucket[5m])) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 1% of the writes through {{ $labels.instance }} take longer than 250 ms."
+          description: "Run `curfew cluster status`, and compare the disk, network, and application panels of the dashboard."
+          runbook: docs/run/troubleshooting.md#requests-are-slow
+
       - alert: CurfewFeedResync
         expr: increase(curfew_feed_resyncs_total[5m]) > 0
         for: 0s

@@ -16,6 +16,7 @@ use curfew_connection::rejection::reject_connection;
 use curfew_model::domain::RejectionKind;
 use curfew_platform::clock::{BootTime, Clock};
 use curfew_service::audit::CompletedCall;
+use curfew_service::caller::Caller;
 use curfew_service::rejections::DOCTOR_CLIENT_NAME;
 use curfew_service::service::Service;
 use curfew_telemetry::WRITES_TARGET;
@@ -296,15 +297,18 @@ fn record_command(completed: &CompletedCommand, node: Option<&Arc<Service>>, cli
         record_rejections(completed, node, client);
     }
     metrics::record(command, reply, *elapsed_us);
+    let caller = client.caller().inspect(|caller| caller.count_request());
+    let application = caller.map(Caller::application);
     if completed.is_outcome_unknown() {
         tracing::info!(
             command,
             elapsed_us,
+            application,
             "the outcome of a Redis command is unknown; its connection is closed"
         );
     } else {
         let error = error.map(CommandError::code);
-        tracing::debug!(command, error, elapsed_us, "Redis command");
+        tracing::debug!(command, error, elapsed_us, application, "Redis command");
     }
 }
 

@@ -7,7 +7,16 @@ use curfew_model::domain::{
     Session, TokenHash,
 };
 use curfew_state::State;
+use curfew_telemetry::names;
+use metrics::Counter;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+thread_local! {
+    /// Each application's request counter, because a lookup in the registry allocates.
+    static REQUEST_COUNTERS: RefCell<BTreeMap<String, Counter>> = RefCell::default();
+}
 
 /// How a caller addresses a session, which determines the access rule. Application-scoped API keys
 /// are always limited to their application's sessions.
@@ -83,6 +92,22 @@ impl Caller {
             Principal::User(session, _) => &session.client_id,
             Principal::Unauthenticated | Principal::Root => self.name(),
         }
+    }
+
+    /// Counts a request that was sent with an API key.
+    pub fn count_request(&self) {
+        if !matches!(self.principal, Principal::Key(_) | Principal::Root) {
+            return;
+        }
+        let name = self.application();
+        REQUEST_COUNTERS.with_borrow_mut(|counters| {
+            if let Some(counter) = counters.get(name) {
+                return counter.increment(1);
+            }
+            let counter = metrics::counter!(names::APPLICATION_REQUESTS_TOTAL, "application" => name.to_owned());
+            counter.increment(1);
+            counters.insert(name.to_owned(), counter);
+        });
     }
 
     /// Returns a unique identifier for the caller that is stable across API key rotations.

@@ -67,6 +67,8 @@ names! {
             "Redis commands processed. The `result` label is `OK`, the error code, or `UNKNOWN` if the node closed the connection without replying.";
         Histogram Seconds REDIS_COMMAND_DURATION_SECONDS = "curfew_redis_command_duration_seconds" {command}:
             "Time taken to process a Redis command.";
+        Counter Count APPLICATION_REQUESTS_TOTAL = "curfew_application_requests_total" {application}:
+            "HTTP requests and Redis commands that were sent with one of the application's API keys.";
     }
     "Connections and TLS" {
         Gauge Count CONNECTIONS = "curfew_connections" {listener}:
@@ -107,6 +109,10 @@ names! {
             "Index of the last entry that this node has purged from its log.";
         Counter Count RAFT_LATE_ATTEMPTS_TOTAL = "curfew_raft_late_attempts_total":
             "Write attempts that reached the log too late to take effect. Either another attempt had decided the outcome, or the caller had given up.";
+        Histogram Seconds RAFT_COMMIT_SECONDS = "curfew_raft_commit_seconds":
+            "Time from this node's receipt of a write until it learned that the write was committed.";
+        Histogram Seconds RAFT_ROUND_TRIP_SECONDS = "curfew_raft_round_trip_seconds" {peer}:
+            "Round-trip time of this node's pings to another member.";
         Gauge Count RAFT_REPLICATION_LAG_ENTRIES = "curfew_raft_replication_lag_entries" {peer}:
             "Log entries that a member hasn't received yet. The `peer` label contains the member's node ID. Only the leader reports this metric.";
     }
@@ -129,6 +135,8 @@ names! {
             "Log entries synced to disk.";
         Counter Bytes STORE_SYNCED_BYTES_TOTAL = "curfew_store_synced_bytes_total":
             "Bytes of encoded log entries synced to disk.";
+        Histogram Seconds STORE_SYNC_SECONDS = "curfew_store_sync_seconds":
+            "Time taken to write a batch to the log and sync it.";
         Histogram Count STORE_SYNC_ENTRIES = "curfew_store_sync_entries":
             "Number of log entries written per sync.";
         Counter Count STORE_TABLE_BATCHES_TOTAL = "curfew_store_table_batches_total":

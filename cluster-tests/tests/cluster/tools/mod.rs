@@ -3,4 +3,5 @@
 mod bench;
 mod doctor;
 pub(crate) mod findings;
+mod latency_metrics;
 mod release_binary;

@@ -66,6 +66,12 @@ pub(crate) async fn handle_request(
             audit_guard.context.clone(),
         )
         .await;
+        let caller = admission.as_ref().map(|call| &call.caller).ok();
+        // A read is logged only at `debug`, so it rarely pays for this copy.
+        let application = caller
+            .inspect(|caller| caller.count_request())
+            .filter(|_| info.has_span() || info.is_traced)
+            .map(|caller| caller.application().to_owned());
         let result = match admission {
             Ok(call) => call.handle().await,
             Err(problem) => Err(problem),
@@ -93,7 +99,7 @@ pub(crate) async fn handle_request(
                 .set_connection_type(ConnectionType::Close);
         }
         let failure = audit_guard.problem.as_ref().map(Problem::kind);
-        info.record_response(shared, &response, failure);
+        info.record_response(shared, &response, failure, application.as_deref());
         audit_guard.status = response.status().as_u16();
         drop(audit_guard);
         response
@@ -206,10 +212,14 @@ impl<'a> RequestInfo<'a> {
         }
     }
 
-    /// Returns the request's span. Reads get none at the default log level, because they aren't
-    /// logged and a span costs as much as the session lookup.
+    /// Reads get no span at the default log level, because they aren't logged and a span costs as
+    /// much as the session lookup.
+    fn has_span(&self) -> bool {
+        self.is_write || tracing::enabled!(tracing::Level::DEBUG)
+    }
+
     fn span(&self) -> Span {
-        if self.is_write || tracing::enabled!(tracing::Level::DEBUG) {
+        if self.has_span() {
             self.ids.span()
         } else {
             Span::none()
@@ -232,7 +242,13 @@ impl<'a> RequestInfo<'a> {
     /// Records the access log line and metrics. Writes, internal errors (500), unknown outcomes
     /// (504), and traced failures are logged at `info`. Other reads are frequent, so they are logged
     /// at `debug`. That includes `session_not_found`, the usual result for a visitor.
-    fn record_response(&self, shared: &ApiContext, response: &HttpResponse, failure: Option<Kind>) {
+    fn record_response(
+        &self,
+        shared: &ApiContext,
+        response: &HttpResponse,
+        failure: Option<Kind>,
+        application: Option<&str>,
+    ) {
         let code = failure.map(Kind::code);
         let is_traced_failure =
             self.is_traced && failure.is_some_and(|kind| kind != Kind::SessionNotFound);
@@ -249,7 +265,7 @@ impl<'a> RequestInfo<'a> {
         };
         if self.is_write || is_traced_failure || matches!(status, 500 | 504) {
             self.in_span(
-                || tracing::info!(listener, %method, route, status, code, elapsed_us, client, about = subject(), "request"),
+                || tracing::info!(listener, %method, route, status, code, elapsed_us, client, application, about = subject(), "request"),
             );
         } else {
             tracing::debug!(
@@ -260,6 +276,7 @@ impl<'a> RequestInfo<'a> {
                 code,
                 elapsed_us,
                 client,
+                application,
                 about = subject(),
                 "request"
             );

@@ -9,8 +9,10 @@ use super::LogState;
 use super::layout;
 use super::recovery::next_index;
 use super::segments::SegmentWriter;
+use curfew_platform::clock::Clock;
 use futures::executor::block_on;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
@@ -57,6 +59,8 @@ pub(super) struct LogWriter {
     purge: PurgeState,
     segments: SegmentWriter,
     sync_entries: metrics::Histogram,
+    sync_seconds: metrics::Histogram,
+    clock: Clock,
 }
 
 /// The progress of a purge. It is `pending` until the tables are durable, and becomes `active` once
@@ -114,6 +118,8 @@ impl LogWriter {
             purge,
             segments,
             sync_entries: metrics::histogram!(curfew_telemetry::names::STORE_SYNC_ENTRIES),
+            sync_seconds: metrics::histogram!(curfew_telemetry::names::STORE_SYNC_SECONDS),
+            clock: Clock::system(),
         })
     }
 
@@ -188,6 +194,7 @@ impl LogWriter {
 
     fn write(&mut self, operations: Vec<LogOperation>) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
+        let started = self.clock.boot();
         let mut vote = None;
         let mut append_stats = AppendStats::default();
         let mut has_synced = false;
@@ -244,6 +251,8 @@ impl LogWriter {
             shared.memory().vote = Some(vote);
         }
         if has_synced {
+            let elapsed_us = self.clock.boot().us_since(started);
+            self.sync_seconds.record(Duration::from_micros(elapsed_us));
             self.publish_sync(append_stats);
         }
         Ok(())

@@ -224,8 +224,7 @@ impl Cluster {
         self.0.bootstrap.blocker()
     }
 
-    /// Describes why this node cannot communicate with its peers, if a handshake was rejected or no
-    /// member responds.
+    /// Describes the rejected handshakes between this node and its peers.
     #[must_use]
     pub fn peer_problem(&self) -> Option<String> {
         self.0.local.describe_rejections()

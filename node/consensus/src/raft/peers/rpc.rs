@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use curfew_model::codec;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::{Deadline, timeout, timeout_at};
+use curfew_telemetry::names;
 use futures::{Stream, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -160,6 +161,8 @@ impl PeerCalls {
         };
         let rtt_us = self.local.clock.boot().us_since(sent_at);
         self.local.round_trips.record(target, rtt_us);
+        metrics::histogram!(names::RAFT_ROUND_TRIP_SECONDS, "peer" => target.to_string())
+            .record(Duration::from_micros(rtt_us));
         Some(pong)
     }
 

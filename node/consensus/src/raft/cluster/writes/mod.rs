@@ -25,7 +25,7 @@ use curfew_model::command::{Command, DeleteExpired, Outcome, Rejection, Request}
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Timestamp};
 use curfew_platform::clock::wait::{Deadline, sleep, timeout, timeout_at};
 use curfew_platform::random;
-use curfew_telemetry::spans;
+use curfew_telemetry::{names, spans};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,7 @@ pub(crate) struct Writes {
     hub: Hub,
     applied: AppliedIndex,
     queues: WriteQueues,
+    commit_seconds: metrics::Histogram,
 }
 
 impl Writes {
@@ -62,6 +63,7 @@ impl Writes {
             hub,
             applied,
             queues,
+            commit_seconds: metrics::histogram!(names::RAFT_COMMIT_SECONDS),
         }
     }
 
@@ -175,6 +177,9 @@ impl Writes {
                 }
                 ProposalResult::Applied((index, outcome)) => {
                     let observed_at = self.local.clock.boot();
+                    let elapsed_us = observed_at.us_since(limits.started_at);
+                    self.commit_seconds
+                        .record(Duration::from_micros(elapsed_us));
                     let lease_bound_ms = self
                         .hub
                         .lease_bound_ms(observed_at)
