@@ -91,18 +91,19 @@ class Nodes:
         more_listeners: Sequence[str] = (),
         settings: Mapping[str, str] | None = None,
         reserved_ports: Sequence[int] = (),
+        size: int = 3,
     ) -> None:
         self.folder, self.cleanup = folder, cleanup
         self.ports: Iterator[int] = (port for port in free_ports() if port not in reserved_ports)
         self._program = Path(os.environ.get("CURFEW_BIN", ROOT / "target/debug/curfew")).resolve()
         self._root_key = f"cfk_{secrets.token_hex(24)}"
         self.variables: dict[str, str] = {}
-        self._start_nodes(["api", "admin", "peer", *more_listeners], settings or {})
+        self._start_nodes(["api", "admin", "peer", *more_listeners], settings or {}, size)
         self.variables = self.add_application("shop")
         assert sorted(self.variables["CURFEW_URL"].split(",")) == sorted(self.urls), self.variables["CURFEW_URL"]
 
-    def _start_nodes(self, listeners: Sequence[str], settings: Mapping[str, str]) -> None:
-        members = {number: {name: next(self.ports) for name in listeners} for number in (1, 2, 3)}
+    def _start_nodes(self, listeners: Sequence[str], settings: Mapping[str, str], size: int) -> None:
+        members = {number: {name: next(self.ports) for name in listeners} for number in range(1, size + 1)}
         peers = (f'{{id={n},peer="127.0.0.1:{it["peer"]}",api="127.0.0.1:{it["api"]}"}}' for n, it in members.items())
         self.urls = [f"https://127.0.0.1:{it['api']}" for it in members.values()]
         shared = {

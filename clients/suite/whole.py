@@ -14,6 +14,7 @@ import tempfile
 import traceback
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "cluster-tests/interop"))
@@ -22,8 +23,10 @@ from tried import (
     auth_openidc,
     authjs,
     better_auth,
+    codeigniter,
     ctfd,
     exporter,
+    express_gateway,
     gitea,
     hackathon_starter,
     haproxy,
@@ -37,6 +40,8 @@ from tried import (
     mediawiki,
     nagvis,
     oauth2_proxy,
+    phpldapadmin,
+    phpliteadmin,
     phpmyadmin,
     phpredis,
     postfixadmin,
@@ -50,21 +55,22 @@ from tried import (
     spring_boot,
     superset,
     wagtail,
+    zoph,
 )
 from tried.site import Site
 
-ROWS: dict[str, Callable[[Site], None]] = {
+APPLICATIONS: dict[str, Callable[[Site], None]] = {
     "oauth2-proxy": oauth2_proxy.try_out,
     "better-auth": better_auth.try_out,
     "authjs": authjs.try_out,
     "gitea": gitea.try_out,
-    "redis-exporter": exporter.try_out,
     "roundcube": roundcube.try_out,
     "phpmyadmin": phpmyadmin.try_out,
     "mediawiki": mediawiki.try_out,
     "redmine": redmine.try_out,
     "lemonldap": lemonldap.try_out,
-    "wagtail": wagtail.try_out,
+    "wagtail-cache": partial(wagtail.try_out, engine="cache"),
+    "wagtail-db": partial(wagtail.try_out, engine="cached_db"),
     "mod_auth_openidc": auth_openidc.try_out,
     "icinga": icinga.try_out,
     "simplesamlphp": simplesamlphp.try_out,
@@ -74,7 +80,15 @@ ROWS: dict[str, Callable[[Site], None]] = {
     "nagvis": nagvis.try_out,
     "sails": sails.try_out,
     "superset": superset.try_out,
+    "zoph": zoph.try_out,
+    "phpldapadmin": phpldapadmin.try_out,
+    "phpliteadmin": phpliteadmin.try_out,
+    "express-gateway": express_gateway.try_out,
+    "codeigniter": codeigniter.try_out,
     "spring-boot": spring_boot.try_out,
+}
+ROWS = APPLICATIONS | {
+    "redis-exporter": exporter.try_out,
     "redisson": redisson.try_out,
     "hackathon-starter": hackathon_starter.try_out,
     "ctfd": ctfd.try_out,
@@ -88,12 +102,12 @@ ROWS: dict[str, Callable[[Site], None]] = {
 }
 
 
-def passes(name: str, is_verbose: bool) -> bool:
+def passes(name: str, is_verbose: bool, is_quick: bool) -> bool:
     print(name, flush=True)
     with ExitStack() as cleanup:
         folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="curfew-whole-")))
         try:
-            site = Site(folder, cleanup, is_verbose)
+            site = Site(folder, cleanup, is_verbose, is_quick)
             ROWS[name](site)
             if not site.failures:
                 return True
@@ -108,12 +122,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", default=[""])
     parser.add_argument("--verbose", action="store_true", help="show the operator's commands and their output")
+    parser.add_argument("--quick", action="store_true", help="test only logins and logouts, against one node")
     arguments = parser.parse_args()
-    names = [name for name in ROWS if any(part in name for part in arguments.names)]
+    rows = APPLICATIONS if arguments.quick else ROWS
+    names = [name for name in rows if any(part in name for part in arguments.names)]
     if not names:
-        parser.error(f"no row has such a name; the rows are {', '.join(ROWS)}")
+        parser.error(f"no row has such a name; the rows are {', '.join(rows)}")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    failed = [name for name in names if not passes(name, arguments.verbose)]
+    failed = [name for name in names if not passes(name, arguments.verbose, arguments.quick)]
     print(f"{len(names) - len(failed)} passed, {len(failed)} failed", *failed)
     return 1 if failed else 0
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import secrets
+from functools import partial
 from urllib.parse import urlencode
 
 from spring import FORM
-from tried import install, journey, php, suggested
+from tried import defaults, install, php
 from tried.journey import Application, Browser
 from tried.provider import Provider
 from tried.site import Site, Store
@@ -42,6 +43,8 @@ PAGE = {"accept": "text/html"}
 
 
 class Apache(Application):
+    other_accounts = ("bea",)
+
     def __init__(self, site: Site, store: Store, provider: Provider, encrypts: bool = False) -> None:
         root, port = install.from_debian("libapache2-mod-auth-openidc", "apache2-bin"), next(site.ports)
         self.provider, (store_port, password) = provider, php.port_and_password(store)
@@ -55,11 +58,9 @@ class Apache(Application):
         self.server = site.launch_with_workers([root / "usr/sbin/apache2", "-DFOREGROUND", "-f", file], libraries, port)
         self.server.wait_for("/", 401)
 
-    def log_in(self, user: str, browser: Browser | None = None) -> Browser:
-        browser = browser or Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         start = browser.send("GET /", headers=PAGE).expect(302)
         browser.send(f"GET {self.provider.way_back(start.headers['location'], user)}", headers=PAGE).expect(302)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.send("GET /callback?logout=/", headers=PAGE).expect(302)
@@ -89,34 +90,21 @@ def log_out_at_provider(site: Site, apache: Apache, provider: Provider) -> None:
 
 
 def try_out(site: Site) -> None:
-    provider, store = Provider(site), php.behind_haproxy(site)
-    with site.check("with encryption, doctor says that Curfew sees no user, and revoke --application works"):
-        encrypting = Apache(site, store, provider, encrypts=True)
-        browser = encrypting.log_in("eva")
-        assert encrypting.user(browser) == "eva"
-        assert "[users_not_seen]" in site.doctor()
-        site.fields()
-        site.operate("session", "revoke", "--application", "shop", "--yes")
-        assert encrypting.user(browser) is None
-
-    apache = Apache(site, store, provider)
-    apache.log_in("cai")
-    site.doctor()
+    provider = Provider(site)
+    start = partial(Apache, provider=provider)
+    defaults.check_logouts(site, start)
     with site.check("fields shows that sessions and nonces have keys of different shapes"):
         shapes = site.fields()
         assert "\ns:*" in shapes and "\nn:*" in shapes, shapes
     site.name_plain_keys(FLAGS)
-    site.fields("--user", "r")
-    journey.see_user(site, apache, "ada")
-    suggested.set_quarantine(site)
-    journey.kill_each_node(site, apache, "bea")
-    journey.log_out_during_requests(site, apache, "cai", 5)
-    journey.revoke_during_requests(site, apache, "ada", "bea", 5)
-    with site.check("a browser with a revoked cookie can log in again"):
-        browser = apache.log_in("ada")
-        site.operate("session", "revoke", "--user", "ada")
-        assert apache.user(apache.log_in("ada", browser.copy())) == "ada"
-        assert apache.user(browser) is None
-    log_out_at_provider(site, apache, provider)
-    site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Apache(site, site.redis, provider), "dan", 5)
+    store = php.behind_haproxy(site)
+    if not site.is_quick:
+        log_out_at_provider(site, start(site, store), provider)
+        site.expect_quiet_doctor()
+    defaults.check_failover(site, start, store)
+    with site.check("with encryption, revoke --application works"):
+        encrypting = start(site, store, encrypts=True)
+        browser = encrypting.log_in("eva")
+        assert encrypting.user(browser) == "eva"
+        site.operate("session", "revoke", "--application", "shop", "--yes")
+        assert encrypting.user(browser) is None

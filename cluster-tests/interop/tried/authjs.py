@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tried import install, journey
+from functools import partial
+
+from tried import defaults, install
 from tried.journey import Application, Browser
 from tried.provider import Provider
 from tried.site import Site, Store
@@ -14,6 +16,8 @@ FLAGS = (
 
 
 class Shop(Application):
+    other_accounts, pauses_in = ("bea",), "node"
+
     def __init__(self, site: Site, store: Store, provider: Provider) -> None:
         self.provider, port = provider, next(site.ports)
         settings = {**store, "PORT": str(port), "ISSUER": provider.issuer}
@@ -24,13 +28,13 @@ class Shop(Application):
     def _submit(self, browser: Browser, path: str) -> str:
         return browser.submit(path, browser.send("GET /auth/csrf").json).expect(302).headers["location"]
 
-    def log_in(self, user: str) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         back = self.provider.way_back(self._submit(browser, "/auth/signin/company"), user)
         assert "error" not in browser.send(f"GET {back}").expect(302).headers["location"]
-        found = browser.send("GET /auth/session").json["user"]["id"]
+        login = browser.send("GET /auth/session").json
+        assert login, "the login was lost without an error"
+        found = login["user"]["id"]
         assert self._ids.setdefault(user, found) == found, "the user has lost the account"
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         assert "error" not in self._submit(browser, "/auth/signout")
@@ -49,28 +53,14 @@ class Shop(Application):
 
 
 def try_out(site: Site) -> None:
-    provider = Provider(site)
-    shop = Shop(site, site.variables, provider)
-    journey.see_user(site, shop, "ada")
-    with site.check("doctor warns of the accounts, and fields proposes patterns and no field"):
-        assert "[values_will_end]" in site.doctor()
-        proposal = site.fields()
-        assert "--plain 'user:*'" in proposal and "--user" not in proposal, proposal
-    with site.check("the account survives a revocation before any key is plain"):
-        site.operate("session", "revoke", "--user", shop.user_id("ada"))
-        assert shop.user(shop.log_in("ada")) == "ada"
-    site.name_plain_keys(FLAGS)
+    start = partial(Shop, provider=Provider(site))
+    shop = defaults.check_logouts(site, start)
     shop.passkeys("ada", "first-passkey")
     site.expect_quiet_doctor()
-
-    journey.kill_each_node(site, shop, "bea")
-    journey.log_out_during_requests(site, shop, "cai", 5)
-    journey.revoke_during_requests(site, shop, "ada", "bea", 5)
     with site.check("accounts and passkeys survive the end of all sessions"):
         browser = shop.log_in("ada")
         site.operate("session", "revoke", "--application", "shop", "--yes")
         assert shop.user(browser) is None
         assert shop.user(shop.log_in("ada")) == "ada"
         assert len(shop.passkeys("ada")) == 1
-    site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Shop(site, site.redis, provider), "dan", 5)
+    defaults.check_failover(site, start, site.variables)

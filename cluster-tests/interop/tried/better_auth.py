@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from contextlib import suppress
 
-from tried import install, journey
+from tried import defaults, install
 from tried.journey import Application, Browser, PageError
 from tried.site import Site, Store
 
@@ -14,20 +14,21 @@ PASSWORD = secrets.token_hex(8)
 
 
 class Shop(Application):
+    other_accounts, pauses_in = ("bea",), "node"
+
     def __init__(self, site: Site, store: Store) -> None:
         port = next(site.ports)
         self.server = site.launch(["node", install.node_script("better-auth.mjs")], {**store, "PORT": str(port)}, port)
         self.server.wait_for("/", 200)
         self._ids: dict[str, str] = {}
 
-    def log_in(self, user: str, remember: bool = True) -> Browser:
+    def submit_login(self, browser: Browser, user: str, remember: bool = True) -> None:
         """Better Auth renews only a session with "remember me", so only that has late saves."""
-        browser, account = Browser(self.server), {"email": f"{user}@shop.example", "password": PASSWORD}
+        account = {"email": f"{user}@shop.example", "password": PASSWORD}
         if user not in self._ids:
             created = browser.send("POST /api/auth/sign-up/email", {**account, "name": user}).expect(200)
             self._ids[user] = created.json["user"]["id"]
         browser.send("POST /api/auth/sign-in/email", {**account, "rememberMe": remember}).expect(200)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.send("POST /api/auth/sign-out", {}).expect(200)
@@ -43,24 +44,17 @@ class Shop(Application):
 
 
 def try_out(site: Site) -> None:
-    shop = Shop(site, site.variables)
     with site.check("doctor names the pattern of the refused counter"):
         with suppress(PageError):
-            shop.log_in("ada")
+            Shop(site, site.variables).log_in("ada")
         assert "*|/*" in site.doctor()
-    site.fields()
     site.name_plain_keys(FLAGS)
-
-    journey.see_user(site, shop, "ada")
-    site.doctor()
-    site.fields()
+    shop = defaults.check_logouts(site, Shop)
     with site.check("the rate limit refuses the fourth request"):
         assert [Browser(shop.server).send("GET /api/auth/ok").status for _ in range(4)] == [200, 200, 200, 429]
-    journey.kill_each_node(site, shop, "bea")
-    journey.log_out_during_requests(site, shop, "cai", 5)
-    journey.revoke_during_requests(site, shop, "ada", "bea", 5)
     with site.check('a revocation ends the logins with and without "remember me"'):
-        browsers = [shop.log_in("eva", remember) for remember in (True, False)]
+        browsers = [shop.log_in("eva"), Browser(shop.server)]
+        shop.submit_login(browsers[1], "eva", remember=False)
         assert [shop.user(it) for it in browsers] == ["eva", "eva"]
         site.operate("session", "revoke", "--user", shop.user_id("eva"))
         assert [shop.user(it) for it in browsers] == [None, None]
@@ -70,4 +64,4 @@ def try_out(site: Site) -> None:
         one.send("POST /api/auth/revoke-sessions", {}).expect(200)
         assert (shop.user(other), site.sessions(shop.user_id("eva"))) == (None, [])
     site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Shop(site, site.redis), "dan", 5)
+    defaults.check_failover(site, Shop, site.variables)

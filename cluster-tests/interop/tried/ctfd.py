@@ -9,7 +9,7 @@ from pathlib import Path
 
 from servers import ROOT, run
 from tried import install, journey
-from tried.journey import Browser, FormApplication, find
+from tried.journey import Application, Browser, find
 from tried.site import Site
 from wire import until
 
@@ -46,7 +46,7 @@ def check_out() -> Path:
     return install.once("ctfd", [COMMIT], fill)
 
 
-class Ctfd(FormApplication):
+class Ctfd(Application):
     def __init__(self, site: Site) -> None:
         source, folder, port = check_out(), site.new_folder(), next(site.ports)
         for name in ("CTFd", "migrations"):

@@ -6,7 +6,7 @@ import getpass
 import re
 import secrets
 
-from tried import install, journey
+from tried import defaults, install
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
@@ -37,6 +37,8 @@ LEVEL = Warn
 
 
 class Gitea(Application):
+    other_accounts = ("bea",)
+
     def __init__(self, site: Site, store: Store) -> None:
         port, url = next(site.ports), store["REDIS_URL"]
         folder = site.folder / f"gitea-{port}"
@@ -56,16 +58,14 @@ class Gitea(Application):
         browser.send(f"GET {path}").expect(200)
         browser.submit(path, {**fields, "_csrf": browser.cookies.get("_csrf", "")}).expect(303)
 
-    def log_in(self, user: str, remember: bool = False) -> Browser:
-        browser, account = Browser(self.server), {"user_name": user, "password": PASSWORD}
+    def submit_login(self, browser: Browser, user: str, remember: bool = False) -> None:
+        account = {"user_name": user, "password": PASSWORD}
         if user not in self._users:
             newcomer = Browser(self.server)
             self._submit(newcomer, "/user/sign_up", {**account, "retype": PASSWORD, "email": f"{user}@shop.example"})
             self._users.append(user)
             self.log_out(newcomer)
         self._submit(browser, "/user/login", {**account, **({"remember": "on"} if remember else {})})
-        assert self.user(browser) == user
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         assert self.user(browser)
@@ -84,19 +84,13 @@ class Gitea(Application):
 
 
 def try_out(site: Site) -> None:
-    gitea = Gitea(site, site.variables)
-    journey.see_user(site, gitea, "ada")
-    site.doctor()
-    site.fields()
-    journey.kill_each_node(site, gitea, "bea")
-    journey.log_out_during_requests(site, gitea, "cai", 10)
-    journey.revoke_during_requests(site, gitea, "ada", "bea", 10)
-    site.show("Gitea's errors", "\n".join(re.findall("PANIC.*", gitea.server.log)))
+    gitea = defaults.check_logouts(site, Gitea)
     with site.check('"remember me" logs in again after a revocation'):
-        browser = gitea.log_in("eva", remember=True)
-        site.operate("session", "revoke", "--user", gitea.user_id("eva"))
+        browser = Browser(gitea.server)
+        gitea.submit_login(browser, "ada", remember=True)
+        defaults.revoke(site, gitea)
         assert gitea.user(browser) is None
         browser.send("GET /user/login").expect(303)
-        assert gitea.user(browser) == "eva"
+        assert gitea.user(browser) == "ada"
     site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Gitea(site, site.redis), "dan", 10)
+    defaults.check_failover(site, Gitea, site.variables)

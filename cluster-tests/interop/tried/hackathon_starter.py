@@ -10,7 +10,7 @@ from pathlib import Path
 
 from servers import ROOT, run
 from tried import install, journey
-from tried.journey import Browser, FormApplication, find
+from tried.journey import Application, Browser, find
 from tried.site import Site
 from wire import until
 
@@ -53,7 +53,7 @@ def check_out(node: Path) -> Path:
     return install.once("hackathon-starter", [COMMIT], fill)
 
 
-class HackathonStarter(FormApplication):
+class HackathonStarter(Application):
     def __init__(self, site: Site) -> None:
         node, mongod = install.from_conda("nodejs", "24").with_name("node"), install.from_conda("mongodb", "8")
         source, folder = check_out(node), site.new_folder() / "starter"

@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 import select
 import socket
-import threading
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from socketserver import BaseRequestHandler, ThreadingTCPServer
+from socketserver import BaseRequestHandler
 
 from servers import ROOT, Server
 from tried.site import Site
@@ -35,12 +34,7 @@ def start_slow_relay(site: Site, address: str) -> str:
                             return
                         peers[source].sendall(data)
 
-    port = next(site.ports)
-    server = site.cleanup.enter_context(ThreadingTCPServer(("127.0.0.1", port), Relay))
-    server.daemon_threads = True
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    site.cleanup.callback(server.shutdown)
-    return f"127.0.0.1:{port}"
+    return f"127.0.0.1:{site.listen(Relay)}"
 
 
 def start_proxy(site: Site, name: str, nodes: Sequence[str]) -> Server:

@@ -7,8 +7,8 @@ import sqlite3
 from contextlib import closing
 
 from servers import run
-from tried import install, php, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install, php
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
@@ -25,7 +25,7 @@ SETTINGS = {
 }
 
 
-class Icinga(FormApplication):
+class Icinga(Application):
     def __init__(self, site: Site, store: Store) -> None:
         root, folder = php.relocate(install.from_debian("icingaweb2", "php-sqlite3")), site.new_folder()
         for name, text in SETTINGS.items():
@@ -35,8 +35,8 @@ class Icinga(FormApplication):
             database.executescript(SCHEMA)
             database.execute("INSERT INTO icingaweb_user VALUES (?, 1, ?, NULL, NULL)", (self.account, hashed))
         settings = {"ICINGAWEB_CONFIGDIR": str(folder), "ICINGAWEB_STORAGEDIR": str(folder)}
-        pages, extensions = "usr/share/icingaweb2/public", ["pdo_sqlite", "intl", "xml", "dom"]
-        self.server = php.serve(site, root, pages, extensions, php.session_options(store), settings, "/img/favicon.png")
+        pages = "usr/share/icingaweb2/public"
+        self.server = php.serve(site, root, pages, php.session_options(store), settings, "/img/favicon.png")
 
     def submit_login(self, browser: Browser, user: str) -> None:
         form = {"username": user, "password": PASSWORD, "rememberme": "0", "redirect": ""}
@@ -52,4 +52,4 @@ class Icinga(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, Icinga, php.behind_haproxy(site))
+    defaults.try_out(site, Icinga)

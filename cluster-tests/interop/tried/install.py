@@ -88,6 +88,12 @@ def mend_links(root: Path) -> Path:
     return root
 
 
+def with_libraries(root: Path) -> list[str]:
+    """Returns the start of a command that finds the unpacked shared libraries."""
+    folders = [*root.glob("lib/*-linux-gnu"), *root.glob("usr/lib/*-linux-gnu")]
+    return ["env", f"LD_LIBRARY_PATH={':'.join(map(str, folders))}"]
+
+
 def from_pypi(*packages: str) -> Path:
     """Returns a folder for PYTHONPATH."""
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", ".", *packages]

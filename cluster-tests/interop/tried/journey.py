@@ -18,7 +18,7 @@ from wire import Response, until
 REQUESTS_UNDER_WAY = 3
 REDIRECTS_MAX = 10
 # Several PHP applications report an uncaught exception with the status 200.
-ERROR_PAGE = re.compile('<b>Fatal error</b>|class="trackidtext"|^Internal Error: |RedisException')
+ERROR_PAGE = re.compile('<b>Fatal error</b>|class="trackidtext"|^Internal Error: |RedisException|SessionInterrupted')
 
 
 class PageError(Exception):
@@ -70,9 +70,20 @@ class Browser:
 class Application(ABC):
     server: Server
     failed_pages = 0
+    account = "ada"
+    other_accounts: tuple[str, ...] = ()
+    has_user_id = True
+    """Whether the session contains a user ID that an operator could revoke."""
+    keeps_session_id = False
+    can_log_out = True
+    """Whether the logout ends the session in a way that Curfew can see."""
+    locks_sessions = False
+    hides_failed_saves = False
+    pauses_in = "relay"
+    """Where a slow request waits. See `relay.pause`."""
 
     @abstractmethod
-    def log_in(self, user: str) -> Browser: ...
+    def submit_login(self, browser: Browser, user: str) -> None: ...
 
     @abstractmethod
     def log_out(self, browser: Browser) -> None: ...
@@ -81,25 +92,17 @@ class Application(ABC):
     def user(self, browser: Browser) -> str | None:
         """Opens a page. `None`: logged out."""
 
-    def user_id(self, user: str) -> str:
-        """The id that Curfew should see."""
-        return user
-
-
-class FormApplication(Application):
-    """An application with a login form, which a browser can submit again after its session has ended."""
-
-    account = "ada"
-    token_cookies: tuple[str, ...] = ()
-    """Cookies that the application requires in addition to the session ID, and replaces at each login."""
-
-    @abstractmethod
-    def submit_login(self, browser: Browser, user: str) -> None: ...
-
     def log_in(self, user: str) -> Browser:
         browser = Browser(self.server)
         self.submit_login(browser, user)
         return browser
+
+    def open_slow_page(self, browser: Browser) -> None:
+        self.user(browser)
+
+    def user_id(self, user: str) -> str:
+        """The id that Curfew should see."""
+        return user
 
 
 def find(pattern: str, page: Response) -> str:
@@ -147,7 +150,7 @@ def count_survivors(application: Application, user: str, end: Callable[[Browser]
             end(browser.copy())
         survivors += application.user(browser) is not None
     if application.failed_pages:
-        print(f"          {application.failed_pages} pages have failed")
+        Site.note(f"{application.failed_pages} pages have failed")
     return survivors
 
 
@@ -170,6 +173,8 @@ def kill_each_node(site: Site, application: Application, user: str) -> None:
             return False
         return True
 
+    if site.is_quick:
+        return
     with site.check("a killed node logs nobody out"):
         browser = application.log_in(user)
         for node in site.nodes:
@@ -178,7 +183,7 @@ def kill_each_node(site: Site, application: Application, user: str) -> None:
             until("a new login works", lambda: is_served(lambda: application.log_in(user)))
             site.repair()
         until("the page works after the restarts", lambda: is_served(lambda: browser))
-        print(f"          {len(failed)} pages have failed")
+        site.note(f"{len(failed)} pages have failed")
 
 
 def log_out_during_requests(site: Site, application: Application, user: str, rounds: int) -> None:
@@ -198,8 +203,9 @@ def revoke_during_requests(site: Site, application: Application, user: str, othe
         assert application.user(bystander) == other
 
 
-def return_by_remember_me(site: Site, application: Application, user: str, browser: Browser, cookie: str) -> None:
+def return_by_remember_me(site: Site, application: Application, browser: Browser, cookie: str) -> None:
     """The browser has logged in with "remember me", which has set the cookie of this name."""
+    user = application.account
     with site.check('"remember me" logs in again after a revocation, and the revoked session stays dead'):
         revoked = browser.copy()
         del revoked.cookies[cookie]
@@ -207,14 +213,3 @@ def return_by_remember_me(site: Site, application: Application, user: str, brows
         site.operate("session", "revoke", "--user", application.user_id(user))
         assert application.user(browser) == user
         assert application.user(revoked) is None
-
-
-def compare_with_redis(site: Site, application: Application, user: str, rounds: int) -> None:
-    with site.check("login and logout work with Redis"):
-        browser = application.log_in(user)
-        assert application.user(browser) == user
-        application.log_out(browser.copy())
-        assert application.user(browser) is None
-        survivors = count_survivors(application, user, application.log_out, rounds)
-        print(f"          with Redis, {survivors} of {rounds} cookies work after a logout during requests")
-    application.server.kill()

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from tried import install, php, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install, php
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 LIBRARIES = """
 php-sqlite3 php-xml php-gd php-mbstring php-christianriesen-otp composer php-eluceo-ical php-parsedown
 php-gregwar-captcha php-matthiasmullie-minify php-pimple php-swiftmailer php-symfony-event-dispatcher
 """
-EXTENSIONS = ["pdo_sqlite", "xml", "dom", "simplexml", "gd", "mbstring"]
 LOGIN = "/?controller=AuthController&action=login"
 PROFILE = "/?controller=UserViewController&action=show"
 SETTINGS = """<?php
@@ -22,14 +21,14 @@ $client = new Predis\\Client(getenv('REDIS_URL'), ['prefix' => 'PHPREDIS_SESSION
 """
 
 
-class Kanboard(FormApplication):
+class Kanboard(Application):
     account = "admin"
 
     def __init__(self, site: Site, store: Store) -> None:
         root = php.relocate(install.from_debian(*LIBRARIES.split(), unstable="kanboard"))
         (root / "etc/kanboard/config.php").write_text(SETTINGS.format(predis=install.from_debian("php-predis")))
         settings = {**store, "DATA_DIR": str(site.new_folder())}
-        self.server = php.serve(site, root, "usr/share/kanboard", EXTENSIONS, {}, settings, LOGIN)
+        self.server = php.serve(site, root, "usr/share/kanboard", {}, settings, LOGIN)
 
     def submit_login(self, browser: Browser, user: str) -> None:
         form = {"username": user, "password": "admin", **browser.hidden_field(LOGIN, "csrf_token")}
@@ -47,4 +46,4 @@ class Kanboard(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, Kanboard, php.behind_haproxy(site))
+    defaults.try_out(site, Kanboard)

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from servers import Server
-from tried import install, journey, php, suggested
+from tried import defaults, install, php, relay
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 from wire import until
@@ -55,6 +55,8 @@ def start_portal(site: Site, root: Path, own_settings: Mapping[str, object], wor
 
 
 class Portal(Application):
+    account, other_accounts = "dwho", ("rtyler",)
+
     def __init__(self, site: Site, store: Store, index: str = "", has_cache: bool = False) -> None:
         store_port, password = php.port_and_password(store)
         options = {"server": f"127.0.0.1:{store_port}", "Index": index, **({"password": password} if password else {})}
@@ -65,10 +67,8 @@ class Portal(Application):
         # Each worker has a separate cache, so every page hits the same cache only with a single worker.
         self.server = start_portal(site, install.from_debian(*PACKAGES), settings, 1 if has_cache else 4)
 
-    def log_in(self, user: str) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         browser.submit("/", {"user": user, "password": user, **browser.hidden_field("/", "token")}).expect(302)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         # The portal waits five seconds for its store. After that, it keeps the session and shows an error.
@@ -82,31 +82,17 @@ class Portal(Application):
 
 
 def try_out(site: Site) -> None:
-    store = php.behind_haproxy(site)
-    portal = Portal(site, store)
-    portal.log_in("msmith")
-    site.doctor()
-    with site.check("fields proposes the field of the user"):
-        assert "--user uid" in site.fields()
-    site.fields("--user", "uid")
-    journey.see_user(site, portal, "dwho")
-    suggested.set_quarantine(site)
-    journey.kill_each_node(site, portal, "rtyler")
-    journey.log_out_during_requests(site, portal, "msmith", 5)
-    journey.revoke_during_requests(site, portal, "dwho", "rtyler", 5)
-    with site.check("doctor misses only a backup, and says that the portal names no lifetimes"):
-        report = site.doctor()
-        assert re.findall(r" \[(\w+)\]$", report, re.MULTILINE) == ["backup_missing", "values_will_end"], report
-
+    defaults.check_logouts(site, Portal)
+    site.expect_quiet_doctor()
+    defaults.check_failover(site, Portal)
+    store = relay.start(site, site.variables)
     with site.check("with the portal's own caches, a revoked cookie works for a while"):
         cached = Portal(site, store, has_cache=True)
         browser = cached.log_in("dwho")
         assert cached.user(browser) == "dwho"
         site.operate("session", "revoke", "--user", "dwho")
         assert cached.user(browser) == "dwho"
-        site.doctor()
     with site.check("with an index, the login works, and doctor names the refused command"):
         indexed = Portal(site, store, index="_whatToTrace")
         assert indexed.user(indexed.log_in("dwho")) == "dwho"
         until("doctor names it", lambda: "SADD" in site.doctor())
-    journey.compare_with_redis(site, Portal(site, site.redis), "dwho", 5)

@@ -6,14 +6,15 @@ import re
 import secrets
 
 from servers import run
-from tried import install, journey, php, suggested
+from tried import defaults, install, journey, php
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
-USERS = ["Ada", "Bea", "Cai"]
+USERS = ["Ada", "Bea"]
 SETTINGS = """
 $wgObjectCaches['redis'] = ['class' => 'RedisBagOStuff', 'servers' => ['127.0.0.1:{port}'], 'password' => {password}];
+$wgObjectCaches['redis']['readTimeout'] = 30;
 $wgSessionCacheType = 'redis';
 $wgServer = WebRequest::detectServer();
 $wgCacheDirectory = '{folder}';
@@ -23,6 +24,8 @@ $wgPasswordAttemptThrottle = [];
 
 
 class Wiki(Application):
+    account, other_accounts = "Ada", ("Bea",)
+
     def __init__(self, site: Site, store: Store) -> None:
         root = install.mend_links(install.from_debian("mediawiki", "php-sqlite3"))
         port, password = php.port_and_password(store)
@@ -32,7 +35,7 @@ class Wiki(Application):
         settings = {"MW_INSTALL_PATH": str(root / pages), "MW_CONFIG_FILE": str(file)}
 
         def maintain(script: str, *arguments: str) -> None:
-            command = ["php", *php.load(root, ["pdo_sqlite"]), f"{root}/{pages}/maintenance/{script}.php"]
+            command = [*php.interpreter(root), f"{root}/{pages}/maintenance/{script}.php"]
             run([*command, *arguments], folder, settings)
 
         places = [f"--dbpath={folder}", f"--confpath={folder}", "--scriptpath="]
@@ -41,16 +44,15 @@ class Wiki(Application):
         file.write_text(file.read_text() + own)
         for user in USERS:
             maintain("createAndPromote", user, PASSWORD)
-        self.server = php.serve(site, root, pages, ["pdo_sqlite"], {}, settings, "/api.php?action=query&format=json")
+        self.server = php.serve(site, root, pages, {}, settings, "/api.php?action=query&format=json")
 
-    def log_in(self, user: str, remember: bool = False, browser: Browser | None = None) -> Browser:
-        browser, path = browser or Browser(self.server), "/index.php?title=Special:UserLogin"
+    def submit_login(self, browser: Browser, user: str, remember: bool = False) -> None:
+        path = "/index.php?title=Special:UserLogin"
         form = {"wpName": user, "wpPassword": PASSWORD, "authAction": "login", "wpEditToken": "+\\"}
         form |= {"wpRemember": "1"} if remember else {}
         browser.submit(path, {**form, **browser.hidden_field(path, "wpLoginToken")}).expect(302)
         # The first use saves the secret of the tokens. A request that runs meanwhile could overwrite it.
         self._token(browser)
-        return browser
 
     def _token(self, browser: Browser) -> str:
         response = browser.send("GET /api.php?action=query&meta=tokens&format=json")
@@ -68,24 +70,9 @@ class Wiki(Application):
 
 
 def try_out(site: Site) -> None:
-    wiki = Wiki(site, php.behind_haproxy(site))
-    wiki.log_in("Cai")
-    with site.check("doctor says that Curfew sees no user"):
-        assert "[users_not_seen]" in site.doctor()
-    with site.check("fields proposes the field of the user"):
-        proposal = site.fields()
-        assert "--user metadata.user" in proposal, proposal
-    site.fields("--user", "metadata.userName")
-    journey.see_user(site, wiki, "Ada")
-    suggested.set_quarantine(site)
-    journey.kill_each_node(site, wiki, "Bea")
-    journey.log_out_during_requests(site, wiki, "Cai", 5)
-    journey.revoke_during_requests(site, wiki, "Ada", "Bea", 5)
-    with site.check("a browser with a revoked cookie can log in again"):
-        browser = wiki.log_in("Ada")
-        site.operate("session", "revoke", "--user", "Ada")
-        assert wiki.user(wiki.log_in("Ada", browser=browser.copy())) == "Ada"
-        assert wiki.user(browser) is None
-    journey.return_by_remember_me(site, wiki, "Ada", wiki.log_in("Ada", remember=True), "my_wikiToken")
+    wiki = defaults.check_logouts(site, Wiki)
+    browser = Browser(wiki.server)
+    wiki.submit_login(browser, wiki.account, remember=True)
+    journey.return_by_remember_me(site, wiki, browser, "my_wikiToken")
     site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Wiki(site, site.redis), "Ada", 5)
+    defaults.check_failover(site, Wiki)

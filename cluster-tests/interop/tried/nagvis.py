@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tried import install, php, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install, php
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 PAGE = "/share/frontend/nagvis-js/index.php"
@@ -18,7 +18,8 @@ backendtype="Test"
 """
 
 
-class NagVis(FormApplication):
+class NagVis(Application):
+    keeps_session_id = True
     account = "admin"
 
     def __init__(self, site: Site, store: Store) -> None:
@@ -26,7 +27,7 @@ class NagVis(FormApplication):
         (root / "etc/nagvis/nagvis.ini.php").write_text(SETTINGS.format(root=root))
         (root / "usr/share/nagvis/share/var").mkdir(exist_ok=True)
         pages, first_page = "usr/share/nagvis", "/share/frontend/nagvis-js/js/nagvis.js"
-        self.server = php.serve(site, root, pages, ["pdo_sqlite"], php.session_options(store), first_page=first_page)
+        self.server = php.serve(site, root, pages, php.session_options(store), first_page=first_page)
 
     def submit_login(self, browser: Browser, user: str) -> None:
         browser.open(PAGE).expect(200)
@@ -45,4 +46,4 @@ class NagVis(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, NagVis, php.behind_haproxy(site))
+    defaults.try_out(site, NagVis)

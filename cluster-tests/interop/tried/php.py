@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -44,7 +44,7 @@ def port_and_password(store: Store) -> tuple[int | None, str | None]:
 def session_options(store: Store) -> dict[str, str]:
     """Returns the php.ini options for the phpredis session handler."""
     port, password = port_and_password(store)
-    address = f"tcp://127.0.0.1:{port}?read_timeout=2" + (f"&auth={password}" if password else "")
+    address = f"tcp://127.0.0.1:{port}" + (f"?auth={password}" if password else "")
     return {"session.save_handler": "redis", "session.save_path": f'"{address}"'}
 
 
@@ -73,16 +73,16 @@ def relocate(root: Path) -> Path:
     return install.mend_links(root)
 
 
-def load(root: Path, extensions: Sequence[str]) -> list[str]:
-    """The flags of `php` for those extensions that were unpacked, because the machine lacks them."""
-    return [f"-dextension={file}" for name in extensions for file in root.glob(f"usr/lib/php/*/{name}.so")]
+def interpreter(root: Path) -> list[str]:
+    """Returns a `php` command that loads the unpacked extensions. The MySQL drivers must come after mysqlnd."""
+    files = sorted(root.glob("usr/lib/php/*/*.so"), key=lambda file: (file.stem != "mysqlnd", file))
+    return [*install.with_libraries(root), "php", *(f"-dextension={file}" for file in files)]
 
 
 def serve(
     site: Site,
     root: Path,
     pages: str,
-    extensions: Sequence[str],
     options: Mapping[str, str],
     settings: Mapping[str, str] | None = None,
     first_page: str = "/index.php",
@@ -90,9 +90,10 @@ def serve(
     """`root` has unpacked packages, which bring those extensions and libraries that the machine lacks."""
     port = next(site.ports)
     options = {"include_path": f".:{root}/usr/share/php:/usr/share/php", "opcache.enable_cli": "1", **options}
+    # Every page saves its session, even if nothing changed.
+    options["session.lazy_write"] = "0"
     flags = [f"-d{name}={value}" for name, value in options.items()]
-    flags += load(root, extensions)
-    command: list[str | Path] = ["php", *flags, "-S", f"127.0.0.1:{port}", "-t", root / pages]
+    command: list[str | Path] = [*interpreter(root), *flags, "-S", f"127.0.0.1:{port}", "-t", root / pages]
     server = site.launch_with_workers(command, {"PHP_CLI_SERVER_WORKERS": "4", **(settings or {})}, port)
     server.wait_for(first_page, 200)
     return server

@@ -25,10 +25,8 @@ class PlainPhp(Application):
         self.server = site.launch_with_workers(command, {"PHP_CLI_SERVER_WORKERS": "4"}, port)
         self.server.wait_for("/", expected_status)
 
-    def log_in(self, user: str) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         browser.send(f"GET /login?user={user}").expect(200)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.send("GET /logout").expect(200)
@@ -38,7 +36,6 @@ class PlainPhp(Application):
 
 
 def try_out(site: Site) -> None:
-    site.fields("--user", "user_id")
     application = PlainPhp(site, site.variables["CURFEW_CA_FILE"])
     journey.see_user(site, application, "ada")
     journey.log_out_during_requests(site, application, "ada", 5)

@@ -5,12 +5,11 @@ from __future__ import annotations
 import secrets
 
 from servers import run
-from tried import install, php, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install, php
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
-EXTENSIONS = ["pdo_sqlite", "sqlite3", "mbstring"]
 SETTINGS = """<?php
 $CONF['configured'] = true;
 $CONF['database_type'] = 'sqlite';
@@ -20,7 +19,7 @@ $CONF['password_validation'] = [];
 """
 
 
-class PostfixAdmin(FormApplication):
+class PostfixAdmin(Application):
     account = "ada@shop.example"
 
     def __init__(self, site: Site, store: Store) -> None:
@@ -29,11 +28,11 @@ class PostfixAdmin(FormApplication):
         (root / "etc/postfixadmin/dbconfig.inc.php").touch()
         database, pages = site.new_folder() / "db", "usr/share/postfixadmin/public"
         database.touch()
-        settings, interpreter = {"DATABASE": str(database)}, ["php", *php.load(root, EXTENSIONS)]
+        settings, interpreter = {"DATABASE": str(database)}, php.interpreter(root)
         run([*interpreter, "upgrade.php"], root / pages, settings)
         account = [self.account, "--password", PASSWORD, "--password2", PASSWORD, "--superadmin", "1", "--active", "1"]
         run([*interpreter, "../scripts/postfixadmin-cli.php", "admin", "add", *account], root / pages, settings)
-        self.server = php.serve(site, root, pages, EXTENSIONS, php.session_options(store), settings, "/login.php")
+        self.server = php.serve(site, root, pages, php.session_options(store), settings, "/login.php")
 
     def submit_login(self, browser: Browser, user: str) -> None:
         form = {"fUsername": user, "fPassword": PASSWORD, "lang": "en", **browser.hidden_field("/login.php", "token")}
@@ -49,4 +48,4 @@ class PostfixAdmin(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, PostfixAdmin, php.behind_haproxy(site))
+    defaults.try_out(site, PostfixAdmin)

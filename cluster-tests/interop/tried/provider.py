@@ -2,27 +2,19 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Mapping
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import spring
+from tried import relay
 from tried.site import Site
-from wire import PATIENCE_SECONDS
 
 
 class Provider(spring.Provider):
     def __init__(self, site: Site) -> None:
-        self.refreshes = 0
+        self._site, self.refreshes = site, 0
         self._nonces: dict[str, dict[str, str]] = {}
-        self._holds: list[tuple[threading.Event, threading.Event]] = []
         super().__init__(site.folder, next(site.ports), site.cleanup)
-
-    def hold_next_refresh(self) -> tuple[threading.Event, threading.Event]:
-        """The first event says that the refresh has arrived. The second one releases its response."""
-        hold = (threading.Event(), threading.Event())
-        self._holds.append(hold)
-        return hold
 
     def _answer(self, path: str, form: Mapping[str, str]) -> object:
         if path != "/token":
@@ -32,10 +24,7 @@ class Provider(spring.Provider):
             return {**document, "userinfo_endpoint": f"{self.issuer}/unused"}
         if "refresh_token" in form:
             self.refreshes += 1
-            if self._holds:
-                arrived, release = self._holds.pop()
-                arrived.set()
-                release.wait(PATIENCE_SECONDS)
+            relay.pause(self._site, "provider")
         user = form.get("refresh_token") or form["code"]
         claims = {"sub": user, "name": user, "email": f"{user}@shop.example", "email_verified": True}
         claims |= self._nonces.pop(user, {})

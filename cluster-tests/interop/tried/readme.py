@@ -24,10 +24,8 @@ class Example(Application):
         self.server = site.launch(["node", "--env-file=shop.env", program], settings, port)
         self.server.wait_for("/", 200)
 
-    def log_in(self, user: str) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         browser.submit("/login", {}).expect(303)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.submit("/logout", {}).expect(303)

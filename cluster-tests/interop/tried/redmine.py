@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from servers import run
-from tried import install, journey, php
+from tried import defaults, install, journey
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
@@ -18,7 +18,7 @@ SESSIONS = """
 url = ENV["REDIS_URL"] + "/0/session"
 config.session_store :redis_store, servers: [url], key: "_redmine_session", expire_after: 86_400
 """
-USERS = ["ada", "bea", "cai"]
+USERS = ["ada", "bea"]
 PREPARE = f"""
 Rails.application.load_tasks
 Rake::Task["db:migrate"].invoke
@@ -61,6 +61,8 @@ def make_instance(root: Path) -> Path:
 
 
 class Redmine(Application):
+    other_accounts = ("bea",)
+
     def __init__(self, site: Site, store: Store) -> None:
         root = install.from_debian("redmine", "redmine-sqlite", "ruby-redis-actionpack", "dbconfig-no-thanks")
         folder, port = make_instance(install.mend_links(root)), next(site.ports)
@@ -70,13 +72,11 @@ class Redmine(Application):
         self.server = site.launch(command, {**store, **environment(root, Path(database))}, port)
         self.server.wait_for("/robots.txt", 200)
 
-    def log_in(self, user: str, remember: bool = False) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str, remember: bool = False) -> None:
         form = {"username": user, "password": PASSWORD, **({"autologin": "1"} if remember else {})}
         browser.submit("/login", {**form, **browser.hidden_field("/login", "authenticity_token")}).expect(302)
         # The first page puts the token for forms into the session. Parallel first pages would each put their own.
-        assert self.user(browser) == user
-        return browser
+        self.user(browser)
 
     def log_out(self, browser: Browser) -> None:
         browser.submit("/logout", browser.hidden_field("/logout", "authenticity_token")).expect(302)
@@ -93,16 +93,9 @@ class Redmine(Application):
 
 
 def try_out(site: Site) -> None:
-    redmine = Redmine(site, php.behind_haproxy(site))
-    redmine.log_in("cai")
-    with site.check("doctor says that Curfew sees no user, and fields proposes the field"):
-        assert "[users_not_seen]" in site.doctor()
-        assert "fields shop --user user_id\n" in site.fields()
-    site.fields("--user", "user_id")
-    journey.see_user(site, redmine, "ada")
-    journey.kill_each_node(site, redmine, "bea")
-    journey.log_out_during_requests(site, redmine, "cai", 5)
-    journey.revoke_during_requests(site, redmine, "ada", "bea", 5)
-    journey.return_by_remember_me(site, redmine, "ada", redmine.log_in("ada", remember=True), "autologin")
+    redmine = defaults.check_logouts(site, Redmine)
+    browser = Browser(redmine.server)
+    redmine.submit_login(browser, redmine.account, remember=True)
+    journey.return_by_remember_me(site, redmine, browser, "autologin")
     site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Redmine(site, site.redis), "ada", 5)
+    defaults.check_failover(site, Redmine)

@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 import shutil
 import sqlite3
-import threading
 from contextlib import closing
-from socketserver import StreamRequestHandler, ThreadingTCPServer
+from socketserver import StreamRequestHandler
 
-from tried import install, journey, php, suggested
+from tried import defaults, install, php
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
@@ -35,7 +34,9 @@ class Mailbox(StreamRequestHandler):
 
 
 class Roundcube(Application):
-    def __init__(self, site: Site, store: Store, imap_port: int) -> None:
+    other_accounts = ("bea",)
+
+    def __init__(self, site: Site, store: Store) -> None:
         root = install.from_debian("roundcube-core", "roundcube-sqlite3", "dbconfig-no-thanks")
         port, password = php.port_and_password(store)
         pages, folder = "usr/share/roundcube", site.folder / f"roundcube-{port}"
@@ -44,10 +45,11 @@ class Roundcube(Application):
             database.executescript((root / pages / "SQL/sqlite.initial.sql").read_text())
         shutil.copy(root / "etc/roundcube/defaults.inc.php", folder)
         host = f"127.0.0.1:{port}:0" + (f":{password}" if password else "")
+        imap_port = site.listen(Mailbox)
         (folder / "config.inc.php").write_text(SETTINGS.format(folder=folder, imap_port=imap_port, host=host))
         paths = folder / "paths.php"
         paths.write_text(f"<?php define('INSTALL_PATH', '{root / pages}/'); define('RCMAIL_CONFIG_DIR', '{folder}');")
-        self.server = php.serve(site, root, pages, ["pdo_sqlite"], {"auto_prepend_file": str(paths)})
+        self.server = php.serve(site, root, pages, {"auto_prepend_file": str(paths)})
         self._users: list[str] = []
 
     def _token(self, browser: Browser, path: str) -> str:
@@ -56,13 +58,11 @@ class Roundcube(Application):
         assert token, page
         return token[1]
 
-    def log_in(self, user: str) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         form = {"_task": "login", "_action": "login", "_user": user, "_pass": "unused"}
         browser.submit("/?_task=login", {**form, "_token": self._token(browser, "/")}).expect(302)
         if user not in self._users:
             self._users.append(user)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.send(f"GET /?_task=logout&_token={self._token(browser, '/?_task=settings')}").expect(200)
@@ -80,18 +80,4 @@ class Roundcube(Application):
 
 
 def try_out(site: Site) -> None:
-    imap_port = next(site.ports)
-    imap = site.cleanup.enter_context(ThreadingTCPServer(("127.0.0.1", imap_port), Mailbox))
-    threading.Thread(target=imap.serve_forever, daemon=True).start()
-    site.cleanup.callback(imap.shutdown)
-
-    roundcube = Roundcube(site, php.behind_haproxy(site), imap_port)
-    journey.see_user(site, roundcube, "ada")
-    site.doctor()
-    site.fields()
-    suggested.set_quarantine(site)
-    journey.kill_each_node(site, roundcube, "bea")
-    journey.log_out_during_requests(site, roundcube, "cai", 5)
-    journey.revoke_during_requests(site, roundcube, "ada", "bea", 5)
-    site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Roundcube(site, site.redis, imap_port), "dan", 5)
+    defaults.try_out(site, Roundcube)

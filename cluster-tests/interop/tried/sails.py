@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 
 from servers import run
-from tried import install, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 PACKAGES = [
@@ -33,9 +33,11 @@ sails.lift({
 CSRF_TOKEN = r"_csrf: [^'\"]*['\"]([^'\"]+)"
 
 
-class Sails(FormApplication):
+class Sails(Application):
+    keeps_session_id = hides_failed_saves = True
     # The template creates this account.
     account = "admin@example.com"
+    pauses_in = "node"
 
     def __init__(self, site: Site, store: Store) -> None:
         modules, port = install.from_npm("sails", *PACKAGES) / "node_modules", next(site.ports)
@@ -63,4 +65,4 @@ class Sails(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, Sails, site.variables)
+    defaults.try_out(site, Sails, site.variables)

@@ -5,16 +5,17 @@ from __future__ import annotations
 import hashlib
 import json
 import secrets
+from contextlib import suppress
 
-from tried import install, journey, php, suggested
-from tried.journey import Browser, FormApplication
+from tried import defaults, install, php
+from tried.journey import Application, Browser, PageError
 from tried.site import Site, Store
 from wire import until
 
 PASSWORD, SALT = secrets.token_hex(8), secrets.token_hex(8)
 
 
-class Shaarli(FormApplication):
+class Shaarli(Application):
     def __init__(self, site: Site, store: Store) -> None:
         root = php.relocate(install.from_debian("shaarli"))
         hashed = hashlib.sha1(f"{PASSWORD}{self.account}{SALT}".encode()).hexdigest()
@@ -28,7 +29,7 @@ class Shaarli(FormApplication):
         save = site.new_folder() / "save.php"
         save.write_text("<?php session_write_close();")
         options = {**php.session_options(store), "output_buffering": "On", "auto_append_file": str(save)}
-        self.server = php.serve(site, root, "usr/share/shaarli", ["mbstring", "intl"], options, first_page="/login")
+        self.server = php.serve(site, root, "usr/share/shaarli", options, first_page="/login")
 
     def submit_login(self, browser: Browser, user: str) -> None:
         form = {"login": user, "password": PASSWORD, **browser.hidden_field("/login", "token")}
@@ -49,19 +50,17 @@ class Shaarli(FormApplication):
         return self.account if "/admin/logout" in browser.send("GET /").expect(200).text else None
 
 
+def is_logged_in(shaarli: Shaarli, browser: Browser) -> bool:
+    with suppress(PageError):
+        return shaarli.user(browser) is not None
+    return False
+
+
 def try_out(site: Site) -> None:
-    shaarli = Shaarli(site, php.behind_haproxy(site))
-    user = shaarli.account
-    suggested.configure(site, shaarli)
-    with site.check("the session cookie alone is invalid after each logout and revocation with requests in flight"):
-        for end in (shaarli.log_out, lambda _: site.operate("session", "revoke", "--user", user)):
-            for _ in range(suggested.ROUNDS):
-                suggested.end_during_requests(site, shaarli, end)
-    site.expect_quiet_doctor()
-    journey.kill_each_node(site, shaarli, user)
-    with site.check("the remember-me cookie undoes a revocation, and doctor reports it"):
+    shaarli = defaults.check_logouts(site, Shaarli)
+    with site.check("the remember-me cookie undoes a revocation"):
         browser = Browser(shaarli.server)
-        shaarli.submit_login(browser, user)
-        site.operate("session", "revoke", "--user", user)
-        until("doctor reports the login", lambda: shaarli.user(browser) and "login_returned" in site.findings())
-    journey.compare_with_redis(site, Shaarli(site, site.redis), user, suggested.ROUNDS)
+        shaarli.submit_login(browser, shaarli.account)
+        defaults.revoke(site, shaarli)
+        until("the user is logged in again", lambda: is_logged_in(shaarli, browser))
+    defaults.check_failover(site, Shaarli)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import secrets
 
-from tried import install, php, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install, php
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
@@ -31,8 +31,8 @@ $config = [
 ACCOUNTS = "<?php $config = ['staff' => ['exampleauth:UserPass', '{user}:{password}' => ['uid' => ['{user}']]]];"
 
 
-class SimpleSaml(FormApplication):
-    token_cookies = ("SimpleSAMLAuthToken",)
+class SimpleSaml(Application):
+    keeps_session_id = hides_failed_saves = True
 
     def __init__(self, site: Site, store: Store) -> None:
         root = php.relocate(install.from_debian("simplesamlphp", "php-predis", "php-xml", "php-mbstring"))
@@ -41,7 +41,7 @@ class SimpleSaml(FormApplication):
         (folder / "config.php").write_text(text)
         (folder / "authsources.php").write_text(ACCOUNTS.format(user=self.account, password=PASSWORD))
         pages, settings = "usr/share/simplesamlphp/www", {"SIMPLESAMLPHP_CONFIG_DIR": str(folder)}
-        self.server = php.serve(site, root, pages, ["xml", "dom", "mbstring"], {}, settings, "/resources/script.js")
+        self.server = php.serve(site, root, pages, {}, settings, "/resources/script.js")
 
     def submit_login(self, browser: Browser, user: str) -> None:
         form = {"username": user, "password": PASSWORD, **browser.hidden_field(STATUS, "AuthState")}
@@ -56,4 +56,4 @@ class SimpleSaml(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, SimpleSaml, php.behind_haproxy(site))
+    defaults.try_out(site, SimpleSaml)

@@ -9,11 +9,14 @@ import shlex
 import signal
 import subprocess
 import tempfile
+import threading
+import time
 import traceback
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
+from socketserver import BaseRequestHandler, ThreadingTCPServer
 from urllib.parse import urlsplit
 
 from servers import ENVIRONMENT, ROOT, START_SECONDS, Nodes, Server
@@ -21,23 +24,48 @@ from wire import until
 
 Store = Mapping[str, str]
 """The variables that lead to Curfew or to Redis. Only Curfew has `REDIS_SENTINELS`."""
+TRAFFIC_LINES = 100
+
+
+class CommandError(Exception):
+    """A `curfew` command failed. The message is its output."""
+
+
+class Listener(ThreadingTCPServer):
+    allow_reuse_address = daemon_threads = True
 
 
 class Site(Nodes):
-    def __init__(self, folder: Path, cleanup: ExitStack, is_verbose: bool) -> None:
-        super().__init__(folder, cleanup, ["redis", "sentinel"], {"CURFEW__OUTBOUND__ALLOW_NETWORKS": '["127.0.0.1"]'})
-        self.failures, self._is_verbose = 0, is_verbose
+    def __init__(self, folder: Path, cleanup: ExitStack, is_verbose: bool, is_quick: bool) -> None:
+        settings = {"CURFEW__OUTBOUND__ALLOW_NETWORKS": '["127.0.0.1"]'}
+        super().__init__(folder, cleanup, ["redis", "sentinel"], settings, size=1 if is_quick else 3)
+        self.failures, self.is_quick, self._is_verbose = 0, is_quick, is_verbose
+        self.allowed_findings: set[str] = {"few_voters"} if is_quick else set()
+        self._traffic: list[str] = []
 
     @contextmanager
     def check(self, claim: str) -> Iterator[None]:
         """The row goes on after a failure."""
+        self._traffic.clear()
         try:
             yield
             print(f"  ok      {claim}", flush=True)
         except Exception:
             self.failures += 1
-            print(f"  FAILED  {claim}\n{traceback.format_exc(-3)}", flush=True)
+            print(f"  FAILED  {claim}\n{traceback.format_exc(-3)}", *self._traffic[-TRAFFIC_LINES:], sep="\n")
             self.repair()
+
+    @staticmethod
+    def note(text: str) -> None:
+        print(f"          {text}", flush=True)
+
+    def trace(self, line: str) -> None:
+        """Records a line that is printed if the current check fails."""
+        if self.variables["CURFEW_API_KEY"] not in line:
+            self._traffic.append(f"    {time.monotonic() % 1000:7.3f} {line[:240]}")
+
+    def has_traffic(self, text: str) -> bool:
+        return any(text in line for line in self._traffic)
 
     def show(self, what: str, output: str) -> str:
         if self._is_verbose:
@@ -62,6 +90,13 @@ class Site(Nodes):
 
         self.cleanup.callback(end_workers)
         return server
+
+    def listen(self, handler: type[BaseRequestHandler]) -> int:
+        """Serves TCP connections in this process, and returns the port."""
+        server = self.cleanup.enter_context(Listener(("127.0.0.1", next(self.ports)), handler))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.cleanup.callback(server.shutdown)
+        return server.server_address[1]
 
     def start_logout_proxy(self) -> Server:
         port = next(self.ports)
@@ -111,7 +146,8 @@ class Site(Nodes):
             "CURFEW_CA_FILE": self.variables["CURFEW_CA_FILE"],
         }
         code, output = self._operate(arguments, settings)
-        assert code == 0, output
+        if code:
+            raise CommandError(output)
         return output
 
     def doctor(self, application: str = "shop", *flags: str) -> str:
@@ -130,13 +166,8 @@ class Site(Nodes):
     def expect_quiet_doctor(self) -> None:
         with self.check("doctor misses only a backup"):
             report = self.doctor()
-            assert re.findall(r" \[(\w+)\]$", report, re.MULTILINE) == ["backup_missing"], report
-
-    def clear_returned_logins(self, quarantine_seconds: int) -> None:
-        """Clears an expected `login_returned` finding, which remains until the settings change."""
-        for seconds in (quarantine_seconds + 1, quarantine_seconds):
-            self.fields("--quarantine", f"{seconds}s")
-        until("the reindex finishes", lambda: "is reindexing" not in self.doctor())
+            findings = set(re.findall(r" \[(\w+)\]$", report, re.MULTILINE))
+            assert findings - self.allowed_findings == {"backup_missing"}, report
 
     def fields(self, *flags: str) -> str:
         return self.operate("applications", "fields", "shop", *flags)

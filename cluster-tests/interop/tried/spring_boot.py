@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 import spring
-from tried import journey
+from tried import defaults, journey, relay
 from tried.journey import Application, Browser
 from tried.site import Site
 
 
 class SpringBoot(Application):
+    other_accounts, pauses_in = ("bea",), "warehouse"
+
     def __init__(self, site: Site) -> None:
         spring.build(site.folder)
-        self.server = spring.launch(site, "curfew,remember-session", {"SHOP_WAREHOUSE": ""})
+        warehouse = spring.serve(next(site.ports), site.cleanup, lambda *_: relay.pause(site, "warehouse"))
+        self.server = spring.launch(site, "curfew,remember-session", {"SHOP_WAREHOUSE": warehouse})
         self.server.wait_for("/login", 200)
 
-    def log_in(self, user: str) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str) -> None:
         fields = {"username": user, "password": spring.PASSWORD, "remember-me": "on"}
         browser.submit("/login", {**fields, **browser.hidden_field("/login", "_csrf")}).expect(302)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.submit("/logout", browser.hidden_field("/logout", "_csrf")).expect(302)
+
+    def open_slow_page(self, browser: Browser) -> None:
+        browser.send("GET /items/lamp")
 
     def user(self, browser: Browser) -> str | None:
         page = browser.send("GET /me")
@@ -29,8 +33,7 @@ class SpringBoot(Application):
 
 
 def try_out(site: Site) -> None:
-    application = SpringBoot(site)
-    journey.see_user(site, application, "ada")
+    application = defaults.check_logouts(site, lambda *_: SpringBoot(site))
     journey.log_out_during_requests(site, application, "ada", 10)
     journey.revoke_during_requests(site, application, "ada", "bea", 10)
     site.expect_quiet_doctor()

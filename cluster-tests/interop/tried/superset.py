@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import secrets
 
-from tried import install, manual, suggested
-from tried.journey import Browser, FormApplication, find
+from tried import defaults, install, manual
+from tried.journey import Application, Browser, find
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
@@ -33,7 +33,9 @@ app.run("127.0.0.1", int(os.environ["PORT"]))
 """
 
 
-class Superset(FormApplication):
+class Superset(Application):
+    keeps_session_id = True
+
     def __init__(self, site: Site, store: Store) -> None:
         programs = install.python_application("apache-superset==6.1.0", "flask-caching==2.3.1", "cachetools")
         folder, port = site.new_folder(), next(site.ports)
@@ -69,4 +71,4 @@ class Superset(FormApplication):
 
 
 def try_out(site: Site) -> None:
-    suggested.try_out(site, Superset, site.variables)
+    defaults.try_out(site, Superset, site.variables)

@@ -5,24 +5,22 @@ from __future__ import annotations
 import re
 import secrets
 import shutil
+from concurrent.futures import ThreadPoolExecutor, wait
+from functools import partial
 from pathlib import Path
 
 from servers import run
-from tried import install, journey, manual
+from tried import defaults, install, manual
 from tried.journey import Application, Browser
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
-USERS = ["ada", "bea", "cai"]
+USERS = ["ada", "bea"]
 ADD_USERS = f"for name in {USERS}: User.objects.create_superuser(name, password='{PASSWORD}', first_name=name)"
-FAST_PASSWORDS = 'PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]\n'
-WITH_REDIS = """
-CACHES = {{
-    "default": {{"BACKEND": "django.core.cache.backends.locmem.LocMemCache"}},
-    "sessions": {{"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": "{REDIS_URL}"}},
-}}
-SESSION_CACHE_ALIAS = "sessions"
-SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+SETTINGS = """
+PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
+SESSION_ENGINE = "django.contrib.sessions.backends.{engine}"
+SESSION_SAVE_EVERY_REQUEST = True
 """
 
 
@@ -35,24 +33,24 @@ def make_project(programs: Path) -> Path:
 
 
 class Wagtail(Application):
-    def __init__(self, site: Site, store: Store) -> None:
+    other_accounts = ("bea",)
+
+    def __init__(self, site: Site, store: Store, engine: str) -> None:
         programs, port = install.python_application("wagtail==8.0.1", "redis==8.2.1"), next(site.ports)
         folder = shutil.copytree(make_project(programs), site.folder / f"wagtail-{port}")
         local, manage = folder / "shop/settings/local.py", [programs / "python", folder / "manage.py"]
-        sessions = WITH_REDIS.format_map(store)
+        sessions = manual.block_with("tls | retries")
         if "REDIS_SENTINELS" in store:
             sessions = manual.block_with("class FailoverConnection") + manual.block_with("redis.RedisCache")
-        local.write_text(sessions + FAST_PASSWORDS)
+        local.write_text(sessions + SETTINGS.format(engine=engine))
         run([*manage, "shell", "--command", ADD_USERS], site.folder, store)
         self.server = site.launch([*manage, "runserver", "--noreload", f"127.0.0.1:{port}"], store, port)
         self.server.wait_for("/admin/login/", 200)
 
-    def log_in(self, user: str, remember: bool = False) -> Browser:
-        browser = Browser(self.server)
+    def submit_login(self, browser: Browser, user: str, remember: bool = False) -> None:
         form = {"username": user, "password": PASSWORD, **({"remember": "on"} if remember else {})}
         token = browser.hidden_field("/admin/login/", "csrfmiddlewaretoken")
         browser.submit("/admin/login/", {**form, **token}).expect(302)
-        return browser
 
     def log_out(self, browser: Browser) -> None:
         browser.submit("/admin/logout/", {"csrfmiddlewaretoken": browser.cookies["csrftoken"]}).expect(302)
@@ -69,18 +67,24 @@ class Wagtail(Application):
         return str(USERS.index(user) + 1)
 
 
-def try_out(site: Site) -> None:
-    wagtail = Wagtail(site, site.variables)
-    journey.see_user(site, wagtail, "ada")
-    site.doctor()
-    site.fields()
-    journey.kill_each_node(site, wagtail, "bea")
-    journey.log_out_during_requests(site, wagtail, "cai", 5)
-    journey.revoke_during_requests(site, wagtail, "ada", "bea", 5)
+def try_out(site: Site, engine: str) -> None:
+    start = partial(Wagtail, engine=engine)
+    wagtail = defaults.check_logouts(site, start)
     with site.check('a revocation also ends a login with "remember me"'):
-        browser = wagtail.log_in("ada", remember=True)
+        browser = Browser(wagtail.server)
+        wagtail.submit_login(browser, "ada", remember=True)
         assert wagtail.user(browser) == "ada"
-        site.operate("session", "revoke", "--user", wagtail.user_id("ada"))
+        defaults.revoke(site, wagtail)
         assert wagtail.user(browser) is None
     site.expect_quiet_doctor()
-    journey.compare_with_redis(site, Wagtail(site, site.redis), "ada", 5)
+    with site.check("with a single address, a request waits for the node to restart"):
+        direct = start(site, {name: site.variables[name] for name in ("REDIS_URL", "CURFEW_CA_FILE")})
+        browser = direct.log_in("ada")
+        for node in site.nodes:
+            node.kill()
+        with ThreadPoolExecutor(1) as pool:
+            page = pool.submit(direct.user, browser)
+            assert not wait([page], timeout=2).done, "the request didn't wait"
+            site.repair()
+            assert page.result() == "ada"
+    defaults.check_failover(site, start, site.variables)

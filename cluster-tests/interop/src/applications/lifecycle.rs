@@ -107,7 +107,13 @@ impl LifecycleTest<'_> {
 
     fn log_in(&self, browser: &mut CookieBrowser) -> Result<(), String> {
         let query = self.application.login_query;
-        browser.open(&format!("/login?user={}{query}", self.user))?;
+        let path = format!("/login?user={}{query}", self.user);
+        if query.is_empty() {
+            browser.open(&path)?;
+        } else {
+            // A login that keeps an ended session's ID fails until the quarantine is over.
+            wait_until("the login succeeds", || browser.open(&path));
+        }
         let page = browser.open("/")?;
         check_contains(&page, &format!("user={}", self.user), "after the login")?;
         self.check_session_count(1)
@@ -166,16 +172,16 @@ impl LifecycleTest<'_> {
         Err(format!("no deletion in {SAVE_DELAYS_MS:?} ms"))
     }
 
-    /// Checks that a framework's own ID regeneration escapes a concurrent revocation (a known
-    /// limitation), but `RENAME` doesn't.
+    /// Checks that neither PHP's ID regeneration nor `RENAME` escapes a concurrent revocation.
+    /// Another framework's regeneration may escape it, but the new session must be revocable.
     fn check_id_regeneration(&self, browser: &mut CookieBrowser) -> Result<(), String> {
         let logged_in = format!("user={}", self.user);
         *browser = self.revoke_during_request(browser, NEW_ID)?;
-        check_contains(
-            &browser.open("/")?,
-            &logged_in,
-            "after the framework's own new id",
-        )?;
+        if self.application.file == "php.php" || !browser.open("/")?.contains(&logged_in) {
+            self.check_logged_out(browser, "after the framework's own new id")?;
+            self.log_in(browser)?;
+        }
+        self.check_session_count(1)?;
 
         let before = browser.open("/")?;
         let mut old = browser.clone();
