@@ -42,8 +42,8 @@ def check_logouts(site: Site, start: Start[A]) -> A:
             log_in_again(site, application, end)
     if application.can_log_out:
         with site.check("a logout doesn't affect the user's other browser"):
-            other = application.log_in(application.account)
-            application.log_out(application.log_in(application.account))
+            other = log_in(site, application)
+            application.log_out(log_in(site, application))
             assert application.user(other) == application.account
     if application.has_user_id:
         with site.check("a revocation ends only that user's sessions"):
@@ -85,7 +85,11 @@ def log_in(site: Site, application: Application) -> Browser:
     """Uses a new browser. Just after a late save, Curfew may mistake the login for that request's change of ID."""
 
     def attempt() -> Browser | None:
-        browser = application.log_in(application.account)
+        try:
+            browser = application.log_in(application.account)
+        except PageError:
+            assert site.has_traffic("< -LATESAVE"), "the login failed for another reason"
+            return None
         if application.user(browser) == application.account:
             return browser
         assert application.hides_failed_saves and site.has_traffic("< -LATESAVE"), "the login was lost silently"
