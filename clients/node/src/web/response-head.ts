@@ -58,8 +58,8 @@ export function headChanges(
   const headers: Record<string, string | null> = {};
   const cacheControl = header("cache-control");
   if (wasRead) headers.vary = varyOnCredentials(header("vary"));
-  // A stored page would reappear if the user pressed Back after a logout.
-  if (hadLogin && cacheControl === null && isHtml(header("content-type")))
+  // A stored page would reappear if the user pressed Back after a logout. Files get `max-age=0` by default.
+  if (hadLogin && [null, "public, max-age=0"].includes(cacheControl) && isHtml(header("content-type")))
     headers["cache-control"] = "private, no-store";
   else if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
     headers["cache-control"] = asPrivate(cacheControl);

@@ -34,7 +34,7 @@ import { isThirdPartyScript, type WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
 import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
-import { SessionWatch } from "./identity/watch.js";
+import { SessionWatch, watchProvisional } from "./identity/watch.js";
 
 /** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
 export interface LoginOptions extends Omit<
@@ -78,11 +78,20 @@ export interface SessionChanges {
   apply?: ChangeRequest["apply"] | undefined;
 }
 
+const LOGIN_OPTIONS = (
+  "claims factors attributes remember rotation idToken actor audience data ttl_seconds idle_timeout_seconds " +
+  "cap_lifetimes sessions_per_user_max session_token visitor_token"
+).split(" ");
+
 /** Without this check, `logoutEverywhere("bob")` would log out the caller. */
 const OWN_USER_HINT = ". It acts for the user of this request; for another user, use a Client";
 
 /** The session of one HTTP request. It identifies the logged-in user and provides login and logout methods. */
 export class RequestSession {
+  /** @internal Whether this request has logged in or out, whichever came last. */
+  lastAction: "login" | "logout" | null = null;
+  /** @internal Called after the application has logged out. */
+  onLogout: (() => void) | undefined;
   readonly #services: Services;
   readonly #request: WebRequest;
   readonly #cookies: CookieState;
@@ -107,7 +116,7 @@ export class RequestSession {
   #hadLogin: boolean;
   /** Long-lived connections track session changes. Ordinary requests keep their initial identity. */
   #isLongLived = false;
-  #watch: SessionWatch | null = null;
+  #watch: Pick<SessionWatch, "close"> | null = null;
   /** The latest login reported by the watch. */
   #renewed: Login | null = null;
   #inFlight: InFlightRequest | null = null;
@@ -243,8 +252,7 @@ export class RequestSession {
       const { checker, crossSite, lifetimes, loginDefaults } = this.#services;
       if (typeof userId !== "string" || userId === "")
         throw new TypeError("login: the user ID must be a non-empty string");
-      if (typeof options !== "object") throw new TypeError("login: the options must be an object, such as { claims }");
-      if ("provisional" in options) throw new TypeError("login has no option provisional");
+      checkOptions("login", options, LOGIN_OPTIONS);
       if (crossSite.isForged(this.#request) && !crossSite.isExempt(this.#request)) throw new CrossSiteRequest();
       this.#cookies.assertWritable();
       this.#requireCheckedCredentials();
@@ -297,6 +305,7 @@ export class RequestSession {
       if (hasBrowser && !remember) browser.remember(false);
       const repeat = (): Promise<void> => this.start(userId, { ...options, data: null }, isProvisional);
       this.#started = actor === undefined && rotation === undefined ? { cookieSeconds, repeat } : null;
+      this.lastAction = "login";
       if (actor === undefined) refresh.clear();
       if (started.refresh_token != null) {
         this.#cookies.remove();
@@ -309,12 +318,25 @@ export class RequestSession {
         if (isProvisional) {
           this.#forgetLogin();
           this.#provisional = { credential, session: { isProvisional, userId, sessionId } };
-          this.#hadUser = this.#hadLogin = true;
+          this.#adoptLogin();
         } else this.#setLogin(credential.value, checker.cacheJwt(credential.value, started));
         this.#presented = [{ credential, isCookie: true, state: "active", sessionId }];
         this.#setCookie(started.session_token, started.session);
       }
     });
+  }
+
+  /** @internal Undoes this request's login. Its token is never sent, so it is useless even if no node can revoke it. */
+  async abandonLogin(): Promise<void> {
+    if (this.lastAction !== "login") return;
+    const presented = this.#presented;
+    this.close();
+    this.#forgetLogin();
+    this.#started = null;
+    this.lastAction = "logout";
+    this.#cookies.remove();
+    this.#cookies.refresh.clear();
+    await revokePresented(this.#services, presented, "the login's data could not be saved").catch(() => undefined);
   }
 
   /**
@@ -343,14 +365,24 @@ export class RequestSession {
       checkOptions("logout", options, ["refreshToken"], OWN_USER_HINT);
       if (options.refreshToken != null)
         this.#presented = [...this.#presented, fromToken(readRefreshToken(options.refreshToken))];
-      return this.#logOut(null);
+      return this.#logOut(null).then(this.onLogout);
     });
+  }
+
+  /** @internal Like `logout`, but doesn't call `onLogout`. */
+  logOutBrowser(): Promise<void> {
+    return this.#withErrorHandling(() => this.#logOut(null));
   }
 
   /** Revokes the user's sessions on every device, or on every other device with `keepThis`. An impersonator gets 403. */
   logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
     return this.#withErrorHandling(async () => {
       checkOptions("logoutEverywhere", options, ["keepThis"], OWN_USER_HINT);
+      // A guessed user may not have passed a second factor.
+      if (this.#provisional !== null) {
+        if (!options.keepThis) await this.logout();
+        throw new TypeError("other devices can't be logged out for a guessed user; name the user's key in userKey");
+      }
       const {
         credential,
         session: { userId: user_id, sessionId },
@@ -358,7 +390,7 @@ export class RequestSession {
       this.#rejectImpersonation();
       await this.#services.checker.confirm(credential, this.#services.client);
       const reason = "logout everywhere";
-      if (!options.keepThis) return this.#logOut({ user_id, reason });
+      if (!options.keepThis) return this.#logOut({ user_id, reason }).then(this.onLogout);
       await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
     });
   }
@@ -377,7 +409,8 @@ export class RequestSession {
   }
 
   /** Records a factor that you have just verified, such as `otp`. The session gets a new session token or refresh token. */
-  addFactor(method: string): Promise<void> {
+  addFactor(method: string, ...rest: never[]): Promise<void> {
+    if (rest.length > 0) return Promise.reject(new TypeError("addFactor takes only the method, and has no options"));
     return this.#change({ add_factor: { method } });
   }
 
@@ -501,6 +534,16 @@ export class RequestSession {
   /** @internal The login, even if it is provisional. This doesn't mark the response as session-dependent. */
   get anyLogin(): Login | ProvisionalLogin | null {
     return this.#login ?? this.#provisional;
+  }
+
+  /** @internal The method and path, if the request has a session cookie. */
+  get cookieRequest(): Pick<WebRequest, "method" | "path"> | null {
+    return this.#cookies.found.length > 0 ? this.#request : null;
+  }
+
+  /** @internal Whether a `Set-Cookie` header has the session cookie's name. */
+  isSetBy(header: string): boolean {
+    return this.#services.cookie.isSetBy(header);
   }
 
   /** @internal Whether the request doesn't count as activity. */
@@ -707,6 +750,10 @@ export class RequestSession {
     };
     if (this.#inFlight !== null) this.#inFlight.login = this.#login;
     this.#provisional = null;
+    this.#adoptLogin();
+  }
+
+  #adoptLogin(): void {
     this.#hadUser = this.#hadLogin = true;
     if (this.#ended?.signal.aborted === true) this.#ended = null;
     if (this.#ended !== null) this.#startWatch();
@@ -751,6 +798,7 @@ export class RequestSession {
     });
     this.#forgetLogin();
     this.#started = null;
+    this.lastAction = "logout";
     if (isForBrowser) browser.replace();
     refresh.clear(kept);
     this.#cookies.remove();
@@ -772,16 +820,18 @@ export class RequestSession {
 
   #startWatch(): void {
     this.close();
+    const onEnd = (reason: CurfewError): void => {
+      this.#recordEnd(reason);
+      this.#ended?.abort(reason);
+    };
+    if (this.#provisional !== null) this.#watch = watchProvisional(this.#services.checker, this.#provisional, onEnd);
     if (this.#login === null) return;
     const { credential } = this.#login;
     this.#watch = new SessionWatch(this.#services.checker, this.#services.verifier, this.#login, {
       onRenew: (session) => {
         this.#renewed = { credential, session };
       },
-      onEnd: (reason) => {
-        this.#recordEnd(reason);
-        this.#ended?.abort(reason);
-      },
+      onEnd,
     });
   }
 

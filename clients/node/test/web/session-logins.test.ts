@@ -97,6 +97,103 @@ describe("logins", { skip: missingBinary }, () => {
     assert.deepEqual(await sessionsOf(user), []);
   });
 
+  test("a failed save leaves no login", async (t) => {
+    collectWarnings(t);
+    for (const note of ["x".repeat(70_000), new Map()]) {
+      for (const start of ["new", "anonymous", "explicit"]) {
+        const [visitor, user] = [await open(t, { session: true, userKey: "user" }), randomUUID()];
+        if (start === "anonymous") await visitor.store({ cart: 1 });
+        const { status, headers } = await visitor.send(async ({ curfew, session }) => {
+          if (start === "explicit") await curfew.login(user);
+          Object.assign(session, { user, needsCode: true, note });
+        });
+        assert.deepEqual(
+          [status, headers.getSetCookie().join().includes("cft_"), await sessionsOf(user)],
+          [500, false, []],
+        );
+      }
+    }
+  });
+
+  test("a second user keeps what was assigned, even in place or before a save", async (t) => {
+    const visitor = await open(t, { session: true, userKey: "user" });
+    await visitor.store({ user: "ada", cart: 1, needsCode: true, mfa: { code: { pending: true, secret: "Ada's" } } });
+    await visitor.run(async ({ session }) => {
+      session.needsCode = session.isNew = true;
+      (session.mfa as { code: { pending: boolean } }).code.pending = true;
+      structuredClone(session.mfa);
+      await call((done) => session.save(done));
+      session.user = "bob";
+    });
+    assert.deepEqual(await visitor.values(), {
+      user: "bob",
+      needsCode: true,
+      isNew: true,
+      mfa: { code: { pending: true } },
+    });
+  });
+
+  test("Curfew's logout empties the object", async (t) => {
+    for (const method of ["logout", "logoutEverywhere"] as const) {
+      const [visitor, user] = [await open(t, { session: true, userKey: "user" }), randomUUID()];
+      await visitor.store({ user, cart: 1 });
+      const keys = await visitor.run(async ({ curfew, session }) => {
+        session.user = user;
+        await curfew[method]();
+        return Object.keys(Object.assign(session, { ...session, flash: "Goodbye" }));
+      });
+      assert.deepEqual([keys, await visitor.values(), await sessionsOf(user)], [["flash"], { flash: "Goodbye" }, []]);
+    }
+  });
+
+  test("a guessed user can log out only this device, and a revocation ends their stream", async (t) => {
+    const [visitor, user] = [await open(t), randomUUID()];
+    await visitor.store({ username: user });
+    const message = await visitor.run(({ curfew }) => curfew.logoutEverywhere().catch(String));
+    assert.match(String(message), /userKey/);
+    assert.deepEqual(await visitor.values(), {});
+    await visitor.store({ uid: user });
+    const events = await visitor.run((_, response) => {
+      response.type("text/event-stream").write("open");
+      return cluster.revoke({ user_id: user });
+    });
+    assert.equal(events, "open");
+  });
+
+  test("a leftover username doesn't undo a logout", async (t) => {
+    const visitor = await open(t);
+    await visitor.store({ user: "ada", username: "ada" });
+    await visitor.store({ user: undefined });
+    assert.deepEqual(await visitor.values(), {});
+  });
+
+  test("login rejects another user in the object, and unknown options", async (t) => {
+    collectWarnings(t);
+    const visitor = await open(t, { session: true, userKey: "user" });
+    const status = await visitor.run(({ curfew, session }) => {
+      session.user = "ada";
+      return curfew.login("bob");
+    });
+    assert.deepEqual([status, await visitor.run(identity)], [500, [null, false]]);
+    const rejects: Handler = async ({ curfew }) => {
+      await assert.rejects(curfew.login("ada", { rememberMe: true } as never), TypeError);
+      await assert.rejects(curfew.addFactor("otp", {} as never), TypeError);
+    };
+    assert.equal(await visitor.run(rejects), null);
+  });
+
+  test("clearing the cookie is a logout", async (t) => {
+    for (const values of [{ isAdmin: true }, { user: "ada" }]) {
+      const visitor = await open(t, { session: true, name: "sid" });
+      await visitor.store(values);
+      const thief = visitor.thief();
+      await visitor.run((_, response) => void response.clearCookie("theme"));
+      assert.deepEqual(await visitor.values(), values);
+      await visitor.run((_, response) => void response.clearCookie("sid"));
+      assert.deepEqual([await visitor.values(), await thief.values()], [{}, {}]);
+    }
+  });
+
   test("a remember-me cookie becomes the lifetime of Curfew's cookie", async (t) => {
     const [visitor, user] = [await open(t), randomUUID()];
     const { headers, cookie } = await visitor.send(async (request, response) => {
@@ -128,7 +225,7 @@ describe("logins", { skip: missingBinary }, () => {
       ]) {
         for (const values of [{ passport: { user: "ada" } }, { userId: 7 }]) {
           const visitor = await Visitor.of(t, layers);
-          assert.equal((await visitor.store({ cart: 1 })).status, 200);
+          assert.equal((await visitor.store({ cart: 1, username: "ada" })).status, 200);
           assert.equal((await visitor.store(values)).status, 500);
           assert.doesNotMatch(JSON.stringify(await visitor.values()), /passport|userId|500/);
         }
@@ -209,6 +306,11 @@ describe("logins", { skip: missingBinary }, () => {
       await visitor.run(login);
       if (Object.keys((await visitor.values()) as object).length === 0) continue;
       assert.equal(await cacheControl(page), "private, no-store");
+      const file: Handler = (_, response) =>
+        call((done) => {
+          response.type("html").sendFile(__filename, { dotfiles: "allow" }, done);
+        });
+      assert.equal(await cacheControl(file), "private, no-store");
       assert.equal(await cacheControl(() => "JSON"), "private");
       assert.equal(
         await cacheControl((_, response) => response.set("cache-control", "max-age=5").send("<p>")),

@@ -157,6 +157,14 @@ test("during an outage, a logout or a save fails, and other pages work", async (
     (request) => Reflect.deleteProperty(request, "session"),
   ] as Handler[])
     assert.equal(await visitor.run(handler), 503, handler.toString());
+  const logOutIfNeeded: Handler = ({ session }) => void (session.user != null && session.destroy());
+  for (const [handler, method, path, status] of [
+    [logOutIfNeeded, "POST", "/leave", 503],
+    [logOutIfNeeded, "GET", "/Sign-Out", 503],
+    [() => null, "POST", "/logout", 503],
+    [() => null, "POST", "/search", 200],
+  ] as const)
+    assert.equal((await visitor.send(handler, {}, method, path)).status, status, path);
   cluster.setAvailable(true);
   assert.deepEqual(await visitor.values(), { user: "ada" });
 });

@@ -124,6 +124,7 @@ export class CookieState {
 
   remove(): void {
     const found = this.#found[0];
+    this.#pendingCookie = null;
     if (found !== undefined) this.#change(this.#cookie.remove(this.#request, found.name));
   }
 

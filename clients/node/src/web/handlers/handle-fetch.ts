@@ -56,7 +56,7 @@ function finalizeResponse(response: Response, session: RequestSession): Response
   session.close();
   if (body === null) session.mayStayOpen();
   if (changes.error !== null) return errorResponse(changes.error, headers);
-  const isWatched = body !== null && session.hasUser;
+  const isWatched = body !== null && session.anyLogin !== null;
   return new Response(
     isWatched ? streamUntilSessionEnds(body, session, isEventStream(headers.get("content-type"))) : body,
     { status, statusText, headers },

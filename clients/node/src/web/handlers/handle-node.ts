@@ -65,7 +65,7 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
   ) {
     warnAboutMissingReset("a server on a Unix socket or with TLS");
   }
-  const isWebSocket = session.hasUser && isHandshake(fromNode(request));
+  const isWebSocket = session.anyLogin !== null && isHandshake(fromNode(request));
   // The response to an upgrade may never close.
   if ("once" in response && (request.headers.upgrade === undefined || !isHandshake(fromNode(request))))
     session.beginHandler();
@@ -88,7 +88,7 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
     const isSse = isEventStream(header("content-type"));
     // Defer the watch, because most responses finish immediately and don't need one.
     setImmediate(() => {
-      if (session.hasUser && !isWebSocket && !isClosed && !response.writableEnded)
+      if (session.anyLogin !== null && !isWebSocket && !isClosed && !response.writableEnded)
         endWithSession(request, response, session, isSse);
     });
     if (error === null && status === requestedStatus)

@@ -1,7 +1,7 @@
 import { type CurfewError, LoginRequired } from "../../errors.js";
 import type { Verifier } from "../../verifier/verifier.js";
 import type { SessionChecker } from "./checker.js";
-import type { ActiveSession, Login } from "./login.js";
+import type { ActiveSession, Login, ProvisionalLogin } from "./login.js";
 
 /** How often a watch checks the verifier's local state. */
 const POLL_INTERVAL_MS = 500;
@@ -9,11 +9,40 @@ const REMOTE_CHECK_INTERVAL_MS = 1000;
 /** While the verifier is stale, every watch falls back to the nodes. This limit protects a struggling cluster. */
 const MAX_CONCURRENT_CHECKS = 32;
 let checksInFlight = 0;
+/** How long a provisional session stays open during an outage, which matches a JWT's default lifetime. */
+const MAX_UNCHECKED_MS = 300_000;
 
 export interface WatchEvents {
   /** Called with the session's latest JWT, whose claims may have changed. */
   readonly onRenew: (session: ActiveSession) => void;
   readonly onEnd: (reason: CurfewError) => void;
+}
+
+/** Polls the nodes, because a provisional session has no JWT for the verifier to watch. */
+export function watchProvisional(
+  checker: SessionChecker,
+  { credential }: ProvisionalLogin,
+  onEnd: WatchEvents["onEnd"],
+): Pick<SessionWatch, "close"> {
+  let [isClosed, checkedMs] = [false, performance.now()];
+  const poll = async (): Promise<void> => {
+    try {
+      await checker.check(credential, { kind: "passive" });
+      checkedMs = performance.now();
+    } catch (error) {
+      if (!isClosed && (error instanceof LoginRequired || performance.now() - checkedMs > MAX_UNCHECKED_MS)) {
+        isClosed = true;
+        onEnd(error as CurfewError);
+      }
+    }
+    if (!isClosed) timer.refresh();
+  };
+  const timer = setTimeout(() => void poll(), REMOTE_CHECK_INTERVAL_MS).unref();
+  const close = (): void => {
+    isClosed = true;
+    clearTimeout(timer);
+  };
+  return { close };
 }
 
 /**

@@ -5,7 +5,7 @@ import { SettingsError } from "../../errors.js";
 import { holdResponse } from "../handlers/hold-response.js";
 import type { RequestSession } from "../session.js";
 import type { ExpressCookie } from "./express-cookie.js";
-import { takeRememberCookies } from "./other-logins.js";
+import { deletedCookies, takeRememberCookies } from "./other-logins.js";
 import { type ObjectSettings, SessionObject } from "./session-object.js";
 
 type Callback = (error?: unknown) => void;
@@ -42,8 +42,12 @@ export async function attachSessionObject(
   const owner: Owner = { session, object: () => object, isDestroyed: false };
   const object: SessionObject = new SessionObject(session, settings, () => new Values(owner));
   await object.load();
+  const { method = "GET", path = "" } = session.cookieRequest ?? {};
+  if (/(?:log|sign)-?out/i.test(path)) object.requireLoaded();
+  let isUsed = false;
   const get = (): object | undefined => {
     session.markAsRead();
+    isUsed = true;
     return owner.isDestroyed ? undefined : object.values;
   };
   const set = (values: object | null | undefined): void => {
@@ -65,7 +69,12 @@ export async function attachSessionObject(
     } else if (property.get !== get) throw conflict();
     const rememberedMs = takeRememberCookies(response);
     if (rememberedMs !== null) object.cookie.maxAge = rememberedMs;
-    return object.finish(status);
+    // The handler may have skipped a logout because it found no user.
+    if (isUsed && !["GET", "HEAD", "OPTIONS"].includes(method)) object.requireLoaded();
+    return object.finish(
+      status,
+      deletedCookies(response).some((line) => session.isSetBy(line)),
+    );
   });
 }
 

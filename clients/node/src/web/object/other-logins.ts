@@ -53,8 +53,7 @@ export function hideRememberCookies(request: IncomingMessage & { cookies?: objec
 
 /** Removes the remember-me cookies that a response sets, and returns the lifetime that they had in milliseconds. */
 export function takeRememberCookies(response: ServerResponse): number | null {
-  if (response.headersSent || response.getHeader("set-cookie") === undefined) return null;
-  const lines = [response.getHeader("set-cookie")].flat().map(String);
+  const lines = pendingCookies(response);
   const taken = lines.filter((line) => REMEMBER_COOKIE.test(line) && (lifetimeMs(line) ?? 1) > 0);
   if (taken[0] === undefined) return null;
   response.setHeader(
@@ -62,6 +61,15 @@ export function takeRememberCookies(response: ServerResponse): number | null {
     lines.filter((line) => !taken.includes(line)),
   );
   return lifetimeMs(taken[0]);
+}
+
+/** Returns the `Set-Cookie` headers by which the application deletes a cookie. */
+export function deletedCookies(response: ServerResponse): string[] {
+  return pendingCookies(response).filter((line) => (lifetimeMs(line) ?? 1) <= 0);
+}
+
+function pendingCookies(response: ServerResponse): string[] {
+  return response.headersSent ? [] : [response.getHeader("set-cookie") ?? []].flat().map(String);
 }
 
 function lifetimeMs(line: string): number | null {

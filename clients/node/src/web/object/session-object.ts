@@ -6,7 +6,7 @@ import type { Changes } from "../data/store.js";
 import type { RequestSession } from "../session.js";
 import { type CookieAttributes, ExpressCookie } from "./express-cookie.js";
 import { TrackedValues } from "./tracked-values.js";
-import type { User, UserKeys, Values } from "./users.js";
+import { type User, type UserKeys, type Values, WEAK_KEYS } from "./users.js";
 
 /** The data key of the {@link CookieRecord}. */
 const RECORD_KEY = "curfew:cookie";
@@ -47,6 +47,7 @@ export class SessionObject {
   #cookie: ExpressCookie | null = null;
   /** What was last loaded or saved. */
   #saved = new Map<string, string>();
+  #loaded: Entries = new Map();
   #savedUser: User | null = null;
   #savedSessionId: string | undefined;
   #record: CookieRecord | null = null;
@@ -71,6 +72,10 @@ export class SessionObject {
     this.#newValues = newValues;
     this.#tracked = this.#track(undefined);
     session.followLifetime(() => toSeconds(this.#lifetimeMs));
+    session.onLogout = () => {
+      this.#isStored = false;
+      this.#adopt(new Map());
+    };
   }
 
   get values(): Values {
@@ -106,7 +111,6 @@ export class SessionObject {
 
   /** Loads the stored values. They contain a user only if that user is logged in. */
   async load(): Promise<void> {
-    const session = this.#session;
     this.#loadError = null;
     this.#isStored = false;
     const entries = await this.#read().catch((error: unknown) => {
@@ -115,9 +119,20 @@ export class SessionObject {
       this.#loadError = error;
       return new Map<string, string>();
     });
+    this.#adopt(entries);
+  }
+
+  /** Throws if the object is empty because of an outage. */
+  requireLoaded(): void {
+    if (this.#loadError instanceof Unavailable) throw this.#loadError;
+  }
+
+  #adopt(entries: Entries): void {
+    const session = this.#session;
     const prototype = Object.getPrototypeOf(this.#tracked.values) as object;
     const isOwn = (key: string): boolean => !key.startsWith("curfew:") && !Object.hasOwn(prototype, key);
     this.#saved = new Map([...entries].filter(([key]) => isOwn(key)));
+    this.#loaded = new Map(this.#saved);
     const values = Object.fromEntries([...this.#saved].map(([key, text]) => [key, decodeValue(text)]));
     this.#savedUser = this.#settings.userKeys.retain(values, session.anyLogin?.session.userId, !session.hasUser);
     this.#savedSessionId = this.#sessionId;
@@ -149,22 +164,34 @@ export class SessionObject {
 
   save(): Promise<void> {
     this.#runningSaves++;
-    return this.#enqueue(() => this.#save())
-      .catch((error: unknown) => {
+    return this.#enqueue(async () => {
+      try {
+        await this.#save();
+      } catch (error) {
         throw (this.#saveError = error as Error);
-      })
-      .finally(() => this.#runningSaves--);
+      } finally {
+        // The values that were lost may restrict the login, as `needsCode` does.
+        if (this.#saveError !== null) await this.#session.abandonLogin();
+        this.#runningSaves--;
+      }
+    });
   }
 
   /**
    * Saves what is left, or returns `null` if there is nothing to wait for. It rejects if any save has failed, unless the
    * response already reports an error, because many applications ignore the error of `destroy` or `logout`.
    */
-  finish(status: number): Promise<void> | null {
-    if (this.#runningSaves > 0 || this.#isModified() || (this.#saveError !== null && status < 400)) {
+  finish(status: number, isCookieDeleted: boolean): Promise<void> | null {
+    const { lastAction } = this.#session;
+    const isFailed = this.#saveError !== null && (status < 400 || lastAction === "login");
+    if (this.#runningSaves > 0 || isFailed || this.#isModified()) {
       return this.save().then(() => {
         if (this.#saveError !== null && status < 400) throw this.#saveError;
       });
+    }
+    if (isCookieDeleted && this.#isStored && lastAction === null && this.#saveError === null) {
+      this.reset("destroy");
+      return this.save();
     }
     const isDue = this.#settings.rolling && this.#isStored && !this.#isRolled && !this.#session.isPassive;
     return isDue ? this.#roll() : null;
@@ -224,7 +251,7 @@ export class SessionObject {
       this.#isLifetimeChanged ||
       // During an outage, the object is empty, but the session may have the user that the handler removed.
       (this.#loadError instanceof Unavailable && [...assigned].some((key) => this.#settings.userKeys.includes(key))) ||
-      this.#tracked.changesFrom(this.#saved).size > 0
+      this.#tracked.differsFrom(this.#saved)
     );
   }
 
@@ -238,12 +265,13 @@ export class SessionObject {
   #dropPreviousUser(user: User | null): void {
     const previous = this.#savedUser;
     if (previous === null || this.#isDropped) return;
-    const isSame = user?.id === previous.id && (previous.isGuess || !user.isGuess);
+    const isLeftover = user?.isGuess === true && user.key !== previous.key && WEAK_KEYS.includes(user.key);
+    const isSame = user?.id === previous.id && (previous.isGuess || !user.isGuess) && !isLeftover;
     const isRenamed =
       previous.isGuess && user !== null && user.key !== previous.key && !this.#tracked.assigned.has(previous.key);
     if (isSame || isRenamed) return;
     const isNew = user !== null && (!user.isGuess || this.#tracked.assigned.has(user.key));
-    this.#tracked.dropInherited(this.#saved, isNew ? user.key : undefined);
+    this.#tracked.dropInherited(isNew ? this.#loaded : this.#saved, isNew ? user.key : undefined);
     this.#isDropped = true;
   }
 
@@ -251,11 +279,14 @@ export class SessionObject {
     if (!this.#isModified()) return;
     if ((this.#lifetimeMs ?? 1) <= 0) this.reset("destroy");
     const session = this.#session;
+    const hasOwnLogin = session.hasUser && this.#sessionId !== this.#savedSessionId;
     const { action, user, changes, isWhole, isLifetimeChanged } = this.#plan();
     try {
-      if (this.#loadError instanceof Unavailable) throw this.#loadError;
+      this.requireLoaded();
       if (action === "logout") await this.#logOut();
       if (action === "login" && user !== null) {
+        if (hasOwnLogin && user.id !== session.userId)
+          throw new TypeError(`the session's ${user.key} holds a different user from the one passed to login`);
         const options = isWhole ? { data: encodeEntries(changes as Entries) } : {};
         await session.start(user.id, options, user.isGuess).catch(throwDataError);
         this.#isLoggedOut = false;
@@ -276,7 +307,9 @@ export class SessionObject {
     const user = this.#findUser();
     const isLogin = user !== null && this.#needsLogin(user, isReplaced);
     // A node doesn't give a new user the previous one's data, even if that one was only guessed.
-    const isWhole = reset !== null || this.#isDropped || (isLogin && previous !== null && previous.id !== user.id);
+    const hasSource =
+      previous === null ? this.#session.hasBrowserId || this.#isStored || isReplaced : previous.id === user?.id;
+    const isWhole = reset !== null || this.#isDropped || (isLogin && !hasSource);
     const isLogout = user === null && isWhole && !isReplaced;
     if (isWhole) tracked.assignAll();
     const changes = tracked.changesFrom(isWhole ? new Map() : this.#saved);
@@ -327,7 +360,7 @@ export class SessionObject {
   async #logOut(): Promise<void> {
     const session = this.#session;
     if (this.#isLoggedOut && session.anyLogin === null) return;
-    if (session.canLogOutBrowser) await session.logout();
+    if (session.canLogOutBrowser) await session.logOutBrowser();
     else if (session.anyLogin !== null) await session.revoke("logout");
     else await this.#write(new Map(), true);
     this.#isLoggedOut = true;

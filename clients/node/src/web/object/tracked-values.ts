@@ -9,6 +9,8 @@ export class TrackedValues {
   readonly values: Values;
   /** The keys that were assigned or deleted since the last save. */
   readonly assigned = new Set<string>();
+  /** The keys that were assigned, even before the last save. */
+  readonly #written = new Set<string>();
   /** The keys whose objects the handler has seen, and can therefore change in place. */
   readonly #exposed = new Set<string>();
   /** The keys that were assigned their own object, as in `session.flash = session.flash || {}`. */
@@ -25,7 +27,10 @@ export class TrackedValues {
       get: (target, key, receiver) => {
         const value: unknown = Reflect.get(target, key, receiver);
         if (typeof key !== "string" || !Object.hasOwn(target, key)) return value;
-        if (typeof value === "object" && value !== null) this.#exposed.add(key);
+        if (typeof value === "object" && value !== null && !this.#exposed.has(key)) {
+          this.#exposed.add(key);
+          trackFields(value);
+        }
         if (this.#copying !== undefined) this.#copying = key;
         return value;
       },
@@ -37,7 +42,8 @@ export class TrackedValues {
         if (typeof key !== "string") return Reflect.defineProperty(target, key, descriptor);
         const isSameObject = typeof descriptor.value === "object" && descriptor.value === target[key];
         if (!Reflect.defineProperty(target, key, descriptor)) return false;
-        (isSameObject && descriptor.value !== null ? this.#reassigned : this.assigned).add(key);
+        if (isSameObject && descriptor.value !== null) this.#reassigned.add(key);
+        else for (const keys of [this.assigned, this.#written]) keys.add(key);
         this.#exposed.add(key);
         if (previous !== undefined && previous.#copying === key) {
           previous.#copying = null;
@@ -68,29 +74,40 @@ export class TrackedValues {
     return changes;
   }
 
+  /** A value that can't be encoded counts as a change, so that the save reports it. */
+  differsFrom(saved: Entries): boolean {
+    try {
+      return this.changesFrom(saved).size > 0;
+    } catch {
+      return true;
+    }
+  }
+
   /** Makes the next save write every key. */
   assignAll(): void {
     for (const key of Object.keys(this.values)) this.assigned.add(key);
   }
 
   markSaved(): void {
-    for (const keys of [this.assigned, this.#reassigned, this.#copied]) keys.clear();
+    this.assigned.clear();
   }
 
   /** Replaces the values with those that were just loaded. */
   load(values: Values): void {
     for (const key of Object.keys(this.values)) Reflect.deleteProperty(this.values, key);
     Object.defineProperties(this.values, Object.getOwnPropertyDescriptors(values));
-    this.#exposed.clear();
-    this.markSaved();
+    for (const keys of [this.assigned, this.#exposed, this.#reassigned, this.#copied]) keys.clear();
   }
 
   /** Removes what remains of `saved`, even in a list or a copy, and keeps what this request has stored. */
   dropInherited(saved: Entries, userKey: string | undefined): void {
+    const assigned = userKey === undefined ? this.assigned : this.#written;
     for (const [key, text] of saved) {
-      if (key === userKey || (this.assigned.has(key) && !this.#copied.has(key))) continue;
+      if (key === userKey || (assigned.has(key) && !this.#copied.has(key))) continue;
       const keepsFields = userKey !== undefined && this.#reassigned.has(key);
-      const added = this.#exposed.has(key) ? additions(this.values[key], decodeValue(text), keepsFields) : undefined;
+      const added = this.#exposed.has(key)
+        ? additions(this.values[key], decodeValue(text), keepsFields, userKey !== undefined)
+        : undefined;
       if (added === undefined) Reflect.deleteProperty(this.values, key);
       else this.values[key] = added;
     }
@@ -98,8 +115,25 @@ export class TrackedValues {
   }
 }
 
-/** Returns the part of a value that isn't in `stored`. With `keepsFields`, an object also keeps its equal scalars. */
-function additions(value: unknown, stored: unknown, keepsFields: boolean): unknown {
+/** Makes each loaded field an accessor until it is assigned. Unlike a proxy, this works with `structuredClone`. */
+function trackFields(object: unknown): void {
+  if (typeof object !== "object" || object === null || Array.isArray(object)) return;
+  for (const [name, loaded] of Object.entries(object as Values)) {
+    const set = (value: unknown): void => {
+      if (value !== loaded || typeof value !== "object" || value === null)
+        Object.defineProperty(object, name, { value, writable: true });
+    };
+    Object.defineProperty(object, name, { get: () => loaded, set });
+    trackFields(loaded);
+  }
+  Object.defineProperty(object, Symbol.for("nodejs.util.inspect.custom"), { value: () => ({ ...object }) });
+}
+
+/**
+ * Returns the part of a value that isn't in `stored`. With `keepsFields`, an object also keeps its equal scalars, and
+ * with `keepsAssigned`, the fields that were assigned.
+ */
+function additions(value: unknown, stored: unknown, keepsFields: boolean, keepsAssigned: boolean): unknown {
   if (typeof value !== "object" || value === null || typeof stored !== "object" || stored === null)
     return value === stored && !keepsFields ? undefined : value;
   if (Array.isArray(value)) {
@@ -108,8 +142,15 @@ function additions(value: unknown, stored: unknown, keepsFields: boolean): unkno
     return items.length === 0 ? undefined : items;
   }
   const before = new Map<string, unknown>(Object.entries(stored));
+  const isAssigned = (key: string): boolean => Object.getOwnPropertyDescriptor(value, key)?.writable === true;
   const fields = Object.entries(value)
-    .map(([key, item]) => [key, additions(item, before.get(key), keepsFields)] as const)
+    .map(
+      ([key, item]) =>
+        [
+          key,
+          keepsAssigned && isAssigned(key) ? item : additions(item, before.get(key), keepsFields, keepsAssigned),
+        ] as const,
+    )
     .filter(([, item]) => item !== undefined);
   return fields.length === 0 ? undefined : Object.fromEntries(fields);
 }

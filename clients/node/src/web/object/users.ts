@@ -5,6 +5,8 @@ export type Values = Record<string, unknown>;
 
 /** Keys under which applications commonly keep a login. */
 const GUESSED_KEY = /^_?user_?(?:id)?$/i;
+/** These come last, because forms also store them before a login. */
+export const WEAK_KEYS = ["username", "user_name", "uid"];
 const ID_FIELDS = ["id", "_id", "sub"];
 const GUESSED_ID_FIELDS = [...ID_FIELDS, "userId", "user_id", "uid", "username", "email", "name"];
 
@@ -25,14 +27,14 @@ export class UserKeys {
 
   /** Whether a top-level key can hold the user. */
   includes(key: string): boolean {
-    return key === this.#path[0] || GUESSED_KEY.test(key);
+    return key === this.#path[0] || GUESSED_KEY.test(key) || WEAK_KEYS.includes(key);
   }
 
   /** Throws if the configured key holds something other than a user, unless the handler may still complete it. */
   find(values: Values, mayBeIncomplete = false): User | null {
     const [key = ""] = this.#path;
     const user = this.#path.reduce<unknown>((parent, name) => (parent as Values | null | undefined)?.[name], values);
-    if (isEmpty(user)) return guessUser(values);
+    if (isEmpty(user)) return guessUser(values, WEAK_KEYS);
     const id = idOf(user, ID_FIELDS);
     if (id !== null) return { id, key, isGuess: false };
     if (mayBeIncomplete) return null;
@@ -57,9 +59,9 @@ export class UserKeys {
   }
 }
 
-export function guessUser(values: Values): User | null {
+export function guessUser(values: Values, otherKeys: readonly string[] = []): User | null {
   const keys = Object.keys(values).filter((key) => GUESSED_KEY.test(key));
-  for (const key of [...keys.filter((name) => /id$/i.test(name)), ...keys]) {
+  for (const key of [...keys.filter((name) => /id$/i.test(name)), ...keys, ...otherKeys]) {
     const id = idOf(values[key], GUESSED_ID_FIELDS);
     if (id !== null) return { id, key, isGuess: true };
   }

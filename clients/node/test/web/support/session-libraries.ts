@@ -111,10 +111,11 @@ export class Visitor {
     for (const [name, { expiresMs }] of this.#jar) if (expiresMs === null) this.#jar.delete(name);
   }
 
-  async send(handler: Handler, headers: Record<string, string> = {}): Promise<Reply> {
+  async send(handler: Handler, headers: Record<string, string> = {}, method = "GET", path = "/"): Promise<Reply> {
     const live = [...this.#jar].filter(([, { expiresMs }]) => (expiresMs ?? Infinity) > Date.now());
     const cookie = live.map(([name, { value }]) => `${name}=${value}`).join("; ");
-    const response = await fetch(`${this.#url}/?handler=${this.#handlers.push(handler) - 1}`, {
+    const response = await fetch(`${this.#url}${path}?handler=${this.#handlers.push(handler) - 1}`, {
+      method,
       headers: { cookie, "user-agent": "Mozilla/5.0", "x-forwarded-proto": "https", ...headers },
     });
     const cookies = response.headers.getSetCookie().map((line) => this.#store(line));
