@@ -41,6 +41,11 @@ if TYPE_CHECKING:
     App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 __all__ = ["AsyncSession", "CurfewMiddleware", "devices", "login_required", "session_of"]
+_STARLETTE_OPTIONS = {
+    "secret_key": "remove it, because the cookie holds no data to sign",
+    "https_only": "use secure instead",
+    "session_cookie": "use cookie instead",
+}
 
 
 class CurfewMiddleware:
@@ -51,6 +56,7 @@ class CurfewMiddleware:
         user_key: The key of ``request.session`` that holds the user. Storing or removing it is a login or a logout.
         max_age: How many seconds ``request.session`` lasts after its last change, as in Starlette. With ``None``, it
             ends with the browser.
+        path: The cookie's path, which must be ``/``.
     """
 
     def __init__(
@@ -60,8 +66,10 @@ class CurfewMiddleware:
         session: bool = False,
         user_key: str | None = None,
         max_age: int | None = MAX_AGE_SECONDS,
+        path: str = "/",
         **options: Unpack[WebOptions],
     ) -> None:
+        self._path = path
         self._stores_session = session
         self._user_key = user_key
         self._max_age = max_age
@@ -75,7 +83,14 @@ class CurfewMiddleware:
         check_session_options(self._stores_session, self._user_key)
         if check_seconds("max_age", self._max_age) != MAX_AGE_SECONDS and not self._stores_session:
             raise wrong_setting("max_age requires session=True; use lifetime_seconds instead")
-        options = self._options.copy()
+        options: Any = self._options.copy()
+        if self._path != "/":
+            raise wrong_setting('the cookie\'s path is always "/"; remove path')
+        for name, advice in _STARLETTE_OPTIONS.items():
+            if name in options:
+                raise wrong_setting(f"there is no setting {name}; {advice}")
+        if isinstance(options.get("same_site"), str):
+            options["same_site"] = options["same_site"].lower()
         if self._max_age is None:
             if options.get("remember"):
                 raise wrong_setting("max_age=None contradicts remember=True; remove one of them")

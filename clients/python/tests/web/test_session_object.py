@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import warnings
+from contextlib import ExitStack
+from functools import partial
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import flask_login  # type: ignore[import-untyped]
 import pytest
+from anyio import from_thread
 from flask import Flask, flash, g, get_flashed_messages, redirect, request, session
 from flask.sessions import SessionInterface
 from flask_socketio import SocketIO  # type: ignore[import-untyped]
@@ -30,6 +35,9 @@ with warnings.catch_warnings():
     from starlette.testclient import TestClient
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from cluster import Cluster
     from starlette.requests import Request
     from starlette.websockets import WebSocket
 
@@ -291,7 +299,7 @@ def test_login_in_the_cookie_of_flask_is_refused() -> None:
     app.add_url_rule("/<key>", "store", lambda key: str(session.setdefault(key, "ada")))
     app.add_url_rule("/", "home", lambda: "")
     client = app.test_client()
-    assert [client.get(path).status_code for path in ("/theme", "/user_id")] == [200, 500]
+    assert [client.get(path).status_code for path in ("/theme", "/username", "/user_id")] == [200, 200, 500]
     assert not client.get("/").vary
     with client.session_transaction() as values:
         assert "user_id" not in values
@@ -374,4 +382,136 @@ def test_starlette_logout_fails_during_an_outage(curfew: StandIn) -> None:
     with TestClient(starlette(middleware)) as client:
         client.post("/", json={"user": "ada"})
         curfew.is_available = False
-        assert [client.post(path, json={}).status_code for path in ("/", "/?clear")] == [200, 503]
+        assert [client.post(path, json={}).status_code for path in ("/", "/?clear")] == [503, 503]
+
+
+@pytest.fixture(params=["flask", "starlette"])
+def serve(request: pytest.FixtureRequest) -> Iterator[Any]:
+    """Starts an application. The result runs a step in a request, with the session object and Curfew's session."""
+    steps: list[Any] = []
+
+    def flask_page(**_: str) -> Any:
+        return {"result": steps[-1](session, g.curfew)}
+
+    def starlette_page(own: Request) -> JSONResponse:
+        def blocking(name: str) -> Any:
+            return lambda *args, **options: from_thread.run(partial(getattr(own.state.curfew, name), *args, **options))
+
+        calls = {name: blocking(name) for name in ("login", "logout", "logout_everywhere", "change")}
+        return JSONResponse({"result": steps[-1](own.scope["session"], SimpleNamespace(**calls))})
+
+    def start(**options: Any) -> Any:
+        client: Any
+        if request.param == "flask":
+            app = Flask(__name__)
+            app.testing = True
+            Curfew(app, session=True, **options)
+            app.add_url_rule("/<name>", view_func=flask_page, methods=["GET", "POST"])
+            client = app.test_client()
+        else:
+            routes = [Route("/{name}", starlette_page, methods=["GET", "POST"])]
+            middleware = [Middleware(CurfewMiddleware, session=True, **options)]
+            client = cleanup.enter_context(TestClient(Starlette(routes=routes, middleware=middleware)))
+
+        def visit(step: Any, path: str = "/page", method: str = "post") -> Any:
+            steps.append(step)
+            response = getattr(client, method)(path)
+            body = json.loads(response.text)
+            return body["result"] if response.status_code == 200 else (response.status_code, body["code"])
+
+        return visit
+
+    with ExitStack() as cleanup:
+        yield start
+
+
+@pytest.mark.parametrize("how", ["logout", "logout_everywhere"])
+def test_logout_empties_the_object(curfew: StandIn, serve: Any, how: str) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(user="ada", cart=[1]))
+    assert visit(lambda s, c: [s["user"], getattr(c, how)(), dict(s), s.update(note="bye")]) == ["ada", None, {}, None]
+    assert not curfew.sessions("ada")
+    assert visit(lambda s, _: dict(s)) == {"note": "bye"}
+
+
+@pytest.mark.parametrize("switch", [lambda s, _: s.update(user={"id": "bob"}), lambda s, _: s["user"].update(id="bob")])
+def test_next_user_sees_only_what_will_be_stored(serve: Any, switch: Any) -> None:
+    def log_in(values: Any, own: Any) -> Any:
+        values["equal"] = 1
+        values["list"].append(1)
+        held, default = values["held"], values.setdefault("default", {})
+        switch(values, own)
+        seen = sorted(values)
+        held["a"] = default["a"] = 1
+        if "needs_code" not in values:
+            values["needs_code"] = True
+        return seen
+
+    visit = serve(user_key="user")
+    common = {"needs_code": True, "equal": 1, "list": [1], "held": {"a": 1}, "default": {"a": 1}}
+    visit(lambda s, _: s.update(common, user={"id": "ada"}, cart=[1]))
+    assert visit(log_in) == ["default", "equal", "list", "user"]
+    assert visit(lambda s, _: dict(s)) == {**common, "user": {"id": "bob"}}
+
+
+def test_explicit_login_drops_the_previous_users_values(serve: Any) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(user="ada", needs_code=True))
+    assert visit(lambda s, c: c.login("bob") or dict(s)) == {}
+
+
+def test_possible_logout_fails_during_an_outage(curfew: StandIn, serve: Any) -> None:
+    visit, stranger = (serve(on_outage="continue", feed=False) for _ in range(2))
+    visit(lambda s, _: s.update(user_id="ada"))
+    curfew.is_available = False
+    assert visit(lambda s, _: "user_id" in s)[0] == 503
+    assert visit(lambda *_: "ok", "/Sign-Out", "get")[0] == 503
+    assert visit(lambda *_: "ok") == "ok"
+    assert visit(lambda s, _: "user_id" in s, method="get") is False
+    assert stranger(lambda s, _: "user_id" in s, "/logout") is False
+
+
+@pytest.mark.parametrize("key", ["user", "user_id"])
+def test_login_without_its_data_is_revoked(curfew: StandIn, serve: Any, key: str) -> None:
+    visit = serve(user_key="user")
+    assert visit(lambda s, _: s.update({key: "ada", "note": "x" * 70_000})) == (500, "session_data_too_large")
+    with pytest.raises(TypeError):
+        visit(lambda s, c: c.login("ada") or s.update(note=object()))
+    assert not curfew.sessions("ada")
+
+
+@pytest.mark.parametrize("key", ["username", "user_name", "uid"])
+def test_weak_guess_is_revocable_unless_a_better_key_exists(curfew: StandIn, serve: Any, key: str) -> None:
+    visit = serve()
+    visit(lambda s, _: s.update({key: "ada"}))
+    curfew.revoke("ada")
+    assert visit(lambda s, _: dict(s)) == {}
+    visit(lambda s, _: s.update({key: "bob", "user": "bob"}))
+    visit(lambda s, _: s.update({key: "robert"}))
+    assert visit(lambda s, _: dict(s)) == {key: "robert", "user": "bob"}
+    assert not curfew.sessions("robert")
+
+
+def test_guessed_user_logs_out_only_this_device(curfew: StandIn, serve: Any) -> None:
+    visit, other = serve(), curfew.login("ada")
+    visit(lambda s, _: s.update(user_id="ada"))
+    with pytest.raises(SettingsError, match="user_key"):
+        visit(lambda _, c: c.logout_everywhere())
+    assert other.is_active
+    assert len(curfew.sessions("ada")) == 1
+
+
+def test_huge_claims_are_named(cluster: Cluster, serve: Any) -> None:
+    visit, claims = serve(nodes=cluster.urls, api_key=cluster.key, feed=False), {"note": "x" * 900_000}
+    assert visit(lambda _, c: c.login("ada", claims=claims)) == (500, "claims_too_large")
+    assert visit(lambda _, c: c.login("ada") or c.change(claims=claims)) == (500, "claims_too_large")
+
+
+def test_options_of_starlette_are_accepted_or_explained() -> None:
+    options: Any = {"path": "/", "same_site": "Strict"}
+    with TestClient(CurfewMiddleware(starlette(), session=True, **options)) as client:
+        assert "SameSite=Strict" in client.post("/", json={"a": 1}).headers["set-cookie"]
+    for name, advice in {"secret_key": "no data", "https_only": "use secure", "session_cookie": "use cookie"}.items():
+        options = {name: "x"}
+        with pytest.raises(SettingsError, match=advice), TestClient(CurfewMiddleware(starlette(), **options)):
+            pass

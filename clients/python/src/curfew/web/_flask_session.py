@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 from typing import TYPE_CHECKING, Any
 
 from flask.sessions import SessionMixin, session_json_serializer
@@ -40,6 +39,10 @@ class FlaskSession(SessionValues, SessionMixin):
             run(self.loaded.load())
         return self.loaded
 
+    def touch(self) -> None:
+        self.load()
+        super().touch()
+
     def login_options(self) -> dict[str, Any]:
         with contextlib.suppress(CurfewError):  # A login doesn't require readable data.
             self.load()
@@ -48,20 +51,3 @@ class FlaskSession(SessionValues, SessionMixin):
     @classmethod
     def fromkeys(cls, *arguments: Any) -> Any:
         return dict.fromkeys(*arguments)
-
-
-def _load_first(method: Callable[..., Any]) -> Callable[..., Any]:
-    @functools.wraps(method)
-    def call(session: FlaskSession, /, *arguments: Any, **options: Any) -> Any:
-        session.load()
-        return method(session, *arguments, **options)
-
-    return call
-
-
-_DICT_METHODS = (
-    "__contains__ __delitem__ __eq__ __getitem__ __ior__ __iter__ __len__ __ne__ __or__ __repr__ __reversed__ __ror__ "
-    "__setitem__ clear copy get items keys pop popitem setdefault update values"
-)
-for _name in _DICT_METHODS.split():
-    setattr(FlaskSession, _name, _load_first(getattr(SessionValues, _name)))

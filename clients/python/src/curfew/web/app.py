@@ -40,6 +40,7 @@ TIMEOUT_SECONDS = 5.0
 """Shorter than the client's default timeout, because a user is waiting."""
 OUTDATED = frozenset({"token_expired", "session_changed", "jwt_too_old_to_refresh"})
 """The codes for a JWT whose session may still be active."""
+_LOGOUT_PATH = re.compile("(log|sign)-?out", re.IGNORECASE)
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://([a-z0-9_-]+(\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(:[0-9]{1,5})?")
 
 
@@ -136,6 +137,11 @@ class WebSettings:
             for path in self._passive_paths
         )
 
+    def may_log_out(self, request: WebRequest, *, is_touched: bool = False) -> bool:
+        """Whether a handler might skip a logout because an outage hides the user."""
+        is_suspect = (is_touched and not request.is_safe) or _LOGOUT_PATH.search(request.bare_path) is not None
+        return is_suspect and bool(self.cookie.found(request))
+
     def browser_of(self, state: LoginState) -> BrowserCookie:
         """Returns the request's browser ID cookie."""
         if state.browser is None:
@@ -215,7 +221,7 @@ class Web(WebSettings):
         try:
             return await self._authenticate_with_fallback(request, nodes)
         except Unavailable as error:
-            if self.on_outage == "reject" or self._is_forgeable(request):
+            if self.on_outage == "reject" or self._is_forgeable(request) or self.may_log_out(request):
                 raise
             return LoginState(request, outage=error)
 

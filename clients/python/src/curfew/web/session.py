@@ -22,6 +22,7 @@ from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
 from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
+from .data._errors import report_large_claims
 from .guard import Guard, reject_unknown
 from .identity import REPLACED, belongs_to_other_user
 from .memory import Refusal, key_of
@@ -157,6 +158,7 @@ class AsyncSession(Visitor):
             self.state.by_cookie = True
             self.state.end = None
             self._set_cookie(response)
+        self.state.on_login()
 
     async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
         """Internal. Logs out the devices that the user has selected on the devices page."""
@@ -184,7 +186,8 @@ class AsyncSession(Visitor):
         elif previous_token is not None and "data" not in fields:
             fields["inherit_data"] = True
         try:
-            return await self._nodes.client.start(user_id, **fields)
+            with report_large_claims(fields):
+                return await self._nodes.client.start(user_id, **fields)
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"
@@ -236,10 +239,11 @@ class AsyncSession(Visitor):
         If the request has a JWT, a different user's refresh cookie is left alone.
         In body mode, pass the client's ``refresh_token``.
         """
-        await self._log_out(None if refresh_token is None else read_refresh_token(refresh_token))
+        await self.end_login(None if refresh_token is None else read_refresh_token(refresh_token))
+        self.state.on_logout()
 
-    async def _log_out(self, refresh_token: str | None = None, user_id: str | None = None) -> None:
-        """Revokes all sessions of ``user_id``, if given, and then the request's sessions."""
+    async def end_login(self, refresh_token: str | None = None, user_id: str | None = None) -> None:
+        """Internal. Revokes all sessions of ``user_id``, if given, and then the request's sessions."""
         state, browser = self.state, self.web.browser_of(self.state)
         state.require_checked_credentials()
         identity = state.read()
@@ -296,6 +300,10 @@ class AsyncSession(Visitor):
     @Noted
     async def logout_everywhere(self, *, keep_this: bool = False) -> None:
         """Revokes all of the user's sessions, except this one if ``keep_this`` is true. An impersonator gets 403."""
+        if self.state.provisional_token is not None:  # This user may not have entered a password yet.
+            if not keep_this:
+                await self.logout()
+            raise wrong_setting("a guessed user cannot log out other devices; name the session's key in user_key")
         identity = self.state.logged_in()
         if self.actor is not None:
             raise RequestRefused(
@@ -307,7 +315,8 @@ class AsyncSession(Visitor):
         if keep_this:
             await self._nodes.client.revoke(user_id=user_id, except_session_id=session_id, reason="logout everywhere")
         else:
-            await self._log_out(user_id=user_id)
+            await self.end_login(user_id=user_id)
+            self.state.on_logout()
 
     def require(
         self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
@@ -371,7 +380,8 @@ class AsyncSession(Visitor):
                 # Other processes accept a replaced token for as long as its cached JWT is valid.
                 changes["apply"] = "now"
         await self.web.identifier.confirm(self._nodes, identity)
-        response = await self._nodes.client.change(identity.session.session_id, **changes)
+        with report_large_claims(changes):
+            response = await self._nodes.client.change(identity.session.session_id, **changes)
         if "refresh_token" in response:
             await self._finish_step_up(response)
             return
@@ -505,6 +515,13 @@ class AsyncSession(Visitor):
         self.forget()
         state.is_tidying = True
         state.refused = LoginRequired("the session has ended; log in again", code="session_expired", status=401)
+
+    async def abandon_login(self) -> None:
+        """Internal. Revokes a new login. If no node responds, it is still unusable, because nobody gets its token."""
+        session_id = self.session_id or (self.state.stored["session_id"] if self.state.stored else None)
+        self.forget()
+        with contextlib.suppress(CurfewError):
+            await self._nodes.client.revoke(session_id=session_id, reason="session data not saved")
 
     async def set_cookie_lifetime(self, seconds: int | None) -> None:
         """Internal. Changes how long the login's cookie lasts. ``None`` makes it end with the browser."""

@@ -49,6 +49,9 @@ class LoginState:
     """The number of logins and logouts in this request."""
     login_defaults: Callable[[], dict[str, Any]] = dict
     """Returns the login options that follow from the framework's session settings."""
+    on_login: Callable[[], object] = bool
+    on_logout: Callable[[], object] = bool
+    """These two update the framework's session object."""
     follows_framework: bool = True
     """False after a login whose own options determine the cookie's lifetime."""
     stored: Session | None = field(default=None, repr=False)

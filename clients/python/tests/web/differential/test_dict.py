@@ -135,7 +135,7 @@ def test_second_user_keeps_an_equal_value(site: Site, case: str) -> Iterator[obj
 )
 def test_data_of_a_user_ends_with_the_login(site: Site, case: str) -> Iterator[object]:
     getattr(site, case)()(lambda s: s.update(user="ada", note="Ada's", steps=["otp"]))
-    site(lambda s: (s.update(user="bob"), s["steps"].append("otp")))
+    site(lambda s: (s.update(user="bob"), s.setdefault("steps", []).append("otp")))
     yield site(dict)
     site(lambda s: s.pop("user"))
     yield site(dict)

@@ -11,7 +11,7 @@ from .._replaced_cookie import CookieReplaced
 from ._entries import invalid_data_error
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
 _OVERTAKEN_CODES = ("browser_logged_in", "browser_logged_out")
 
@@ -36,6 +36,19 @@ def report_data_errors() -> Iterator[None]:
             ) from error
         if error.code == "conflict":
             raise invalid_data_error() from error
+        raise
+
+
+@contextlib.contextmanager
+def report_large_claims(fields: Mapping[str, object]) -> Iterator[None]:
+    """A node rejects an oversized body without reading it, so it can't name the field."""
+    try:
+        yield
+    except RequestRefused as error:
+        if error.code == "body_too_large" and max(fields, key=lambda name: len(str(fields[name]))) == "claims":
+            raise RequestRefused(
+                "the claims are too large", code="claims_too_large", status=400, request_id=error.request_id
+            ) from error
         raise
 
 

@@ -46,6 +46,7 @@ class SessionObject:
         self._remember: list[Remember | None] = []
         self._is_saved = False
         values.on_clear = self.request_logout
+        self.state.on_login, self.state.on_logout = self._drop_previous_user, self._empty
 
     def _note_login(self) -> None:
         """Records the state that a later save compares against."""
@@ -55,6 +56,24 @@ class SessionObject:
         self._login_changes = self.state.login_changes
         self._logout_requested_at: int | None = None
         self.values.removed.clear()
+        self.values.is_touched = False
+
+    def _empty(self) -> None:
+        dict.clear(self.values)
+        self.values.fill({}, self._drop_previous_user)
+        self._start_over()
+
+    def _drop_previous_user(self) -> None:
+        """Runs after each assignment and login, so that the handler sees what will be stored."""
+        if self._is_saved or self._user_id is None:
+            return
+        with contextlib.suppress(TypeError):  # The handler may still be building the user.
+            login = next(find_logins(self.values, self._user_key), None)
+            if self._user_id != self._current_user_id():
+                self._start_over()
+            elif login and login.user_id != self._user_id and self._has_left():
+                self.request_logout()
+                self._start_over()
 
     def request_logout(self) -> None:
         """Makes the save end the current login, but not one that the handler starts afterward."""
@@ -107,7 +126,7 @@ class SessionObject:
             deadlines.changes = {}
         self._deadlines = deadlines
         self._stored = {key: text for key, text in stored.items() if key in values}
-        self.values.fill(values)
+        self.values.fill(values, self._drop_previous_user)
 
     def _drop_unbacked_users(self, values: dict[str, Any]) -> None:
         is_full, user_id = self.state.identity is not None, self._current_user_id()
@@ -124,18 +143,22 @@ class SessionObject:
         if self._is_saved:
             return
         self._is_saved = True
-        has_left = self._has_left()
+        web, request = self._session.web, self.state.request
+        may_log_out = self.outage is not None and web.may_log_out(request, is_touched=self.values.is_touched)
         try:
+            has_left = may_log_out or self._has_left()
             if self.outage is None:
-                await self._save(has_left, is_activity and not self._session.web.is_passive(self.state.request))
+                await self._save(has_left, is_activity and not web.is_passive(request))
             elif (
                 has_left
                 or self.values.assigned
                 or any(may_hold_user(key, self._user_key) for key in self.values.removed)
             ):
                 raise self.outage
-        except CurfewError:
-            if status < 400 or has_left:
+        except BaseException as error:
+            if self.state.login_changes and self.state.has_login:
+                await self._session.abandon_login()  # The login may depend on a value that wasn't saved.
+            if not isinstance(error, CurfewError) or status < 400 or has_left:
                 raise
         finally:
             self._note_login()
@@ -146,7 +169,7 @@ class SessionObject:
         is_pending = self._logout_requested_at is not None or not self._user_paths <= self._paths_of(self._user_id)
         if is_pending and self._has_left():
             try:
-                await self._session.logout()
+                await self._session.end_login()
             finally:
                 self._note_login()
 
@@ -157,7 +180,7 @@ class SessionObject:
             self._start_over()
         login = self._new_login(has_left)
         if has_left and login is None and (state.has_login or state.tokens or self._browser.id):
-            await self._session.logout()
+            await self._session.end_login()
         if self._remember and (login or state.has_login):
             self._deadlines.remember(self._remember[-1])
         is_persistent = self._deadlines.lifetime.is_persistent(values)
@@ -168,20 +191,15 @@ class SessionObject:
             self._deadlines.renew()
         if (remembered := self._deadlines.remembered) and remembered.restores and not state.has_begun:
             self._deadlines.bind(None if is_persistent else self._browser.ensure())
-        try:
-            # A node passes no data from one user to another.
-            if login and (is_new_data or self._current_user_id() not in (None, login.user_id)):
-                await self._log_in(login, {**self._stored, **changes, **self._deadlines.changes})
-            else:
-                if login:
-                    await self._log_in(login, None)
-                await self._write(changes)
-            if not state.has_begun:
-                await self._update_cookies(is_persistent, is_renewed)
-        except BaseException:
-            if state.login_changes and state.has_login:
-                self._session.forget()  # The login may depend on a value that wasn't saved.
-            raise
+        # A node passes no data from one user to another.
+        if login and (is_new_data or self._current_user_id() not in (None, login.user_id)):
+            await self._log_in(login, {**self._stored, **changes, **self._deadlines.changes})
+        else:
+            if login:
+                await self._log_in(login, None)
+            await self._write(changes)
+        if not state.has_begun:
+            await self._update_cookies(is_persistent, is_renewed)
 
     def _has_left(self) -> bool:
         """Whether the handler has cleared the object, or removed or replaced its user."""
@@ -271,7 +289,9 @@ class SessionObject:
         return state.identity.session.user_id if state.identity else None
 
     def _paths_of(self, user_id: str | None) -> set[tuple[str, ...]]:
-        return {login.path for login in find_logins(self.values, self._user_key) if login.user_id == user_id}
+        """Beside a better key, a weak guess is ordinary data, so changing it is not a logout."""
+        logins = enumerate(find_logins(self.values, self._user_key))
+        return {login.path for rank, login in logins if login.user_id == user_id and not (rank and login.is_weak)}
 
 
 def _json_key(key: object) -> str:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 FLASK_LOGIN_KEY = "_user_id"
 _GUESSES = re.compile("_?user_?(id)?", re.IGNORECASE)
+_WEAK_GUESSES = ("username", "user_name", "uid")
 _ID_FIELDS = ("id", "_id", "sub")
 _GUESSED_ID_FIELDS = (*_ID_FIELDS, "userId", "user_id", "uid", "username", "email", "name")
 
@@ -21,6 +22,7 @@ class Login(NamedTuple):
     path: tuple[str, ...]
     user_id: str
     is_guessed: bool
+    is_weak: bool = False
 
 
 def check_session_options(session: object, user_key: object) -> None:
@@ -43,14 +45,15 @@ def find_logins(values: Mapping[str, Any], user_key: str | None = None) -> Itera
             raise TypeError(f"the session's {name} must be a user ID, or a dict with id or sub")
         yield Login(path, str(user), is_guessed=False)
     matches = filter(None, (_GUESSES.fullmatch(str(key)) for key in values if key not in known))
-    for match in sorted(matches, key=lambda match: (not match[1], match.string)):
-        user = _id_field(values[match.string], _GUESSED_ID_FIELDS)
+    keys = [match.string for match in sorted(matches, key=lambda match: (not match[1], match.string))]
+    for key in (*keys, *(key for key in _WEAK_GUESSES if key in values and key not in known)):
+        user = _id_field(values[key], _GUESSED_ID_FIELDS)
         if isinstance(user, (str, int, float, UUID)) and not isinstance(user, bool) and user != "":
-            yield Login((match.string,), str(user), is_guessed=True)
+            yield Login((key,), str(user), is_guessed=True, is_weak=key in _WEAK_GUESSES)
 
 
 def may_hold_user(key: str, user_key: str | None) -> bool:
-    return key == (user_key or "").partition(".")[0] or _GUESSES.fullmatch(str(key)) is not None
+    return key in ((user_key or "").partition(".")[0], *_WEAK_GUESSES) or _GUESSES.fullmatch(str(key)) is not None
 
 
 def parent_of(values: Mapping[str, Any], path: tuple[str, ...]) -> Any:
@@ -62,7 +65,7 @@ def parent_of(values: Mapping[str, Any], path: tuple[str, ...]) -> Any:
 
 def refuse_foreign_login(values: MutableMapping[str, Any]) -> None:
     """Raises if another library's session holds a login, and empties that session so that the login isn't saved."""
-    if login := next(find_logins(values), None):
+    if (login := next(find_logins(values), None)) and not login.is_weak:
         values.clear()
         raise wrong_setting(
             f'another session library holds a login under the key "{login.path[0]}", which Curfew cannot revoke; '

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
@@ -19,11 +20,17 @@ class TrackedDict(dict[str, Any]):
         self.assigned: set[str] = set()
         self.defaults: dict[str, Any] = {}
         """What ``setdefault`` would have stored under the keys that existed."""
+        self.on_assign: Callable[[], object] = bool
         self._loaded: dict[str, Any] = {}
+        self._detached: dict[str, Any] = {}
+        """Dropped lists and dicts, to which the handler may still add."""
         self._loaded_items: dict[str, list[Any]] = {}
 
-    def fill(self, stored: Mapping[str, Any]) -> Self:
-        self._loaded = {key: TrackedDict().fill(item) if type(item) is dict else item for key, item in stored.items()}
+    def fill(self, stored: Mapping[str, Any], on_assign: Callable[[], object]) -> Self:
+        self.on_assign, self._detached = on_assign, {}
+        self._loaded = {
+            key: TrackedDict().fill(item, on_assign) if type(item) is dict else item for key, item in stored.items()
+        }
         self._loaded_items = {key: list(item) for key, item in stored.items() if type(item) is list}
         dict.update(self, self._loaded)
         return self
@@ -31,6 +38,7 @@ class TrackedDict(dict[str, Any]):
     def __setitem__(self, key: str, value: Any) -> None:
         super().__setitem__(key, value)
         self.assigned.add(key)
+        self.on_assign()
 
     def update(self, *arguments: Any, **items: Any) -> None:
         for key, value in dict(*arguments, **items).items():
@@ -53,15 +61,18 @@ class TrackedDict(dict[str, Any]):
     def drop_loaded(self) -> None:
         """Keeps only what was assigned, and what was added to a loaded list or dict."""
         for key, loaded in self._loaded.items():
+            if self._detached.pop(key, None) is not None:
+                dict.setdefault(self, key, loaded)
             if key not in self:
                 continue
             if self[key] is loaded and isinstance(loaded, (TrackedDict, list)):
                 if isinstance(loaded, list):
-                    loaded[:] = _without(loaded, self._loaded_items[key])
+                    loaded[:] = _without(loaded, self._loaded_items.pop(key, []))
                 else:
                     loaded.drop_loaded()
-                if loaded:
+                if loaded or key in self.assigned or self.defaults.get(key) == loaded:
                     continue
+                self._detached[key] = loaded
             if key in self.assigned:
                 continue
             if key in self.defaults:
@@ -85,6 +96,8 @@ class SessionValues(TrackedDict):
 
     accessed = False
     modified = False
+    is_touched = False
+    """Whether any method was called. Only some frameworks set ``accessed``."""
 
     def __init__(self, *arguments: Any, **items: Any) -> None:
         super().__init__(*arguments, **items)
@@ -92,6 +105,9 @@ class SessionValues(TrackedDict):
         """The keys that the handler tried to remove, even if they were missing."""
         self.is_cleared = False
         self.on_clear: Callable[[], None] = lambda: None
+
+    def touch(self) -> None:
+        self.is_touched = True
 
     def mark_accessed(self) -> None:
         self.accessed = True
@@ -132,3 +148,20 @@ class SessionValues(TrackedDict):
             self.mark_modified()
         self.removed.add(key)
         self.assigned.discard(key)
+
+
+def _touch_first(method: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(method)
+    def call(session: SessionValues, /, *arguments: Any, **options: Any) -> Any:
+        session.touch()
+        return method(session, *arguments, **options)
+
+    return call
+
+
+_DICT_METHODS = (
+    "__contains__ __delitem__ __eq__ __getitem__ __ior__ __iter__ __len__ __ne__ __or__ __repr__ __reversed__ __ror__ "
+    "__setitem__ clear copy get items keys pop popitem setdefault update values"
+)
+for _name in _DICT_METHODS.split():
+    setattr(SessionValues, _name, _touch_first(getattr(SessionValues, _name)))
