@@ -157,7 +157,7 @@ test("during an outage, a logout or a save fails, and other pages work", async (
     (request) => Reflect.deleteProperty(request, "session"),
   ] as Handler[])
     assert.equal(await visitor.run(handler), 503, handler.toString());
-  const logOutIfNeeded: Handler = ({ session }) => void (session.user != null && session.destroy());
+  const logOutIfNeeded: Handler = ({ session }) => session.user != null && session.destroy();
   for (const [handler, method, path, status] of [
     [logOutIfNeeded, "POST", "/leave", 503],
     [logOutIfNeeded, "GET", "/Sign-Out", 503],
