@@ -4,7 +4,7 @@
 //!    session from one node.
 //! 2. The request saves the session to a second node while the user's sessions are revoked on a
 //!    third. Regardless of order, no node has the login afterward.
-//! 3. The same browser immediately logs in again, with a new key (like Express) or the old key
+//! 3. The same browser logs in again, with a new key (like Express) or the old key
 //!    (like PHP). Every node has the new login.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -52,6 +52,9 @@ fn late_write_does_not_revive_a_session() {
             let nodes = [(); 3].map(|()| 1 + rng.below(3));
             revoke_during_save(&cluster, application, browser, nodes);
         }
+        for browser in 0..LOGINS_PER_APPLICATION {
+            log_in_again(&cluster, application, browser, 1 + rng.below(3));
+        }
     }
     conditions::check_final_state(&cluster);
 }
@@ -89,7 +92,10 @@ fn revoke_during_save(
     });
     println!("the concurrent save returned {save_result:?}");
     assert_value_everywhere(cluster, &key, None);
+}
 
+fn log_in_again(cluster: &TestCluster, application: Application, browser: u64, save_node: u64) {
+    let user = format!("user-{browser}");
     let key = application.key(browser, 2);
     let value = application.value(&user, 3);
     wait_until("the user has logged in again", || {
@@ -149,6 +155,8 @@ fn set(client: &mut RedisClient, key: &str, value: &str) -> Result<(), String> {
     match client.request(&["SET", key, value, "EX", "86400"]) {
         Ok(RedisReply::Simple(status)) if status == "OK" => Ok(()),
         Ok(RedisReply::Error(error)) if error.starts_with("LOADING") => Err(error),
+        // The key is still in quarantine.
+        Ok(RedisReply::Error(error)) if error.starts_with("LATESAVE") => Err(error),
         Ok(other) => panic!("SET returned {other:?}"),
         Err(error) => Err(format!("unknown outcome: {error}")),
     }

@@ -53,12 +53,17 @@ impl ServiceCall<'_> {
             let state = self.state();
             let mut names = match target {
                 RevokeTarget::User(_, filter) => self.covered_stores(&state, filter),
-                RevokeTarget::Application(name) if state.has_undeclared_records(name) => {
-                    BTreeSet::from([name.as_str()])
+                RevokeTarget::Application(name) => BTreeSet::from([name.as_str()]),
+                RevokeTarget::IssuedBefore(_) => {
+                    self.covered_stores(&state, &UserFilter::default())
                 }
                 _ => return Ok(()),
             };
-            names.retain(|name| state.hides_its_users(name));
+            // Revoking all sessions needs no user, but it keeps the values that look like records.
+            let needs_user = matches!(target, RevokeTarget::User(..));
+            names.retain(|name| {
+                state.hides_its_users(name) && (needs_user || state.has_undeclared_records(name))
+            });
             names.into_iter().map(str::to_owned).collect()
         };
         let Some(name) = hidden.first() else {

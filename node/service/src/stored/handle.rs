@@ -149,7 +149,10 @@ impl<'a> StoredSessions<'a> {
             return Err(wrong_application_error());
         }
         if !state.is_session_in(&session, self.database) {
-            return Err(problems::key_moved());
+            return Err(match session.client_id == self.application() {
+                true => problems::key_moved(),
+                false => wrong_application_error(),
+            });
         }
         let data = state.session_data(session.rev);
         Ok(Some(ActiveSession::new(session, data, now)))
