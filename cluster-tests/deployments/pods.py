@@ -69,6 +69,7 @@ class Pod(Container):
             secret = self.files[reference["name"]]
             return secret.get(reference["key"]) if reference.get("optional") else secret[reference["key"]]
         fields = {"metadata.name": self.name} | {f"metadata.labels['{key}']": text for key, text in self.labels.items()}
+        fields |= {"spec.nodeName": f"host-of-{self.name}", "metadata.labels['topology.kubernetes.io/zone']": ""}
         return fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
 
     def apply_fs_group(self, path: Path, mode: int) -> None:

@@ -27,6 +27,7 @@ x-settings: &settings
 x-node: &node
   image: localhost/curfew
   env_file: [cluster.env]
+  mem_limit: 1g # without a limit, each node plans for the whole machine
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -195,10 +195,22 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+        - name: POD_HOST
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
+        - name: POD_ZONE
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['topology.kubernetes.io/zone']
         - name: CURFEW__API__ADVERTISE
           value: $(POD).curfew-nodes.default.svc:7400
+        - name: CURFEW__NODE__HOST
+          value: '"$(POD_HOST)"'
         - name: CURFEW__NODE__ID
           value: $(POD_INDEX)
+        - name: CURFEW__NODE__ZONE
+          value: '"$(POD_ZONE)"'
         - name: CURFEW__PEER__ADVERTISE
           value: $(POD).curfew-nodes.default.svc:7402
         - name: CURFEW__REDIS__ADVERTISE

@@ -229,7 +229,7 @@ checks! {
     "Production readiness" {
         /// The cluster has fewer than three voters.
         FewVoters "few_voters" Warning;
-        /// The cluster would lose its quorum if one [zone](../run/cluster.md#zones) failed.
+        /// The cluster would lose its quorum if one [zone or host](../run/cluster.md#zones) failed.
         ZoneHasMajority "zone_has_majority" Warning;
         /// The policy sets `voters`, but a member that lost its data would form a new cluster or
         /// couldn't [join by itself](../run/cluster.md#replace-machines-automatically).

@@ -16,19 +16,23 @@ pub(crate) fn check_missing_voters(status: &ClusterStatus) -> Option<Finding> {
     })
 }
 
-/// Reports a zone without which the remaining voters would not be a majority.
+/// Reports a host, or otherwise a zone, without which the remaining voters would not be a majority.
 pub(crate) fn check_zones(status: &ClusterStatus) -> Option<Finding> {
     let voters = status.members.iter().filter(|member| member.voter);
     let total = voters.clone().count();
-    let zones: Vec<_> = voters.filter_map(|member| member.zone.as_deref()).collect();
-    let count_voters = |zone| zones.iter().filter(|other| **other == zone).count();
-    let (count, zone) = zones.iter().map(|zone| (count_voters(*zone), zone)).max()?;
-    (count > 1 && count * 2 >= total).then(|| {
-        let title = format!("Zone {zone} has {count} of the {total} voters");
-        Check::ZoneHasMajority
-            .finding(title, "Logins will stop if that zone fails.")
-            .step("Run healthy nodes in at least three zones, and set the policy's `voters` to an odd number. The leader then moves the votes.")
-    })
+    let check = |kind: &str, name: fn(&MemberStatus) -> Option<&str>, step: &str| {
+        let names: Vec<_> = voters.clone().filter_map(name).collect();
+        let count_voters = |name| names.iter().filter(|other| **other == name).count();
+        let (count, name) = names.iter().map(|name| (count_voters(*name), name)).max()?;
+        let title = format!("{kind} {name} has {count} of the {total} voters");
+        let effect = format!("Logins will stop if that {} fails.", kind.to_lowercase());
+        (count > 1 && count * 2 >= total)
+            .then(|| Check::ZoneHasMajority.finding(title, effect).step(step))
+    };
+    let move_pods = "Move voters to other hosts, one at a time. In Kubernetes, delete a pod while another host is available.";
+    let add_zones = "Run healthy nodes in at least three zones, and set the policy's `voters` to an odd number. The leader then moves the votes to spares in other zones.";
+    check("Host", |member| member.host.as_deref(), move_pods)
+        .or_else(|| check("Zone", |member| member.zone.as_deref(), add_zones))
 }
 
 pub(crate) fn check_rejoin(status: &ClusterStatus, problem: RejoinProblem) -> Option<Finding> {

@@ -20,6 +20,7 @@ fn member(node_id: u64) -> MemberStatus {
         voter: true,
         is_spare: false,
         zone: None,
+        host: None,
         fault: None,
         peer: format!("10.0.0.{node_id}:7402"),
         api: format!("10.0.0.{node_id}:7400"),
@@ -652,6 +653,12 @@ fn reports_what_the_leader_cannot_repair() {
             is_reported
         );
     }
+
+    for member in status.members.iter_mut().skip(1) {
+        member.host = Some("worker-7".to_owned());
+    }
+    let titles = Vec::from_iter(readiness(&status).into_iter().map(|finding| finding.title));
+    assert!(titles.contains(&"Host worker-7 has 2 of the 3 voters".to_owned()));
 
     let with_problem =
         |problem| status_with_readiness(|readiness| readiness.rejoin_problem = Some(problem));

@@ -18,8 +18,6 @@ pub struct Faults {
     pub peer_addresses: BTreeMap<u64, String>,
     /// Limits the peer protocol to this version, as in an older release.
     pub protocol: Option<u32>,
-    /// Overrides the memory limit that the node detects.
-    pub(crate) memory_bytes: Option<u64>,
     panicking_commands: Vec<String>,
     undecodable_commands: Vec<String>,
 }
@@ -44,7 +42,7 @@ impl Faults {
 
 /// Reads the faults from the environment variables `CURFEW_FAULT_WALL_OFFSET_FILE`,
 /// `CURFEW_FAULT_PEERS` (`2=127.0.0.1:9001,3=127.0.0.1:9002`), `CURFEW_FAULT_PROTOCOL`,
-/// `CURFEW_FAULT_MEMORY_BYTES`, `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
+/// `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
 ///
 /// # Errors
 /// If a value is malformed or fault injection is already enabled.
@@ -55,7 +53,6 @@ pub fn enable() -> Result<(), String> {
             &std::env::var("CURFEW_FAULT_PEERS").unwrap_or_default(),
         )?,
         protocol: read_env_number("CURFEW_FAULT_PROTOCOL")?,
-        memory_bytes: read_env_number("CURFEW_FAULT_MEMORY_BYTES")?,
         panicking_commands: read_env_list("CURFEW_FAULT_PANIC"),
         undecodable_commands: read_env_list("CURFEW_FAULT_UNDECODABLE"),
     };
@@ -72,7 +69,6 @@ pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
             .map(|(id, port)| (id, format!("127.0.0.1:{port}")))
             .collect(),
         protocol: None,
-        memory_bytes: None,
         panicking_commands: Vec::new(),
         undecodable_commands: Vec::new(),
     });

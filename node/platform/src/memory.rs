@@ -1,20 +1,26 @@
 //! The memory that this process may use.
 
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 /// With less memory than this, caches and buffers are smaller.
 pub const AMPLE_BYTES: u64 = 4 << 30;
 
 static LIMIT_AT_STARTUP: LazyLock<Option<u64>> = LazyLock::new(limit);
+static CONFIGURED_LIMIT: OnceLock<u64> = OnceLock::new();
 
-/// Returns the lowest limit of this process's cgroups, or otherwise the machine's memory. A
+/// Overrides the detected limit. Call this once, before anything is sized.
+pub fn set_limit(bytes: u64) {
+    CONFIGURED_LIMIT.get_or_init(|| bytes);
+}
+
+/// Returns the configured limit, or else the lowest one of this process's cgroups and machine. A
 /// container can be resized, so this reads the limit on every call.
 #[must_use]
 pub fn limit() -> Option<u64> {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
-    let injected = crate::faults::enabled().and_then(|faults| faults.memory_bytes);
-    injected.or_else(|| cgroup_limit(read).into_iter().chain(machine_bytes()).min())
+    let configured = CONFIGURED_LIMIT.get().copied();
+    configured.or_else(|| cgroup_limit(read).into_iter().chain(machine_bytes()).min())
 }
 
 /// Returns the size of a cache or buffer that has `full_size` on a machine with ample memory.
@@ -52,14 +58,29 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let groups = Path::new(group.unwrap_or_default()).ancestors();
         groups.map(|group| root.join(group).join(name)).collect()
     };
-    [
+    // Above `memory.high`, the kernel throttles the process until it stops responding.
+    let limits = [
         files("", "memory.max"),
+        files("", "memory.high"),
         files("memory", "memory.limit_in_bytes"),
-    ]
-    .iter()
-    .flatten()
-    .filter_map(|file| read(file)?.trim().parse().ok())
-    .min()
+    ];
+    let limits = limits
+        .iter()
+        .flatten()
+        .filter_map(|file| read(file)?.trim().parse().ok());
+    // Version 1 also reports the limits of ancestors that a container can't see.
+    let inherited = files("memory", "memory.stat")
+        .into_iter()
+        .filter_map(|file| {
+            let text = read(&file)?;
+            let mut lines = text.lines();
+            lines.find_map(|line| {
+                line.strip_prefix("hierarchical_memory_limit ")?
+                    .parse()
+                    .ok()
+            })
+        });
+    limits.chain(inherited).min()
 }
 
 #[cfg(test)]
@@ -100,6 +121,13 @@ mod tests {
         assert_eq!(limit_with("4:memory:/docker/3f2a\n", &v1), Some(700));
         assert_eq!(limit_with("0::/\n", &[("memory.max", "600")]), Some(600));
         assert_eq!(limit_with("0::/\n", &[("memory.max", "max")]), None);
+        let high = [("memory.max", "600"), ("memory.high", "500")];
+        assert_eq!(limit_with("0::/\n", &high), Some(500));
+        let hidden = [
+            v1[0],
+            ("memory/memory.stat", "rss 1\nhierarchical_memory_limit 400"),
+        ];
+        assert_eq!(limit_with("4:memory:/ecs/task\n", &hidden), Some(400));
         assert_eq!(limit_with("", &[]), None);
     }
 }

@@ -278,6 +278,8 @@ fn admin_listener_serves_status_actors_and_metrics() {
         "curfew_http_requests_total",
         "curfew_http_request_duration_seconds",
         "curfew_sessions_started_total",
+        "curfew_store_sync_seconds_count",
+        "curfew_raft_commit_seconds_count",
     ] {
         assert!(metrics.text.contains(name), "{name} is missing");
     }

@@ -5,6 +5,7 @@ use cluster_tests::binary;
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::{assert_holds_for, wait_for_finding, wait_until};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
@@ -62,6 +63,16 @@ fn wait_for_members(cluster: &TestCluster, voters: &[u64], learners: &[u64]) {
         &format!("machines {voters:?} vote, and {learners:?} don't"),
         || check_members(cluster, voters, learners),
     );
+}
+
+/// Repeats a command until it prints `text`, whatever its exit status.
+#[track_caller]
+fn wait_for_output(cluster: &TestCluster, arguments: &[&str], text: &str) {
+    wait_until(text, || {
+        let output = cluster.command(arguments).output().expect("it runs");
+        let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        output.contains(text).then_some(()).ok_or(output)
+    });
 }
 
 #[test]
@@ -261,6 +272,34 @@ fn rolling_replacement_is_safe_at_full_speed() {
 }
 
 #[test]
+fn spare_that_cannot_hold_the_data_gets_no_vote() {
+    let cluster = prepare("small_spare", 2);
+    cluster.set_env(5, "CURFEW__NODE__MEMORY_BYTES", &(16 << 20).to_string());
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    // The small spare can hold 1 MiB.
+    let client = cluster.client("test");
+    let login = json!({"user_id": "ada", "data": "A".repeat(60_000)});
+    let mut stored = 0;
+    wait_until("the sessions are stored", || {
+        let response = client.request(1, "POST", "/v1/sessions", Some(&login));
+        stored += usize::from(response.is_ok_and(|response| response.status == 201));
+        (stored == 30).then_some(()).ok_or(format!("{stored} are"))
+    });
+    cluster.start(5);
+    let reason = "can't vote, because it has too little memory";
+    wait_for_output(&cluster, &["cluster", "status"], reason);
+    let id = cluster.status(5).expect("a status").node_id.to_string();
+    wait_for_output(&cluster, &["cluster", "promote", &id], "too little memory");
+    assert!(cluster.terminate(3).success());
+    let members = cluster.status(5).expect("a status").members;
+    let voters = members.iter().filter(|member| member.voter);
+    assert!(voters.map(|member| member.node_id).eq(1..=3));
+    cluster.start(4);
+    wait_for_members(&cluster, &[1, 2, 4], &[5]);
+}
+
+#[test]
 fn advice_without_a_quorum_begins_with_the_nodes_to_restart() {
     let cluster = prepare("quorum_advice", 0);
     cluster.start_all();
@@ -280,6 +319,20 @@ fn advice_without_a_quorum_begins_with_the_nodes_to_restart() {
         steps.starts_with("[\"Restart node 2") && !steps.contains("aside"),
         "{finding}"
     );
+}
+
+#[test]
+fn status_counts_hosts_and_zones() {
+    let cluster = prepare("hosts", 0);
+    // The Helm chart quotes these values, which may be numbers.
+    for (machine, host) in (1..).zip(["\"7\"", "\"7\"", "\"8\""]) {
+        cluster.set_env(machine, "CURFEW__NODE__HOST", host);
+        cluster.set_env(machine, "CURFEW__NODE__ZONE", &format!("z{machine}"));
+    }
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    let tolerance = "1 of 3 voters, 0 of 2 hosts, 1 of 3 zones";
+    wait_for_output(&cluster, &["cluster", "status"], tolerance);
 }
 
 #[test]

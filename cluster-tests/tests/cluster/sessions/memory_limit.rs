@@ -5,7 +5,7 @@ use cluster_tests::conditions::{self, wait_finding_cleared, wait_for, wait_for_f
 use cluster_tests::redis_client::RedisClient;
 use serde_json::{Value, json};
 
-const MEMORY: &str = "CURFEW_FAULT_MEMORY_BYTES";
+const MEMORY: &str = "CURFEW__NODE__MEMORY_BYTES";
 
 fn wait_for_limit(cluster: &TestCluster, node: u64, bytes: u64) {
     let client = cluster.client("operator");

@@ -73,6 +73,8 @@ every node from starting again. The environment changes one pod at a time.
 {{- end -}}
 {{- $host := print "$(POD)." (include "curfew.nodesDomain" .) -}}
 {{- $defaults := dict "node.supervised" true "api.advertise" (print $host ":7400") "peer.advertise" (print $host ":7402") -}}
+{{- /* The inner quotes keep a name that is a number a string. */ -}}
+{{- $defaults = merge $defaults (dict "node.host" `"$(POD_HOST)"` "node.zone" `"$(POD_ZONE)"`) -}}
 {{- range .Values.extraEnv -}}
 {{- $_ := unset $defaults (trimPrefix "CURFEW__" .name | replace "__" "." | lower) -}}
 {{- end -}}
@@ -83,6 +85,8 @@ every node from starting again. The environment changes one pod at a time.
 {{- end -}}
 - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
 - { name: POD_INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
+- { name: POD_HOST, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
+- { name: POD_ZONE, valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } } }
 {{- if eq (include "curfew.tlsSecretName" .) (include "curfew.generatedTlsName" .) }}
 - { name: CURFEW_CA_FILE, value: /run/secrets/tls/ca.crt }
 {{- end }}

@@ -325,6 +325,7 @@ impl TestNode {
                 root_key: None,
                 initial_voters: None,
                 zone: None,
+                host: None,
                 node_id: options.id,
                 commit: "a3d5782a",
                 advertised: AdvertisedAddresses {

@@ -25,7 +25,7 @@ export const cluster = {
     return [
       heading('Cluster', null, can('admin:members') && !health.outage && opens('Invite nodes …', 'invite')),
       verdictCard(false),
-      seen && section('Nodes', {}, members(seen.members)),
+      seen && section('Nodes', {}, members(seen.members), repair(seen)),
       health.conditions.length > 0 && section('Health checks on this node', {}, conditions(health.conditions)),
       invitations.length > 0 && section('Invitations', {}, invited(invitations)),
       seen && !health.outage && section('Consensus', {}, h('div', { class: 'card row' }, consensus(seen))),
@@ -33,11 +33,13 @@ export const cluster = {
   },
 };
 
+const repair = ({ repair: text }) => text && !health.outage && h('p', {}, 'Automatic repair: ', text, '.');
+
 function members(all) {
   const may = (can('admin:members') || can('admin:write')) && !health.outage;
   const head = Math.max(...all.map((member) => member.matched_index ?? 0));
   const row = (member) => {
-    const { node_id: id, voter, unreachable_since: since } = member;
+    const { node_id: id, voter, unreachable_since: since, unhealthy, host, zone } = member;
     // The last report from an unresponsive node is out of date, so it is hidden.
     const answers = member.reachable && !health.outage;
     const role = isLeading(member) ? 'Leader' : !voter ? 'Learner (non-voting)' : answers ? 'Follower' : 'Voter';
@@ -49,8 +51,14 @@ function members(all) {
         !health.outage &&
           member.reachable === false &&
           h('small', {}, 'not responding', since && ['; last seen ', ago(since)]),
+        answers && unhealthy && h('small', {}, `unhealthy: ${unhealthy.replace('_', ' ')}`),
       ],
-      [code(member.api), answers && member.version && h('small', {}, `Version ${member.version}`)],
+      [
+        code(member.api),
+        host && h('small', {}, `Host ${host}`),
+        zone && h('small', {}, `Zone ${zone}`),
+        answers && member.version && h('small', {}, `Version ${member.version}`),
+      ],
       answers ? replication(member, head) : '–',
       answers && member.backups ? backup(member.backups) : '–',
       may && opens('Manage …', 'manage', { node: id }, { class: 'small', 'aria-label': `Manage node ${id}` }),

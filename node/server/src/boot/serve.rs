@@ -7,7 +7,7 @@ use crate::config::{Config, Flags};
 use crate::sidecar::{Sidecar, SidecarSettings};
 use curfew_consensus::raft::InvitationCode;
 use curfew_platform::clock::wait;
-use curfew_platform::open_files;
+use curfew_platform::{memory, open_files};
 use curfew_telemetry::{self as telemetry, LogFormat, LogSettings, Telemetry};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,6 +26,9 @@ pub struct LaunchOptions {
 /// startup.
 #[must_use]
 pub fn serve(config: Config, options: LaunchOptions) -> u8 {
+    if let Some(bytes) = config.node.memory_bytes {
+        memory::set_limit(bytes);
+    }
     #[cfg(target_os = "linux")]
     crate::tasks::huge_pages::suspend();
     actix_rt::System::new().block_on(async move {

@@ -173,7 +173,8 @@ pub(super) fn raft_settings(
         peers: peers.collect(),
         root_key: root_key.for_joining(),
         initial_voters: config.policy.policy().voters,
-        zone: config.node.zone.clone(),
+        zone: config.node.zone.clone().filter(|zone| !zone.is_empty()),
+        host: config.node.host.clone().filter(|host| !host.is_empty()),
         discovery_timeout_ms: discovery_wait_ms(config),
         has_backup_destination: config.backup.directory.is_some(),
         join: config

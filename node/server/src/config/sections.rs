@@ -212,6 +212,10 @@ pub struct NodeSettings {
     pub advertise: Option<NodeAddress>,
     /// The availability zone or rack of this machine.
     pub zone: Option<String>,
+    /// The machine on which this node's container or virtual machine runs.
+    pub host: Option<String>,
+    /// Overrides the detected memory limit.
+    pub memory_bytes: Option<u64>,
     /// Enables the Redis and Sentinel listeners even without an explicit `listen`.
     pub redis: bool,
     /// Whether the cluster's CA issues this node's certificates.
@@ -231,6 +235,8 @@ impl Default for NodeSettings {
             data_dir: PathBuf::from("./curfew-data"),
             advertise: None,
             zone: None,
+            host: None,
+            memory_bytes: None,
             redis: false,
             tls: false,
             shutdown_delay_seconds: 0,

@@ -217,7 +217,25 @@ fn failure_tolerance(status: &ClusterView) -> String {
         return "unknown".to_owned();
     };
     let voters = status.members.iter().filter(|member| member.voter);
-    format!("{tolerance} of {} voters", voters.count())
+    let mut text = format!("{tolerance} of {} voters", voters.clone().count());
+    let hosts = voters.clone().map(|member| member.host.as_deref());
+    let zones = voters.map(|member| member.zone.as_deref());
+    text.extend(domain_tolerance(tolerance, hosts.collect(), "hosts"));
+    text.extend(domain_tolerance(tolerance, zones.collect(), "zones"));
+    text
+}
+
+/// Counts the hosts or zones that may fail, if every voter's is known. The largest fail first.
+fn domain_tolerance(tolerance: usize, names: Option<Vec<&str>>, unit: &str) -> Option<String> {
+    let mut names = names?;
+    names.sort_unstable();
+    let mut sizes = Vec::from_iter(names.chunk_by(|a, b| a == b).map(<[_]>::len));
+    sizes.sort_unstable();
+    let remaining = sizes.iter().rev().scan(tolerance, |left, size| {
+        *left = left.checked_sub(*size)?;
+        Some(())
+    });
+    Some(format!(", {} of {} {unit}", remaining.count(), sizes.len()))
 }
 
 /// Returns the earliest expiry date among a member's certificates.
@@ -247,6 +265,12 @@ fn format_members(status: &ClusterView) -> String {
             format_value(&member.round_trip_us.map(format_ms))
         }),
     ];
+    if status.members.iter().any(|member| member.host.is_some()) {
+        columns.push(("host", |member| format_value(&member.host)));
+    }
+    if status.members.iter().any(|member| member.zone.is_some()) {
+        columns.push(("zone", |member| format_value(&member.zone)));
+    }
     if status
         .members
         .iter()

@@ -71,6 +71,15 @@ impl State {
         self.tables.voter_memory.singleton().map(|row| row.bytes)
     }
 
+    /// Returns the memory below which a new voter would stop logins. A node that is about as large
+    /// as the voters always qualifies, even if the cluster is full.
+    #[must_use]
+    pub fn memory_to_vote(&self) -> u64 {
+        let used = self.memory_bytes();
+        let needed = (2 * used + BASE_BYTES).min(16 * used);
+        needed.min(self.voter_memory().unwrap_or(0) / 100 * (100 - RESERVE_PERCENT))
+    }
+
     pub(crate) fn set_voter_memory(&mut self, bytes: u64) -> Outcome {
         self.tables
             .voter_memory

@@ -1,5 +1,6 @@
 //! The one definition of a healthy member: it is in contact with the leader, caught up, able to
-//! write, and stable. Only the leader can judge this, and a new leader starts without any history.
+//! write, stable, and large enough.
+//! Only the leader can judge this, and a new leader starts without any history.
 
 use crate::raft::peers::wire::{MemberFault, MemberInfo, MemberReport};
 use curfew_model::domain::{LogIndex, NodeId};
@@ -56,6 +57,8 @@ pub(crate) struct HealthTracker {
     required_index: Option<LogIndex>,
     next_required_index: Option<LogIndex>,
     next_age_ms: u64,
+    /// See [`curfew_state::State::memory_to_vote`].
+    pub(crate) memory_to_vote: u64,
 }
 
 impl HealthTracker {
@@ -74,6 +77,8 @@ impl HealthTracker {
             Some(MemberFault::CannotWrite)
         } else if member.matched < self.required_index {
             Some(MemberFault::Behind)
+        } else if report.is_some_and(|report| report.has_less_memory_than(self.memory_to_vote)) {
+            Some(MemberFault::LowMemory)
         } else {
             (history.unhealthy_ms >= GLITCH_MS && history.working_ms < STABLE_AFTER_MS)
                 .then_some(MemberFault::Recovering)
@@ -108,7 +113,10 @@ impl HealthTracker {
     ) {
         let update = |seen: Observation<'_>| {
             let mut history = self.history(seen.member.node_id);
-            let is_working = matches!(seen.member.fault, None | Some(MemberFault::Recovering));
+            let is_working = matches!(
+                seen.member.fault,
+                None | Some(MemberFault::Recovering | MemberFault::LowMemory)
+            );
             let is_progressing =
                 seen.is_receiving_snapshot || history.matched != seen.member.matched;
             history.matched = seen.member.matched;

@@ -125,6 +125,7 @@ impl MemberMonitor {
                 secret_ids: announced.map(|announcement| announcement.secret_ids),
                 fault: None,
                 zone: report.as_ref().and_then(|report| report.zone.clone()),
+                host: report.as_ref().and_then(|report| report.host.clone()),
             };
             info.fault = self.health().fault(&info, report.as_ref());
             info

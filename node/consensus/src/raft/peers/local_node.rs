@@ -59,6 +59,7 @@ pub struct ConsensusSettings {
     /// The `voters` of a new cluster's policy.
     pub initial_voters: Option<u64>,
     pub zone: Option<String>,
+    pub host: Option<String>,
     /// The heartbeat interval.
     pub heartbeat_ms: u64,
     /// The minimum election timeout.
@@ -401,6 +402,7 @@ impl LocalNode {
         MemberReport {
             memory_bytes: self.memory_limit(),
             zone: self.settings.zone.clone(),
+            host: self.settings.host.clone(),
             can_write: self.store.health.is_writable(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
         }

@@ -519,8 +519,11 @@ pub struct MemberView {
     /// The member's `node.zone` setting. Omitted if it has none or is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// The member's `node.host` setting. Omitted if it has none or is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// Why the leader considers the member unhealthy: `unreachable`, `cannot_write`, `behind`,
-    /// `stopping`, or `recovering`. Omitted if it is healthy or no leader responded.
+    /// `stopping`, `recovering`, or `low_memory`. Omitted if it is healthy or no leader responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,
     /// The address of the member's `peer` listener.
@@ -623,6 +626,7 @@ fn fault_name(fault: MemberFault) -> &'static str {
         MemberFault::Behind => "behind",
         MemberFault::Stopping => "stopping",
         MemberFault::Recovering => "recovering",
+        MemberFault::LowMemory => "low_memory",
     }
 }
 
@@ -638,6 +642,7 @@ impl MemberView {
             role: role_name(member.role).to_owned(),
             voter: member.voter,
             zone: member.zone.clone(),
+            host: member.host.clone(),
             unhealthy: member.fault.map(|fault| fault_name(fault).to_owned()),
             peer: member.peer.clone(),
             api: member.api.clone(),
@@ -753,6 +758,7 @@ mod tests {
             voter: true,
             is_spare: false,
             zone: None,
+            host: None,
             fault: None,
             peer: "127.0.0.1:7412".to_owned(),
             api: "127.0.0.1:7410".to_owned(),

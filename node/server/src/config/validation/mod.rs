@@ -69,14 +69,20 @@ impl Validator<'_> {
             config.node.shutdown_delay_seconds,
             0..=300,
         );
-        let is_zone = |zone: &String| {
-            (1..=63).contains(&zone.len()) && zone.bytes().all(|byte| byte.is_ascii_graphic())
-        };
-        if !config.node.zone.iter().all(is_zone) {
-            self.reject(
-                "node.zone",
-                "must have 1 to 63 ASCII characters and no spaces, such as us-east-1a",
-            );
+        if let Some(bytes) = config.node.memory_bytes {
+            self.check_range("node.memory_bytes", bytes, 16 << 20..=1 << 50);
+        }
+        for (key, name, max) in [
+            ("node.zone", &config.node.zone, 63),
+            ("node.host", &config.node.host, 253),
+        ] {
+            let name = name.as_deref().unwrap_or_default();
+            if name.len() > max || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+                self.reject(
+                    key,
+                    format!("must have at most {max} ASCII characters and no spaces"),
+                );
+            }
         }
         if config.node.data_dir.as_os_str().is_empty() {
             self.reject("node.data_dir", "must specify a directory");

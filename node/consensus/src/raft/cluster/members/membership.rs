@@ -214,7 +214,7 @@ impl MembershipManager {
             .await
     }
 
-    /// Rejects a learner that is lagging or unreachable. A stopped learner may have an up-to-date
+    /// Rejects a learner that is lagging, unreachable, or too small. A stopped learner may have an up-to-date
     /// log, but could not vote.
     async fn ensure_caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
         let (raft, _) = require_leader(&self.local)?;
@@ -232,6 +232,13 @@ impl MembershipManager {
         {
             return Err(MembershipError::Rejected(format!(
                 "node {id} does not answer; promote it when it runs"
+            )));
+        }
+        let needed = self.local.view.read().memory_to_vote();
+        let report = self.local.known_peers.report(id);
+        if report.is_some_and(|report| report.has_less_memory_than(needed)) {
+            return Err(MembershipError::Rejected(format!(
+                "node {id} has too little memory for the cluster's data; give it as much as the voters"
             )));
         }
         let metrics = raft.metrics().borrow_watched().clone();

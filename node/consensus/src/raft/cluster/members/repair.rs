@@ -104,6 +104,7 @@ impl MemberRepair {
         });
         let replace_after_ms = state.policy().replace_after_ms;
         let mut health = self.monitor.health();
+        health.memory_to_vote = state.memory_to_vote();
         health.record_members(observations, elapsed_ms, replace_after_ms);
         let nodes = members.iter().map(|member| {
             let id = member.node_id;

@@ -47,6 +47,7 @@ pub struct MemberStatus {
     /// Whether the member is a learner that the leader promotes when it is needed.
     pub is_spare: bool,
     pub zone: Option<String>,
+    pub host: Option<String>,
     /// Why the leader considers the member unhealthy.
     pub fault: Option<MemberFault>,
     /// The peer listener's address.
@@ -360,6 +361,7 @@ impl StatusReporter {
                 voter,
                 is_spare: !voter && member.promotion != Promotion::Manual,
                 zone: info.and_then(|info| info.zone.clone()),
+                host: info.and_then(|info| info.host.clone()),
                 fault: info.and_then(|info| info.fault),
                 peer: member.peer.clone(),
                 api: member.api.clone(),

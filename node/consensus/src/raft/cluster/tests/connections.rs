@@ -97,6 +97,14 @@ async fn member_is_accepted_until_its_removal_is_committed() {
     let removed = TestNode::start_joining(NodeOptions::new(3), &leader).await;
     leader.add_learner(&observer).await;
     leader.add_learner(&removed).await;
+    // The leader removes a retired learner by itself, unless the membership is locked.
+    let _lock = leader
+        .cluster
+        .0
+        .changes
+        .membership
+        .hold_format_level()
+        .await;
     let retire = Command::RetireNode(RetireNode {
         node_id: 3,
         store_uuid: removed.cluster.local().store_uuid(),

@@ -333,6 +333,15 @@ pub(crate) struct MemberReport {
     pub(crate) zone: Option<String>,
     pub(crate) can_write: bool,
     pub(crate) is_stopping: bool,
+    /// The `node.host` setting.
+    #[serde(with = "codec::Since::<27>")]
+    pub(crate) host: Option<String>,
+}
+
+impl MemberReport {
+    pub(crate) fn has_less_memory_than(&self, bytes: u64) -> bool {
+        self.memory_bytes.is_some_and(|memory| memory < bytes)
+    }
 }
 
 tagged! {
@@ -346,6 +355,8 @@ tagged! {
         4 => Stopping,
         /// The member works again, but not for long enough to rely on it.
         5 => Recovering,
+        /// As a voter, the member would lower the memory limit to less than the state uses.
+        6 => LowMemory,
     }
 }
 
@@ -358,6 +369,7 @@ impl std::fmt::Display for MemberFault {
             Self::Behind => "is behind",
             Self::Stopping => "has begun to shut down",
             Self::Recovering => "has only just recovered",
+            Self::LowMemory => "has too little memory for the cluster's data",
         })
     }
 }
@@ -400,6 +412,8 @@ pub(crate) struct MemberInfo {
     pub(crate) fault: Option<MemberFault>,
     #[serde(with = "codec::Since::<26>")]
     pub(crate) zone: Option<String>,
+    #[serde(with = "codec::Since::<27>")]
+    pub(crate) host: Option<String>,
 }
 
 impl MemberInfo {

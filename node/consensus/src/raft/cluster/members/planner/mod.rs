@@ -223,7 +223,10 @@ impl Roster {
     }
 
     fn keep_new_spare(&self) -> Option<Step> {
-        let is_new = |node: &&Node| node.intent == Intent::Joining && node.is_healthy();
+        let is_new = |node: &&Node| {
+            node.intent == Intent::Joining
+                && matches!(node.fault, None | Some(MemberFault::LowMemory))
+        };
         Some(Step::KeepAsSpare(self.nodes.iter().find(is_new)?.id))
     }
 

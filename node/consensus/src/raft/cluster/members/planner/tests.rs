@@ -1,5 +1,5 @@
 use super::*;
-use MemberFault::{Behind, CannotWrite, Recovering, Stopping, Unreachable};
+use MemberFault::{Behind, CannotWrite, LowMemory, Recovering, Stopping, Unreachable};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -8,7 +8,7 @@ const WAIT_MS: u64 = 20_000;
 /// Builds a roster from one word per member, starting with the leader, node 1. A word has an intent
 /// (`V`oter, `J`oining, `S`pare, or `L`earner), optionally a zone (`a` to `c`), and optionally a
 /// fault: `?` for a short outage, `x` for a long one, `X` for a very long one, `f` for a full disk,
-/// `r` for recovering, or `-` for stopping.
+/// `m` for low memory, `r` for recovering, or `-` for stopping.
 fn roster(members: &str, intended_voters: Option<usize>) -> Roster {
     let node = |(id, word): (NodeId, &str)| {
         let (fault, ms) = match word.chars().last() {
@@ -17,6 +17,7 @@ fn roster(members: &str, intended_voters: Option<usize>) -> Roster {
             Some('X') => (Some(Unreachable), SPARE_TIMEOUT_MS),
             Some('f') => (Some(CannotWrite), SPARE_TIMEOUT_MS),
             Some('r') => (Some(Recovering), 5_000),
+            Some('m') => (Some(LowMemory), 0),
             Some('-') => (Some(Stopping), 0),
             _ => (None, 0),
         };
@@ -80,6 +81,7 @@ fn each_situation_has_one_step() {
         ),
         ("V V- V V V", Some(3), "demote node 2"),
         ("V V V V- V-", Some(5), "demote node 4 and node 5"),
+        ("V V- V Jm", Some(3), "keep node 4 as a spare"),
         (
             "V V V V V-",
             Some(5),
@@ -128,7 +130,14 @@ fn unreachable_spare_is_removed_early_if_its_place_is_needed() {
 
 fn rosters() -> impl Strategy<Value = Roster> {
     use Intent::{Joining, Learner, Retired, Spare, Voter};
-    let faults = select(vec![Unreachable, CannotWrite, Behind, Stopping, Recovering]);
+    let faults = select(vec![
+        Unreachable,
+        CannotWrite,
+        Behind,
+        Stopping,
+        Recovering,
+        LowMemory,
+    ]);
     let node = (
         select(vec![
             Voter, Voter, Voter, Joining, Spare, Spare, Learner, Retired,
