@@ -342,6 +342,7 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         join,
         root_key: None,
         initial_voters: None,
+        has_voters_file: false,
         host: None,
         zone: plan.has_feature("ZoneOutage").then(|| zone.to_owned()),
         discovery_timeout_ms: 0,

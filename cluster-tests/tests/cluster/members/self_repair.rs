@@ -272,6 +272,52 @@ fn rolling_replacement_is_safe_at_full_speed() {
 }
 
 #[test]
+fn voters_that_stop_together_hand_over_to_the_spares() {
+    let cluster = prepare("blue_green", 3);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    (4..=6).for_each(|machine| cluster.start(machine));
+    wait_for_members(&cluster, &[1, 2, 3], &[4, 5, 6]);
+    cluster.run_command(&["policy", "set", "replace_after_seconds=3600"]);
+    std::thread::scope(|scope| {
+        for old in 1..=3 {
+            let cluster = &cluster;
+            scope.spawn(move || assert!(cluster.terminate(old).success()));
+        }
+    });
+    wait_for_members(&cluster, &[4, 5, 6], &[]);
+}
+
+#[test]
+fn first_three_of_five_stopped_voters_restart_the_cluster() {
+    let plan = ClusterPlan::new("shutdown_in_turn", 5).settings("[policy]\nvoters = 5");
+    let cluster = TestCluster::prepare(plan);
+    // The delay gives the leader time to notice each stop.
+    (1..=5).for_each(|id| cluster.set_env(id, "CURFEW__NODE__SHUTDOWN_DELAY_SECONDS", "1"));
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    (1..=5).for_each(|machine| assert!(cluster.terminate(machine).success()));
+    (1..=3).for_each(|machine| cluster.start(machine));
+    cluster.client("test").start_with_retry(1, "ada");
+}
+
+#[test]
+fn node_stops_while_it_restarts_under_a_new_id() {
+    let cluster = prepare("stop_during_restart", 1);
+    cluster.start_all();
+    cluster.wait_all_fresh();
+    cluster.start(4);
+    wait_until("machine 4 begins to restart", || {
+        let log = cluster.log(4);
+        let is_restarting = log.contains("the node is restarting");
+        is_restarting.then_some(()).ok_or(log)
+    });
+    assert!(cluster.terminate(4).success());
+    cluster.start(4);
+    wait_for_members(&cluster, &[1, 2, 3], &[4]);
+}
+
+#[test]
 fn spare_that_cannot_hold_the_data_gets_no_vote() {
     let cluster = prepare("small_spare", 2);
     cluster.set_env(5, "CURFEW__NODE__MEMORY_BYTES", &(16 << 20).to_string());

@@ -324,6 +324,7 @@ impl TestNode {
             settings: ConsensusSettings {
                 root_key: None,
                 initial_voters: None,
+                has_voters_file: false,
                 zone: None,
                 host: None,
                 node_id: options.id,

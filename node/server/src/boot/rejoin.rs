@@ -9,9 +9,8 @@ use curfew_telemetry::{FlushOnDrop, log_format};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// Stops the node, prepares its data directory, and re-executes the current command. Returns only
-/// on failure.
-pub(super) async fn restart(node: Node, restart: Restart) -> u8 {
+/// Stops the node, and prepares its data directory for the next start.
+pub(super) async fn prepare(node: Node, restart: Restart) -> Result<(), String> {
     let path = node.data_dir.path.clone();
     let (node_id, members) = match &restart {
         Restart::Admitted(grant) => {
@@ -32,23 +31,18 @@ pub(super) async fn restart(node: Node, restart: Restart) -> u8 {
         members: members.take(MEMBERS_MAX).collect(),
         advertise: JoinSettings::saved_advertise(&path),
     };
-    if let Err(reason) = node.stop().await {
-        return fail(1, &reason);
-    }
+    node.stop().await?;
     // The settings come first, because they keep an empty node from forming a new cluster.
     let mut result = ClusterMetadata::remove(&path).and_then(|()| settings.save(&path));
     if matches!(restart, Restart::Replaced(_)) {
         result = result.and_then(|()| retire_store(&path));
     }
-    if let Err(error) = result {
-        return fail(
-            1,
-            &format!(
-                "{} cannot be prepared for a new id: {error}",
-                path.display()
-            ),
-        );
-    }
+    let path = path.display();
+    result.map_err(|error| format!("{path} cannot be prepared for a new id: {error}"))
+}
+
+/// Replaces this process with the same command. Returns only on failure.
+pub(super) fn execute_again() -> u8 {
     drop(FlushOnDrop::new(log_format()));
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program)

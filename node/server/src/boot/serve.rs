@@ -9,7 +9,10 @@ use curfew_consensus::raft::InvitationCode;
 use curfew_platform::clock::wait;
 use curfew_platform::{memory, open_files};
 use curfew_telemetry::{self as telemetry, LogFormat, LogSettings, Telemetry};
+use nix::sys::signal::{SIGINT, SIGTERM, SigSet};
 use std::net::SocketAddr;
+use std::sync::mpsc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -33,6 +36,10 @@ pub fn serve(config: Config, options: LaunchOptions) -> u8 {
     crate::tasks::huge_pages::suspend();
     actix_rt::System::new().block_on(async move {
         let mut signals = StopSignals::listen();
+        let signal_thread = match SignalThread::start() {
+            Ok(thread) => thread,
+            Err(error) => return fail(1, &error),
+        };
         let telemetry = match Telemetry::install(&config.log) {
             Ok(telemetry) => telemetry,
             Err(error) => return fail(2, &error),
@@ -48,7 +55,7 @@ pub fn serve(config: Config, options: LaunchOptions) -> u8 {
             }
         };
         match result {
-            Ok((node, schemes)) => run(node, signals, schemes).await,
+            Ok((node, schemes)) => run(node, signals, signal_thread, schemes).await,
             Err(error) => fail(error.exit_code(), &error),
         }
     })
@@ -80,7 +87,12 @@ async fn start(
 }
 
 /// Runs a started node until a signal or a failure stops it. Returns the exit code.
-async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes) -> u8 {
+async fn run(
+    mut node: Node,
+    mut signals: StopSignals,
+    signal_thread: SignalThread,
+    schemes: banner::Schemes,
+) -> u8 {
     let banner = tokio::spawn(banner::print(
         node.cluster.clone(),
         node.addresses,
@@ -94,7 +106,18 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
         signal = signals.next() => Ok(signal),
         restart = cluster.wait_for_restart() => {
             banner.abort();
-            return rejoin::restart(node, restart).await;
+            if let Err(reason) = rejoin::prepare(node, restart).await {
+                return fail(1, &reason);
+            }
+            signal_thread.stop();
+            // The runtime needs one turn to report a signal that has already arrived.
+            return match wait::timeout(Duration::from_millis(1), signals.next()).await {
+                Ok(signal) => {
+                    tracing::info!(signal, "stopped instead of restarting");
+                    0
+                }
+                Err(_) => rejoin::execute_again(),
+            };
         }
         reason = &mut node.fatal_error => Err(reason.unwrap_or_else(|_| "the Raft runtime stopped".to_owned())),
     };
@@ -117,6 +140,28 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
                 Err(reason) => fail(1, &reason),
             }
         }
+    }
+}
+
+/// The only thread that receives stop signals. Once it has stopped, a signal stays pending, even
+/// across `exec`, so a node that restarts itself can't lose one.
+struct SignalThread(mpsc::Sender<()>, JoinHandle<()>);
+
+impl SignalThread {
+    /// Must be called before any other thread starts, because threads inherit the signal mask.
+    fn start() -> std::io::Result<Self> {
+        let signals = SigSet::from_iter([SIGTERM, SIGINT]);
+        signals.thread_unblock()?;
+        let (sender, receiver) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("signals".to_owned());
+        let thread = thread.spawn(move || receiver.recv().unwrap_or_default())?;
+        signals.thread_block()?;
+        Ok(Self(sender, thread))
+    }
+
+    fn stop(self) {
+        drop(self.0);
+        let _ = self.1.join();
     }
 }
 

@@ -173,6 +173,7 @@ pub(super) fn raft_settings(
         peers: peers.collect(),
         root_key: root_key.for_joining(),
         initial_voters: config.policy.policy().voters,
+        has_voters_file: config.cluster.voters_file.is_some(),
         zone: config.node.zone.clone().filter(|zone| !zone.is_empty()),
         host: config.node.host.clone().filter(|host| !host.is_empty()),
         discovery_timeout_ms: discovery_wait_ms(config),

@@ -1,6 +1,8 @@
 //! Scenarios in which machines are cloned or replaced while clients keep working.
 
-use super::steps::{pick_leader_or_follower, run_on_leader, stop_follower, wait_for_leader};
+use super::steps::{
+    advance_time, pick_leader_or_follower, run_on_leader, stop_follower, wait_for_leader,
+};
 use crate::world::hosts::{Hosts, NODES};
 use crate::world::invariants::require;
 use crate::world::node::{Node, NodeHost, peer_address};
@@ -13,6 +15,7 @@ use history_checker::Violation;
 use simulated_machine::network::{self, Host, Network};
 use simulated_machine::rng::{below, one_in, pick, uniform};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Leaves a distant node enough time to reconnect after a short outage.
@@ -112,6 +115,74 @@ pub(super) fn run_zone_outage(plan: &Plan, hosts: &mut Hosts) -> Result<(), Viol
     hosts.run_until("the zone returns", RECOVERY_MAX_MS, Hosts::are_ready)?;
     wait_for_vote(3, plan, hosts)?;
     recorder::count_event("scenarios: votes returned to a zone");
+    Ok(())
+}
+
+pub(super) fn run_shutdown(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
+    set_intended_voters(hosts)?;
+    let mut voters = shuffled_voters(plan);
+    let mut spares = Vec::new();
+    if one_in(2) {
+        voters.truncate(NODES.len() - voters.len());
+        for _ in &voters {
+            spares.push(start_spare(plan, hosts));
+            hosts.run_until("the spare catches up", RECOVERY_MAX_MS, Hosts::are_ready)?;
+        }
+        run_with_same_voters(plan, hosts, SHORT_OUTAGE_MS)?;
+    }
+    hosts.run_until("all calls complete", RECOVERY_MAX_MS, Hosts::are_idle)?;
+    stop_gracefully(&voters, hosts)?;
+    if spares.is_empty() {
+        voters = shuffled_voters(plan);
+        for id in voters.drain(..=voters.len() / 2) {
+            hosts.node(id).start_process();
+        }
+    }
+    hosts.run_until("the running nodes serve", RECOVERY_MAX_MS, |hosts| {
+        let is_fresh = |node: Arc<Node>| node.cluster.freshness().fresh;
+        hosts.leader().is_some_and(is_fresh) && spares.iter().all(|id| is_voter(hosts, *id))
+    })?;
+    for id in voters {
+        hosts.node(id).start_process();
+    }
+    recorder::count_event("scenarios: graceful shutdowns");
+    Ok(())
+}
+
+fn shuffled_voters(plan: &Plan) -> Vec<Host> {
+    let mut voters: Vec<_> = (1..=plan.initial_nodes).collect();
+    voters.sort_by_cached_key(|_| below(1_000));
+    voters
+}
+
+/// Signals the nodes in this order, some at the same time. Each one exits as soon as it has drained.
+fn stop_gracefully(ids: &[Host], hosts: &mut Hosts) -> Result<(), Violation> {
+    let gap_max_ms = *pick(&[0, 50, 1_000, 5_000]).expect("not empty");
+    let mut signal_ms = 0;
+    let mut running = Vec::new();
+    for id in ids {
+        running.push((*id, signal_ms, Arc::new(AtomicBool::new(false))));
+        signal_ms += uniform(0..=gap_max_ms);
+    }
+    let mut now_ms = 0;
+    while !running.is_empty() {
+        running.retain(|(id, signal_ms, has_drained)| {
+            if *signal_ms == now_ms {
+                let has_drained = has_drained.clone();
+                hosts.node(*id).call(async move |node| {
+                    node.cluster.drain().await;
+                    has_drained.store(true, Ordering::Relaxed);
+                });
+            }
+            let has_drained = has_drained.load(Ordering::Relaxed);
+            if has_drained {
+                hosts.node(*id).kill();
+            }
+            !has_drained
+        });
+        advance_time(hosts, 1)?;
+        now_ms += 1;
+    }
     Ok(())
 }
 

@@ -44,6 +44,8 @@ pub(in crate::world) enum Scenario {
     Replacement,
     /// A zone fails for long enough to lose its vote.
     ZoneOutage,
+    /// Voters stop gracefully in a random order, with or without spares.
+    Shutdown,
 }
 
 impl Scenario {
@@ -56,6 +58,7 @@ impl Scenario {
         Self::Clones,
         Self::Replacement,
         Self::ZoneOutage,
+        Self::Shutdown,
     ];
 
     pub(in crate::world) fn run(self, plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
@@ -81,6 +84,7 @@ impl Scenario {
             Self::Clones => machines::run_clones(plan, hosts),
             Self::Replacement => machines::run_replacement(plan, hosts),
             Self::ZoneOutage => machines::run_zone_outage(plan, hosts),
+            Self::Shutdown => machines::run_shutdown(plan, hosts),
         }
     }
 }

@@ -107,6 +107,7 @@ impl ClusterCore {
                 writes.clone(),
                 membership.clone(),
             ),
+            reads: reads.clone(),
             membership,
             announcer: announcer.clone(),
             leadership: Arc::new(Leadership::new(

@@ -58,6 +58,8 @@ pub struct ConsensusSettings {
     pub root_key: Option<RootKey>,
     /// The `voters` of a new cluster's policy.
     pub initial_voters: Option<u64>,
+    /// Whether `cluster.voters_file` is set.
+    pub has_voters_file: bool,
     pub zone: Option<String>,
     pub host: Option<String>,
     /// The heartbeat interval.

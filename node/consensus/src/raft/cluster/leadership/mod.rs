@@ -22,7 +22,7 @@ use crate::raft::peers::wire::{
 use curfew_model::domain::{NodeId, Timestamp};
 use curfew_platform::clock::wait::{sleep, timeout};
 use curfew_platform::clock::{BootTime, STEP_MS, lower_median};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::StoredMembershipOf;
 use placement::PlacementTracker;
@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const DISK_PROBE_TIMEOUT_MS: u64 = 300;
+const PROBE_TIMEOUT_MS: u64 = 300;
 /// How long a leader with a full disk waits before transferring leadership. This gives the store
 /// time to delete its ballast file, which frees the space needed to persist a vote.
 const BALLAST_RELEASE_WAIT_MS: u64 = 700;
@@ -229,6 +229,17 @@ impl Leadership {
         Ok(self.reads.applied())
     }
 
+    /// On the leader, transfers leadership to the healthiest voter, unless that one is stopping.
+    pub(crate) async fn transfer_to_running_voter(&self) {
+        if self.local.is_leader()
+            && let Some((fault, to)) = self.healthiest_voter(None).await
+            && fault < Some(NodeFault::Stopping)
+            && let Err(error) = self.transfer(Some(to)).await
+        {
+            tracing::info!(reason = %error, "leadership transfer failed");
+        }
+    }
+
     /// Updates the slow disk detector with the current committed and applied indexes.
     pub(crate) fn check_disk_speed(&self, detector: &mut SlowDiskDetector) {
         let Some(raft) = self.local.raft() else {
@@ -302,16 +313,17 @@ impl Leadership {
                 .clock_offset_ms
                 .is_none_or(|offset| is_far_from_median(offset, &clock_offsets))
                 .then_some(NodeFault::WrongClock);
-            let response = self
-                .calls
-                .request(
-                    member.node_id,
-                    PeerRequest::Propose(Vec::new()),
-                    DISK_PROBE_TIMEOUT_MS,
-                )
-                .await;
-            let stopping =
-                (member.fault == Some(MemberFault::Stopping)).then_some(NodeFault::Stopping);
+            let send = |request| (self.calls).request(member.node_id, request, PROBE_TIMEOUT_MS);
+            let disk_probe = send(PeerRequest::Propose(Vec::new()));
+            // The last report is too old if the member was stopped together with this node.
+            let (response, pong) = join(disk_probe, send(PeerRequest::Ping)).await;
+            let is_stopping = match pong {
+                Ok(PeerResponse::Pong(pong)) => {
+                    pong.report.is_some_and(|report| report.is_stopping)
+                }
+                _ => member.fault == Some(MemberFault::Stopping),
+            };
+            let stopping = is_stopping.then_some(NodeFault::Stopping);
             (
                 reported_disk_fault(response.ok())
                     .max(wrong_clock)

@@ -6,6 +6,7 @@ use super::announce::Announcer;
 use super::membership::{CHANGE_TIMEOUT_MS, MembershipManager};
 use crate::raft::cluster::leadership::Leadership;
 use crate::raft::cluster::membership_error::{MembershipError, MembershipResult, to_peer_response};
+use crate::raft::cluster::reads::Reads;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::{PeerCallError, PeerCalls};
 use crate::raft::peers::wire::{PeerRequest, PeerResponse};
@@ -19,6 +20,7 @@ pub(crate) struct ChangeDispatcher {
     pub(crate) admission: Admission,
     pub(crate) announcer: Arc<Announcer>,
     pub(crate) leadership: Arc<Leadership>,
+    pub(crate) reads: Arc<Reads>,
 }
 
 impl ChangeDispatcher {

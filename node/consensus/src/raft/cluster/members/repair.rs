@@ -125,6 +125,7 @@ impl MemberRepair {
             intended_voters: state.policy().voters.map(|count| count as usize),
             replace_after_ms,
             excess_ms: self.excess_ms,
+            has_voters_file: local.settings.has_voters_file,
         };
         self.excess_ms = match roster.has_excess() {
             true => self.excess_ms + elapsed_ms,

@@ -53,6 +53,8 @@ pub(super) struct Roster {
     pub(super) replace_after_ms: u64,
     /// How long there have been more voters than intended.
     pub(super) excess_ms: u64,
+    /// Whether `intended_voters` comes from `cluster.voters_file`, which Kubernetes updates late.
+    pub(super) has_voters_file: bool,
 }
 
 /// One membership change.
@@ -133,6 +135,7 @@ impl Roster {
     /// Returns the most urgent step. Only a leader with a quorum may act on it.
     pub(super) fn plan(&self) -> Option<Step> {
         self.replace_voter()
+            .or_else(|| self.add_successor())
             .or_else(|| self.grow())
             .or_else(|| self.shrink())
             .or_else(|| self.spread_across_zones())
@@ -158,6 +161,15 @@ impl Roster {
             new: new.id,
             reason,
         })
+    }
+
+    /// A sole voter that is stopping needs a second voter, which becomes the leader and demotes it.
+    fn add_successor(&self) -> Option<Step> {
+        let is_needed = self.intended_voters == Some(1)
+            && self.followers().count() == 0
+            && self.voters().all(Node::is_stopping);
+        let new = self.spares().find(|node| is_needed && node.is_healthy())?;
+        Some(Step::Promote([new.id].into()))
     }
 
     fn grow(&self) -> Option<Step> {
@@ -191,12 +203,17 @@ impl Roster {
                 .filter(|old| self.has_quorum_without(old))?;
             return Some(Step::Demote([old.id].into(), Reason::Excess));
         }
-        // An orchestrator may stop machines before the leader learns the new number of voters. If
-        // they return, they are promoted again.
-        self.intended_voters?;
-        let stopping = self.followers().filter(|node| node.is_stopping());
+        // Kubernetes scales down by stopping pods together, before it updates the file. Any other
+        // voter keeps its vote when it stops, because the cluster may have to restart with it.
+        let intended = self.intended_voters.filter(|_| self.has_voters_file)?;
+        let is_leaving = |node: &&Node| node.is_stopping() && node.is_reachable;
+        let stopping = self.followers().filter(is_leaving);
         let stopping: BTreeSet<_> = stopping.map(|node| node.id).collect();
         let voters = self.voter_ids();
+        let healthy = self.voters().filter(|node| node.is_healthy()).count();
+        if healthy + stopping.len() < voters.len() || healthy * 2 <= intended {
+            return None;
+        }
         (self.tolerance(&(&voters - &stopping)) > self.tolerance(&voters))
             .then_some(Step::Demote(stopping, Reason::Fault(MemberFault::Stopping)))
     }

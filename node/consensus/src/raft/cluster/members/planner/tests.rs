@@ -43,6 +43,7 @@ fn roster(members: &str, intended_voters: Option<usize>) -> Roster {
         intended_voters,
         replace_after_ms: WAIT_MS,
         excess_ms: 0,
+        has_voters_file: false,
     }
 }
 
@@ -80,10 +81,11 @@ fn each_situation_has_one_step() {
             "node 2 is unreachable; no healthy spare can take its vote",
         ),
         ("V V- V V V", Some(3), "demote node 2"),
-        ("V V V V- V-", Some(5), "demote node 4 and node 5"),
+        ("V- V- V- S", Some(3), "replace node 3 with node 4"),
         ("V V- V Jm", Some(3), "keep node 4 as a spare"),
+        ("V- S", Some(1), "promote node 2"),
         (
-            "V V V V V-",
+            "V V V V- V-",
             Some(5),
             "node 5 has begun to shut down; no healthy spare can take its vote",
         ),
@@ -109,6 +111,23 @@ fn each_situation_has_one_step() {
     ] {
         assert_eq!(describe(&roster(members, voters)), expected, "{members}");
     }
+}
+
+#[test]
+fn only_voters_that_stop_together_anticipate_the_voters_file() {
+    let plan = |members, intended, gone: &[usize]| {
+        let mut roster = roster(members, Some(intended));
+        roster.has_voters_file = true;
+        for index in gone {
+            roster.nodes[*index].is_reachable = false;
+        }
+        roster.plan()
+    };
+    let demotion = Step::Demote([4, 5].into(), Reason::Fault(Stopping));
+    assert_eq!(plan("V V V V- V-", 5, &[]), Some(demotion));
+    assert_eq!(plan("V V V V- V-", 5, &[4]), None);
+    assert_eq!(plan("V V V V V-", 5, &[]), None);
+    assert_eq!(plan("V V V V- V-", 7, &[]), None);
 }
 
 #[test]
@@ -148,7 +167,7 @@ fn rosters() -> impl Strategy<Value = Roster> {
     );
     let nodes = prop::collection::vec(node, 1..12);
     let intended = prop::option::of(select(vec![1, 3, 4, 5, 7]));
-    let build = |(nodes, intended_voters, excess_ms): (Vec<_>, _, _)| {
+    let build = |(nodes, intended_voters, excess_ms, has_voters_file): (Vec<_>, _, _, _)| {
         let node =
             |(id, (intent, zone, fault, ms)): (NodeId, (_, Option<&str>, Option<_>, u64))| Node {
                 id,
@@ -166,9 +185,10 @@ fn rosters() -> impl Strategy<Value = Roster> {
             intended_voters,
             replace_after_ms: WAIT_MS,
             excess_ms,
+            has_voters_file,
         }
     };
-    (nodes, intended, select(vec![0, WAIT_MS]))
+    (nodes, intended, select(vec![0, WAIT_MS]), any::<bool>())
         .prop_map(build)
         .prop_filter("the leader has a quorum", has_quorum)
 }
@@ -204,6 +224,40 @@ fn run(roster: Roster) -> Vec<Roster> {
         history.push(next);
     }
     history
+}
+
+/// Stops all voters in the given order. After a node whose flag is set, the cluster has time to
+/// react, and the stopping nodes exit. Otherwise, the next node stops at the same time.
+fn stop_voters(mut roster: Roster, order: &[(NodeId, bool)]) -> Roster {
+    for (position, (id, is_last_of_group)) in order.iter().enumerate() {
+        let node = roster.nodes.iter_mut().find(|node| node.id == *id);
+        node.expect("a member").fault = Some(Stopping);
+        if !is_last_of_group && position + 1 < order.len() {
+            continue;
+        }
+        while has_quorum(&roster) {
+            let leads = |node: &Node| node.id == roster.leader && node.is_healthy();
+            let successor = roster.voters().find(|node| node.is_healthy());
+            if let Some(id) = successor.map(|node| node.id)
+                && !roster.voters().any(leads)
+            {
+                roster.leader = id;
+            }
+            let Some(step) = roster.plan() else { break };
+            roster = apply(&roster, &step);
+        }
+        for node in &mut roster.nodes {
+            node.is_reachable = !node.is_stopping();
+        }
+    }
+    roster
+}
+
+fn stop_orders() -> impl Strategy<Value = Vec<(NodeId, bool)>> {
+    select(vec![1, 3, 4, 5, 7, 9]).prop_flat_map(|count: NodeId| {
+        let stops: Vec<_> = (1..=count).map(|id| (Just(id), any::<bool>())).collect();
+        stops.prop_shuffle()
+    })
 }
 
 proptest! {
@@ -244,6 +298,24 @@ proptest! {
             let most = end.voters().map(|voter| end.count_in_zone(voter, &voters)).max();
             prop_assert!(most <= Some(end.count_in_zone(spare, &voters) + 1));
         }
+    }
+
+    #[test]
+    fn spares_get_the_votes_in_any_order_of_stops(order in stop_orders(), has_voters_file: bool) {
+        let count = order.len();
+        let members = [vec!["V"; count], vec!["S"; count]].concat().join(" ");
+        let end = stop_voters(Roster { has_voters_file, ..roster(&members, Some(count)) }, &order);
+        prop_assert!(end.voters().count() == count && end.voters().all(Node::is_healthy));
+    }
+
+    #[test]
+    fn stopped_voters_keep_their_votes_without_spares(order in stop_orders()) {
+        let start = roster(&vec!["V"; order.len()].join(" "), Some(order.len()));
+        prop_assert_eq!(stop_voters(start.clone(), &order).voter_ids(), start.voter_ids());
+        let in_turn: Vec<_> = order.iter().map(|(id, _)| (*id, true)).collect();
+        let end = stop_voters(Roster { has_voters_file: true, ..start.clone() }, &in_turn);
+        // One of four may go, because any three of them include a majority of the other three.
+        prop_assert!(end.voters().count() >= order.len() - (order.len() + 1) % 2);
     }
 
     #[test]
