@@ -60,6 +60,7 @@ app.get("/jwt", async (request, response) => {
     }).catch(console.error);
     if (!answer || answer.status >= 500) continue;
     const { session_jwt, code } = await answer.json();
+    if (answer.ok && !session_jwt) return response.status(401).send("no known user");
     return response.status(answer.status).send(session_jwt ?? code);
   }
   response.sendStatus(503);

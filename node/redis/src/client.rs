@@ -279,7 +279,9 @@ impl ClientState {
             idempotency: None,
             audit,
         };
-        Ok(call.stored_sessions(Some(&self.recent_reads)))
+        let mut store = call.stored_sessions(Some(&self.recent_reads));
+        store.database = self.context.database.get();
+        Ok(store)
     }
 
     fn quit(&mut self) -> CommandReply {

@@ -63,6 +63,7 @@ pub use parallel::Join;
 pub use proposers::coalesce_proposer_rows;
 pub use providers::ProviderRecord;
 pub use queries::application_stores::StoredCounts;
+pub use queries::databases::database_variant;
 pub use queries::encrypted_values::{EncryptedPage, EncryptedValue};
 pub use queries::search::{EncodedSession, SessionCounts};
 pub use rows::{

@@ -35,11 +35,13 @@ fn suggested_user_field_makes_sessions_revocable() {
     import(session);
 
     let [_, stderr] = capture_output("session list --user ann");
-    for output in [
-        run("cluster status"),
-        run("session revoke --user bob"),
-        stderr,
-    ] {
+    let revocation = curfew()
+        .args(["session", "revoke", "--user", "bob"])
+        .target_node(&node)
+        .run();
+    let error = String::from_utf8_lossy(&revocation.stderr);
+    assert!(!revocation.status.success() && error.contains("curfew applications fields shop"));
+    for output in [run("cluster status"), stderr] {
         assert!(
             output.contains("shop: 1 session, 0 with a user")
                 && output.contains("curfew applications fields shop"),
@@ -60,7 +62,7 @@ fn suggested_user_field_makes_sessions_revocable() {
     import(account);
     // The revoked session is still counted until the leader finalizes it.
     wait_until("only the account record is counted", || {
-        run("cluster status").contains("the policy will expire 1 session")
+        run("cluster status").contains("shop: 1 session, 1 with a user")
     });
     let [stdout, stderr] = capture_output("applications fields shop --plain account:* --yes");
     assert!(

@@ -23,11 +23,14 @@ pub fn empty_session(key: &[u8], value: &[u8]) -> Option<[u8; 3]> {
     })
 }
 
-/// Whether `new` is evidently the session `old` under a new ID. The request may have added fields.
-/// It may also have changed some if CodeIgniter has stamped both values with the time of the move.
+/// Returns the time at which CodeIgniter last moved the session to a new ID. Both keys have it.
+#[must_use]
+pub fn move_stamp(value: &[u8]) -> Option<String> {
+    extract_text(b"", value, &["__ci_last_regenerate".to_owned()])
+}
+
+/// Whether `new` may be the session `old` under a new ID. The request may have added fields.
 #[must_use]
 pub fn is_copy(old: &[u8], new: &[u8]) -> bool {
-    let path = ["__ci_last_regenerate".to_owned()];
-    let stamp = |value| extract_text(b"", value, &path);
-    new.starts_with(old) || stamp(old).is_some_and(|old| Some(old) == stamp(new))
+    new.starts_with(old) || move_stamp(old).is_some_and(|old| Some(old) == move_stamp(new))
 }

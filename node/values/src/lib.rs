@@ -30,13 +30,13 @@ mod unpack;
 mod work_counter;
 
 pub use ciphertext::looks_encrypted;
-pub use copies::{empty_session, has_database_fallback, is_copy};
+pub use copies::{empty_session, has_database_fallback, is_copy, move_stamp};
 use fields::Fields;
 use formats::Format;
 pub use hash::StoredHash;
 pub use paths::{PathError, check_path};
 use scan::Scan;
-pub use survey::guess::{Guess, guess_user, is_credential_key};
+pub use survey::guess::{Guess, guess_user, is_credential_key, may_be_encrypted_session};
 pub use survey::{KeyPatternStats, Survey, SurveyReport, SurveyedField, id_token_paths};
 
 const TEXT_MAX_BYTES: usize = 512;

@@ -16,6 +16,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The longest time between closing the old key and reading the new one.
 pub(crate) const RECONNECT_MAX_MS: u64 = 500;
+/// The same limit if the session's value shows that it has moved. Its framework also takes locks.
+const STAMPED_MAX_MS: u64 = 2_000;
+/// Without such a mark, an equal value can be another device's login, unless it follows at once.
+const SAME_LOGIN_MAX_MS: u64 = 100;
 const CLOSED_MAX: usize = 1 << 18;
 
 /// A connection's read of a key.
@@ -59,9 +63,14 @@ struct Close {
     at: BootTime,
     /// A hash of the application and the user, if any.
     owner: u64,
+    /// The `owner` of the application's anonymous sessions.
+    application: u64,
     rev: LogIndex,
     is_deleted: bool,
-    is_stale: bool,
+    /// A revocation from this log index on makes a move late, if that is known already.
+    since: Option<LogIndex>,
+    /// Whether a new key has taken over the login.
+    is_taken: bool,
     /// Whether only this node knows about it, so that `index` doesn't show when it happened.
     is_local: bool,
 }
@@ -93,36 +102,65 @@ impl ClosedKeys {
             owner: hash_owner(&key.application, key.user_id.as_deref()),
             rev: key.rev,
             is_deleted: key.is_deleted,
-            is_stale: key.is_stale,
+            application: hash_owner(&key.application, None),
+            since: key.is_stale.then_some(0),
+            is_taken: false,
             is_local,
         });
     }
 
-    /// Finds the login that this user's request may have left just before `opened` found the new
+    /// Follows a request that deletes the new key that it has just `opened`, as it does when it
+    /// regenerates its ID twice. Call this after recording that deletion.
+    pub(crate) fn carry_over(&self, application: &str, opened: Read, now: BootTime) {
+        let anonymous = hash_owner(application, None);
+        let mut closed = self.lock();
+        let Some(position) = last_move(&closed, anonymous, None, opened, RECONNECT_MAX_MS) else {
+            return;
+        };
+        let close = closed[position];
+        // A late save is often followed by a real login, which looks just like this.
+        if close.owner != anonymous && (close.is_deleted || close.since.is_none()) {
+            let index = closed.back().map_or(0, |last| last.index);
+            closed.push_back(Close {
+                index,
+                at: now,
+                since: close.since.or(Some(opened.index)),
+                is_local: true,
+                ..close
+            });
+        }
+    }
+
+    /// Takes the login that this user's request may have left just before `opened` found the new
     /// key empty. `is_copy` compares an active session with the value of the new key.
-    pub(crate) fn find_move(
+    pub(crate) fn take_move(
         &self,
-        application: &str,
-        user_id: &str,
+        (application, user_id): (&str, &str),
         opened: Read,
+        is_stamped: bool,
         is_copy: impl Fn(LogIndex) -> bool,
     ) -> Option<MovedLogin> {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
-        let close = {
-            let closed = self.lock();
-            let end = closed.partition_point(|close| close.index < opened.index);
-            // A save that created its session is a login, and so is the deletion of a login page.
-            let mut recent = closed_before(&closed, end, opened);
-            *recent.find(|close| match close.owner == anonymous {
-                true => close.is_deleted,
-                false => close.owner == user && (close.is_local || close.rev != close.index),
-            })?
+        let max_ms = if is_stamped {
+            STAMPED_MAX_MS
+        } else {
+            RECONNECT_MAX_MS
         };
-        (close.owner == user).then(|| MovedLogin {
+        let close = {
+            let mut closed = self.lock();
+            let position = last_move(&closed, anonymous, Some(user), opened, max_ms)?;
+            let close = closed
+                .get_mut(position)
+                .filter(|close| close.owner == user)?;
+            close.is_taken = true;
+            *close
+        };
+        let is_near = is_stamped || opened.at.ms_since(close.at) <= SAME_LOGIN_MAX_MS;
+        Some(MovedLogin {
             rev: close.rev,
-            since: if close.is_stale { 0 } else { opened.index },
-            is_same_login: is_copy(close.rev),
+            since: close.since.unwrap_or(opened.index),
+            is_same_login: is_near && close.since.is_none() && is_copy(close.rev),
         })
     }
 
@@ -140,7 +178,9 @@ impl ClosedKeys {
         let (mut logins, login_page) = {
             let closed = self.lock();
             let end = closed.partition_point(|close| close.index < opened.index);
-            let recent = closed_before(&closed, end, opened).filter(|close| !close.is_stale);
+            let recent = closed_before(&closed, end, opened, RECONNECT_MAX_MS)
+                .map(|(_, close)| close)
+                .filter(|close| close.since.is_none());
             // A login page regenerates an anonymous key, and continues nothing from before that key.
             let pages = recent.clone().filter(|close| close.owner == anonymous);
             let login_page = pages.map(|close| close.rev).max();
@@ -176,15 +216,41 @@ impl ClosedKeys {
     }
 }
 
+/// Returns the position of the last login that was closed before `opened`, or of a later login page.
+fn last_move(
+    closed: &VecDeque<Close>,
+    anonymous: u64,
+    user: Option<u64>,
+    opened: Read,
+    max_ms: u64,
+) -> Option<usize> {
+    let end = closed.partition_point(|close| close.index < opened.index);
+    let found = closed_before(closed, end, opened, max_ms).find(|(_, close)| {
+        // A save that created its session is a login itself.
+        let is_update = close.is_local || close.rev != close.index;
+        match close.owner == anonymous {
+            true => close.is_deleted,
+            false => {
+                close.application == anonymous
+                    && user.is_none_or(|user| user == close.owner)
+                    && is_update
+                    && !close.is_taken
+            }
+        }
+    });
+    found.map(|(position, _)| position)
+}
+
 /// Returns the keys among the first `end` that were closed just before `opened`, newest first.
 fn closed_before(
     closed: &VecDeque<Close>,
     end: usize,
     opened: Read,
-) -> impl Iterator<Item = &Close> + Clone {
-    (closed.range(..end).rev())
-        .take_while(move |close| opened.at.ms_since(close.at) <= RECONNECT_MAX_MS)
-        .filter(move |close| !close.is_local || close.at <= opened.at)
+    max_ms: u64,
+) -> impl Iterator<Item = (usize, &Close)> + Clone {
+    (closed.range(..end).enumerate().rev())
+        .take_while(move |(_, close)| opened.at.ms_since(close.at) <= max_ms)
+        .filter(move |(_, close)| !close.is_local || close.at <= opened.at)
 }
 
 fn hash_owner(application: &str, user_id: Option<&str>) -> u64 {

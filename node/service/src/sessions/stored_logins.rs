@@ -22,7 +22,6 @@ impl ServiceCall<'_> {
             let logouts = state.just_deleted_logins(&user.user_id, now).into_iter();
             logouts
                 .filter(|session| self.matches_user_revocation(&state, user, filter, session))
-                .filter(|_| state.needs_no_store_settings())
                 .map(|session| session.rev)
                 .collect()
         };
@@ -72,14 +71,14 @@ impl ServiceCall<'_> {
         let command = format!("curfew applications fields {name}");
         let remedy = match target {
             RevokeTarget::User(..) => format!(
-                "Run `{command}` to list its fields, and `{command} --user FIELD` to name the one with the user ID. If there is none, run `curfew session revoke --application {name}`"
+                "Run `{command}` to list its fields, and `{command} --user FIELD` to name the one with the user ID, and repeat the revocation. If there is none, only `curfew session revoke --application {name}` ends its logins"
             ),
             _ => format!(
-                "Its values without a TTL were kept. If they are sessions, run `{command} --except 'PREFIX*'`"
+                "Its values without a TTL were kept. If they are sessions, run `{command} --except 'PREFIX*'`, and repeat the revocation"
             ),
         };
         let detail = format!(
-            "users may still be logged in, because Curfew has never found a user in what these applications store: {}. Sessions revoked: {revoked}. {remedy}. If the application has no logins, run `{command} --no-logins`. Then repeat the revocation",
+            "users may still be logged in, because Curfew can't find the users in what these applications store: {}. Sessions revoked: {revoked}. {remedy}. If the application has no logins, run `{command} --no-logins`",
             problems::list_names(&hidden)
         );
         Err(Problem::new(Kind::UsersUnknown, detail))

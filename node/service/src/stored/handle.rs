@@ -11,7 +11,7 @@ use crate::service::Service;
 use curfew_crypto::tokens::hash_session_key;
 use curfew_model::command::{Command, RequestedLifetime};
 use curfew_model::domain::{SESSION_KEY_MAX_BYTES, Session, StoredLifetime, Timestamp, TokenHash};
-use curfew_state::SessionData;
+use curfew_state::{SessionData, database_variant};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -65,7 +65,14 @@ impl<'a> StoredSessions<'a> {
     /// Validates a key and returns the hash that the selected database stores it under.
     pub(super) fn token(self, key: &[u8]) -> Result<TokenHash, Problem> {
         let hash = hash_key(key)?;
-        Ok((self.call.state()).token_in_database(hash, self.application(), self.database))
+        let token = (self.call.state()).token_in_database(hash, self.application(), self.database);
+        let is_taken = |draft: &RefCell<TransactionDraft>| {
+            *(draft.borrow_mut().databases.entry(hash)).or_insert(self.database) != self.database
+        };
+        Ok(match token == hash && self.draft.is_some_and(is_taken) {
+            true => database_variant(hash, self.database),
+            false => token,
+        })
     }
 
     /// Runs `operation` again if this node's state was outdated about where its key is stored.

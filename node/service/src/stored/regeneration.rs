@@ -3,11 +3,12 @@
 use super::handle::StoredSessions;
 use super::transaction_draft::ActiveSession;
 use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read};
-use curfew_model::command::{ClosedKey, Command, MovedLogin};
-use curfew_model::domain::{SessionStatus, TokenHash};
+use crate::error::Problem;
+use curfew_model::command::{ClosedKey, Command, MovedLogin, Selector};
+use curfew_model::domain::{Session, SessionStatus, TokenHash};
 use curfew_state::REQUEST_DURATION_MAX_MS;
-use curfew_values::{Writer, is_copy};
-use std::sync::PoisonError;
+use curfew_values::{Writer, is_copy, move_stamp};
+use std::sync::{Arc, PoisonError};
 
 impl StoredSessions<'_> {
     pub(super) fn last_read(self, token: &TokenHash) -> Option<Read> {
@@ -55,35 +56,60 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Announces the deletion of a missing key. If this connection found the key empty, that is how
-    /// a browser's first request logs in. If it found a login, the request doesn't know that it ended.
-    pub(super) async fn announce_empty_deletion(self, read: Read) {
-        let key = {
-            let state = self.call.state();
-            let has_ended = |session: &_| {
-                state.session_status(session, self.call.now()) != SessionStatus::Active
-            };
-            match read.found {
-                Found::Nothing => Some(ClosedKey {
-                    application: self.application().to_owned(),
-                    user_id: None,
-                    rev: read.index,
-                    is_deleted: true,
-                    is_stale: false,
-                }),
-                Found::Login if state.needs_no_store_settings() => {
-                    let login = state.session_by_rev(read.index);
-                    login
-                        .filter(|login| has_ended(login))
-                        .map(|login| ClosedKey {
-                            is_stale: true,
-                            ..ClosedKey::new(&login, true)
-                        })
-                }
-                _ => None,
-            }
+    /// Handles the deletion of a key that this connection found empty. That is how a browser's first
+    /// request logs in, how a request regenerates its ID again, and how a browser logs out while
+    /// another of its requests moves the login to a new key.
+    pub(super) async fn deleted_empty_key(
+        self,
+        token: &TokenHash,
+        read: Read,
+    ) -> Result<(), Problem> {
+        let now = self.call.now();
+        let last_login = self.call.state().last_login(token, self.application());
+        let is_moving = |login: &&Arc<Session>| self.call.state().may_be_moving(login, now);
+        if let Some(login) = last_login
+            .as_ref()
+            .filter(is_moving)
+            .filter(|_| self.draft.is_none())
+        {
+            self.call
+                .revoke(Selector::Listed(vec![login.rev]), None)
+                .await?;
+        }
+        let key = ClosedKey {
+            application: self.application().to_owned(),
+            user_id: None,
+            rev: read.index,
+            is_deleted: true,
+            is_stale: false,
         };
-        if let Some(key) = key {
+        self.announce_close(key).await;
+        if last_login.is_none() {
+            let service = self.call.service;
+            (service.actors.closed_keys()).carry_over(
+                self.application(),
+                read,
+                service.clock.boot(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Announces a deletion by a request that doesn't know that the login which it read has ended.
+    pub(super) async fn deleted_ended_login(self, read: Read) {
+        let now = self.call.now();
+        let login = {
+            let state = self.call.state();
+            (state.session_by_rev(read.index)).filter(|login| {
+                state.needs_no_store_settings()
+                    && state.session_status(login, now) != SessionStatus::Active
+            })
+        };
+        if let Some(login) = login {
+            let key = ClosedKey {
+                is_stale: true,
+                ..ClosedKey::new(&login, true)
+            };
             self.announce_close(key).await;
         }
     }
@@ -127,10 +153,10 @@ impl StoredSessions<'_> {
     ) -> Option<MovedLogin> {
         let state = self.call.state();
         let is_first_login = || state.last_login(token, self.application()).is_none();
-        // Fast path: the connection is saving the login that it read.
+        // A request that moves a login finds its new key empty.
         let read = self.last_read(token);
         if !state.needs_no_store_settings()
-            || read.is_some_and(|read| read.found == Found::Login)
+            || read.is_some_and(|read| read.found != Found::Nothing)
             || !is_first_login()
         {
             return None;
@@ -156,7 +182,13 @@ impl StoredSessions<'_> {
             });
         }
         let closed = self.call.service.actors.closed_keys();
-        closed.find_move(self.application(), user_id, self.opened(token), is_copy)
+        let is_stamped = is_php && move_stamp(value).is_some();
+        closed.take_move(
+            (self.application(), user_id),
+            self.opened(token),
+            is_stamped,
+            is_copy,
+        )
     }
 
     /// Returns the login that is moving to this key, if its maximum age must move with it.

@@ -41,10 +41,24 @@ impl StoredSessions<'_> {
             }
         }
         let read = tokens.first().and_then(|token| self.last_read(token));
+        let active = |token| {
+            self.call
+                .state()
+                .active_session_by_token(token, self.call.now())
+        };
+        let deleted_rev = read.and_then(|_| Some(active(&tokens[0])?.rev));
         let mut removed = self.remove_sessions(&session_keys, &tokens).await?;
         self.record_close(read);
         match read {
-            Some(read) if removed == 0 => self.announce_empty_deletion(read).await,
+            Some(read) if read.found == Found::Nothing && removed == 0 => {
+                Box::pin(self.deleted_empty_key(&tokens[0], read)).await?;
+            }
+            Some(read)
+                if read.found == Found::Login
+                    && (removed == 0 || deleted_rev.is_some_and(|rev| rev != read.index)) =>
+            {
+                self.deleted_ended_login(read).await;
+            }
             Some(_) => {
                 let index = self.call.service.cluster.last_applied() + 1;
                 self.close_read(&tokens[0], Found::DeletedLogin(index));

@@ -240,7 +240,11 @@ impl StoredSessions<'_> {
                 .map(|original| &original.session)
                 .chain(replaced),
         );
-        let write_count = writes.len() + starts.len();
+        let is_single_key = draft.keys.len() == 1
+            && draft
+                .non_session_keys
+                .iter()
+                .all(|key| key.slot == non_session_slot(self.application(), &draft.keys[0].token));
         let may_skip = draft.may_skip_renewal
             && watched.is_empty()
             && writes.iter().all(|write| self.can_skip(write));
@@ -266,9 +270,9 @@ impl StoredSessions<'_> {
                 self.report_late_write(tombstone);
             }
             if late_saves.iter().any(|(_, may_be_login)| *may_be_login) {
-                return Err(match write_count {
-                    1 => problems::late_save(),
-                    _ => partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save()),
+                return Err(match is_single_key {
+                    true => problems::late_save(),
+                    false => partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save()),
                 });
             }
         } else {

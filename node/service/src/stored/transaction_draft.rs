@@ -7,6 +7,7 @@ use curfew_model::domain::{
     ImportOrigin, LogIndex, NonSessionContent, ProviderLink, Session, Timestamp, TokenHash,
 };
 use curfew_state::{NonSessionValue, SessionData};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum keys per transaction, because they must all fit in one log entry.
@@ -67,6 +68,8 @@ impl ActiveSession {
 pub(super) struct TransactionDraft {
     pub(super) keys: Vec<SessionDraft>,
     pub(super) non_session_keys: Vec<NonSessionDraft>,
+    /// The first database in which the transaction used each key.
+    pub(super) databases: BTreeMap<TokenHash, u16>,
     pub(super) non_session_writes: Vec<NonSessionWrite>,
     /// Set if the transaction cannot fit in one log entry, in which case nothing is written.
     pub(super) rejection: Option<Problem>,

@@ -31,6 +31,8 @@ pub(super) struct ValueReader {
     default_user_paths: Arc<[String]>,
     /// Whether every node can guess users and store records, as of level 27.
     pub(super) needs_no_settings: bool,
+    /// Whether the application has logins that aren't guesses, so that its sessions look different.
+    has_known_logins: bool,
     /// The application's identity providers, if any, and the current time.
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
 }
@@ -46,7 +48,9 @@ pub(super) struct ParsedValue {
 
 impl Service {
     pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
+        let counts = state.application_stored_counts(application);
         ValueReader {
+            has_known_logins: counts.with_user > counts.guessed,
             store: state.application_store(application).cloned(),
             default_user_paths: self.user_fields.clone(),
             needs_no_settings: state.needs_no_store_settings(),
@@ -198,6 +202,7 @@ impl ValueReader {
         let guess = (inspection.user.is_none() && self.guesses_users())
             .then(|| guess_user((key, value), &inspection, has_ttl))
             .flatten()
+            .filter(|guess| guess.is_session || !self.has_known_logins)
             .filter(|guess| check_user_id(&guess.user).is_ok());
         inspection.user = (inspection.user).or_else(|| Some(guess.as_ref()?.user.clone()));
         let may_have_user =

@@ -18,7 +18,7 @@ use curfew_model::domain::{
 };
 use curfew_platform::random;
 use curfew_telemetry::names;
-use curfew_values::{ParseStatus, StoredHash, Writer, is_credential_key};
+use curfew_values::{ParseStatus, StoredHash, Writer, is_credential_key, may_be_encrypted_session};
 
 /// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
@@ -474,12 +474,14 @@ impl StoredSessions<'_> {
             let expires_at = lifetime.ms().map(|ms| self.call.now().plus_ms(ms));
             metadata.copy = expires_at.and_then(|at| reader.database_copy(key, value, at));
         } else {
-            let may_be_login = !value.is_empty()
-                && !reader.has_no_logins()
-                && !self.call.state().has_visible_users(self.application());
-            // Encryption changes a value at every save, so all unreadable values count as equal.
-            let compared = if metadata.is_unreadable { &[] } else { value };
-            metadata.value_digest = may_be_login.then(|| digest(key, compared));
+            let has_users = self.call.state().has_visible_users(self.application());
+            // Encryption changes a value at every save, so all such values count as equal.
+            let compared = match metadata.is_unreadable {
+                true => may_be_encrypted_session(key, value, has_users).then_some(&[][..]),
+                false => Some(value).filter(|_| !has_users && !value.is_empty()),
+            };
+            let compared = compared.filter(|_| !reader.has_no_logins());
+            metadata.value_digest = compared.map(|value| digest(key, value));
             metadata.is_login_lock = self.is_login_lock(key, value);
         }
         if inspection.is_session_format {

@@ -1,5 +1,6 @@
 //! Queries about each application's stored sessions: their configured fields and their counts.
 
+use super::late_saves::may_be_encrypted_login;
 use crate::State;
 use crate::rows::{ApplicationStore, Reindex};
 use curfew_model::domain::{
@@ -20,6 +21,10 @@ const LOGIN_EVIDENCE_MS: u64 = 7 * 86_400_000;
 pub struct StoredCounts {
     pub sessions: u64,
     pub with_user: u64,
+    /// The sessions in `with_user` whose user is only a guess.
+    pub guessed: u64,
+    /// The unreadable sessions that may be encrypted logins.
+    pub encrypted: u64,
     /// Sessions whose value could not be parsed.
     pub unreadable: u64,
     /// Logins whose lifetime was capped by the policy.
@@ -37,6 +42,8 @@ impl StoredCounts {
         Self {
             sessions: op(self.sessions, other.sessions),
             with_user: op(self.with_user, other.with_user),
+            guessed: op(self.guessed, other.guessed),
+            encrypted: op(self.encrypted, other.encrypted),
             unreadable: op(self.unreadable, other.unreadable),
             capped_logins: op(self.capped_logins, other.capped_logins),
             capped_anonymous: op(self.capped_anonymous, other.capped_anonymous),
@@ -68,6 +75,8 @@ impl StoredIndex {
         let delta = StoredCounts {
             sessions: 1,
             with_user: has_user.into(),
+            guessed: session.is_provisional.into(),
+            encrypted: (!has_user && may_be_encrypted_login(key)).into(),
             unreadable: metadata.is_unreadable.into(),
             capped_logins: (metadata.is_capped && has_user).into(),
             capped_anonymous: (metadata.is_capped && !has_user).into(),
@@ -125,16 +134,23 @@ impl State {
             || self.application_stored_counts(application).with_user > 0
     }
 
-    /// Whether the application may store logins, although Curfew has never found a user in them.
+    /// Whether the application may store logins, in which Curfew can't find a user.
     #[must_use]
     pub fn hides_its_users(&self, application: &str) -> bool {
         let counts = self.application_stored_counts(application);
         let store = self.application_store(application);
-        let has_sessions = counts.sessions > 0 || self.has_undeclared_records(application);
-        has_sessions
-            && counts.with_user == 0
-            && store
-                .is_none_or(|store| !store.has_no_logins && store.behavior.login_ended_at.is_none())
+        let has_found_user = counts.with_user > 0
+            || store.is_some_and(|store| store.behavior.login_ended_at.is_some());
+        // A guess may come from a cache entry, so it doesn't vouch for encrypted sessions.
+        let has_only_guesses = counts.with_user == counts.guessed
+            && store.is_none_or(|store| store.fields.user.is_empty());
+        let has_sessions = || {
+            let now = self.last_applied_at();
+            self.count_stored_sessions(|name, _| name == application, now) > 0
+        };
+        (!has_found_user || has_only_guesses && counts.encrypted > 0)
+            && store.is_none_or(|store| !store.has_no_logins)
+            && (has_sessions() || self.has_undeclared_records(application))
     }
 
     /// Whether the application stores permanent values, and no operator has said what they are.

@@ -7,15 +7,21 @@ use crate::State;
 use crate::non_session::NonSessionValue;
 use curfew_model::domain::{Session, TokenHash, non_session_slot};
 
+/// Returns the hash for a key that another database has used first.
+#[must_use]
+pub fn database_variant(mut key: TokenHash, database: u16) -> TokenHash {
+    let mask = (u32::from(database) + 1).to_le_bytes();
+    for (byte, mask) in key.0.iter_mut().zip(mask) {
+        *byte ^= mask;
+    }
+    key
+}
+
 impl State {
     /// Returns the hash under which a database stores the key whose hash is `key`.
     #[must_use]
     pub fn token_in_database(&self, key: TokenHash, application: &str, database: u16) -> TokenHash {
-        let mut variant = key;
-        let mask = (u32::from(database) + 1).to_le_bytes();
-        for (byte, mask) in variant.0.iter_mut().zip(mask) {
-            *byte ^= mask;
-        }
+        let variant = database_variant(key, database);
         let has_variant = self.session_by_token(&variant).is_some()
             || self.stored_record(&variant, application).is_some();
         match has_variant || self.is_in_other_database(&key, application, database) {

@@ -236,8 +236,8 @@ pub(super) fn is_exempt_from_quarantine(
         || may_restore && tombstone.ended.as_ref().is_some_and(is_replacement)
 }
 
-/// A value has a digest only if the application's users are unknown.
-fn may_be_encrypted_login(key: StoredSessionKey) -> bool {
+/// An unreadable value has a digest only if it looks like an encrypted session.
+pub(super) fn may_be_encrypted_login(key: StoredSessionKey) -> bool {
     key.metadata.is_unreadable && key.metadata.value_digest.is_some()
 }
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod application_stores;
 mod applications;
-mod databases;
+pub(crate) mod databases;
 pub(crate) mod disk_use;
 mod dropped_commands;
 pub(crate) mod encrypted_values;

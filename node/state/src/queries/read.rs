@@ -650,7 +650,12 @@ impl State {
         };
         expired
             .or_else(|| find_future_dated(&self.indexes.tombstones))
-            .or_else(|| find_future_dated(&self.indexes.stored_tombstones))
+            .or_else(|| {
+                // A tombstone is also dated ahead while the application has its own copy.
+                let has_no_copy = |session: Arc<Session>| session.database_copy().is_none();
+                find_future_dated(&self.indexes.stored_tombstones)
+                    .filter(|rev| self.session_by_rev(*rev).is_some_and(has_no_copy))
+            })
     }
 
     /// Returns the oldest revocation that is no longer needed, allowing an extra `max_staleness`

@@ -99,18 +99,21 @@ impl State {
     /// because it has just deleted the old one.
     #[must_use]
     pub fn just_deleted_logins(&self, user: &str, now: Timestamp) -> Vec<Arc<Session>> {
-        let may_be_moving = |session: &Arc<Session>| {
-            let is_recent = |end: &SessionEnd| now.ms_since(end.at) < REQUEST_DURATION_MAX_MS;
-            key_record(session).writer == SessionWriter::ReadsBeforeWrite
-                && session.user() == user
-                && (session.ended.as_ref()).is_some_and(|end| end.is_deletion() && is_recent(end))
-        };
         let revs = self.newest_user_revs(user, true, LogIndex::MAX, LISTED_SESSIONS_MAX);
         (revs.into_iter())
             .filter(|rev| !self.indexes.live.contains(*rev))
             .filter_map(|rev| self.session_by_rev(rev))
-            .filter(may_be_moving)
+            .filter(|session| session.user() == user && self.may_be_moving(session, now))
             .collect()
+    }
+
+    /// Whether a PHP request has just deleted this login's key, and may still save it under a new one.
+    #[must_use]
+    pub fn may_be_moving(&self, login: &Session, now: Timestamp) -> bool {
+        let is_recent = |end: &SessionEnd| now.ms_since(end.at) < REQUEST_DURATION_MAX_MS;
+        key_record(login).writer == SessionWriter::ReadsBeforeWrite
+            && (login.ended.as_ref()).is_some_and(|end| end.is_deletion() && is_recent(end))
+            && self.needs_no_store_settings()
     }
 
     /// Computes a stored session's lifetime from the requested TTL and the policy.

@@ -150,13 +150,13 @@ fn info_includes_monitoring_statistics() {
 fn encrypted_login_stays_deleted_until_the_quarantine_passes() {
     let mut app = TestApp::new("encrypted");
     let key = new_key();
-    let save = format!("SET {key} Zm9vYmFy EX 600");
+    let save = format!("SET {key} {} EX 600", "Zm9v".repeat(30));
     let delete = format!("DEL {key}");
     let lock = [("SET a.lock Zm9v NX EX 200", OK), ("DEL a.lock", ":1")];
     app.assert_replies(&[lock, lock].concat());
     app.assert_replies(&[(&save, OK)]);
     assert_eq!(app.findings("login_returned"), [""; 0]);
-    let (read, late_save) = (format!("GET {key}"), format!("SET {key} YmF6 EX 600"));
+    let (read, late_save) = (format!("GET {key}"), save.replace("Zm9v", "YmF6"));
     app.assert_replies(&[(&delete, ":1"), (&read, NIL), (&late_save, "-LATESAVE")]);
     wait_until("the quarantine has passed", || {
         app.redis.run(&read);
@@ -166,7 +166,7 @@ fn encrypted_login_stays_deleted_until_the_quarantine_passes() {
 
     app.set_fields(&json!({"new_key_at_login": true}));
     app.assert_replies(&[
-        (&format!("SET {key} YmFy EX 600"), OK),
+        (&save.replace("Zm9v", "YmFy"), OK),
         (&delete, ":1"),
         (&save, OK),
     ]);

@@ -109,3 +109,24 @@ fn logins_that_were_taken_for_records_make_revocations_fail() {
     assert_eq!(response.body["revoked"], 1);
     app.assert_replies(&[("DBSIZE", ":0")]);
 }
+
+#[test]
+fn guess_in_a_cache_entry_does_not_vouch_for_encrypted_sessions() {
+    let mut app = TestApp::new("half-hidden");
+    app.assert_replies(&[
+        (
+            r#"SET wishlist:a5d0c7e21a9b34f6880c {"userId":7} EX 600"#,
+            OK,
+        ),
+        (
+            &format!("SET {} {} EX 600", new_key(), "Zm9v".repeat(30)),
+            OK,
+        ),
+    ]);
+    app.fail_to_revoke(&json!({"user_id": "eve"}));
+    let everyone = json!({"application": app.name});
+    node()
+        .post("/v1/sessions/revoke", &everyone)
+        .expect(200, "");
+    assert_eq!(app.revoke("eve")["revoked"], 0);
+}

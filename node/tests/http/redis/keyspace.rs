@@ -130,3 +130,34 @@ fn full_quota_refuses_only_records() {
         (&format!("SET {} visitor", new_key()), OK),
     ]);
 }
+
+#[test]
+fn transactions_stay_in_their_database() {
+    let mut app = TestApp::new("watched-database");
+    let mut other = node().redis_as(&app.key);
+    assert_eq!(other.run("SELECT 3"), OK);
+    app.assert_replies(&[("SELECT 3", OK), ("SET wd 1 EX 600", OK), ("WATCH wd", OK)]);
+    assert_eq!(other.run("SET wd 2 EX 600"), OK);
+    app.assert_replies(&[("MULTI", OK), ("SET wd 3", "+QUEUED"), ("EXEC", "*-1")]);
+
+    app.assert_replies(&[("WATCH both", OK), ("MULTI", OK)]);
+    for command in ["SET both three", "SELECT 0", "SET both zero"] {
+        app.assert_replies(&[(command, "+QUEUED")]);
+    }
+    app.assert_replies(&[("EXEC", "*3"), ("GET both", &bulk("zero"))]);
+    assert_eq!(other.run("GET both"), bulk("three"));
+}
+
+#[test]
+fn cache_entries_can_be_deleted_and_refilled() {
+    let mut app = TestApp::new("refilled");
+    app.store(&json!({"passport": {"user": "7"}}));
+    let id = "5d0c7e21a9b34f6880c1";
+    for (key, value) in [("plain", "opaque"), ("wishlist", r#"{"userId":7}"#)] {
+        let (save, delete) = (
+            format!("SET {key}:{id} {value} EX 600"),
+            format!("DEL {key}:{id}"),
+        );
+        app.assert_replies(&[(&save, OK), (&delete, ":1"), (&save, OK), (&delete, ":1")]);
+    }
+}

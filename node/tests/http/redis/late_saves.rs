@@ -184,3 +184,50 @@ fn django_finds_an_empty_session_instead_of_its_database_copy() {
         (&format!("GET {logged_out}"), NIL),
     ]);
 }
+
+#[test]
+fn logout_holds_while_another_request_regenerates_the_id() {
+    let mut app = TestApp::new("late-logout-moves");
+    let finish = |app: &mut TestApp, mut request: RedisClient, new: &str, user| {
+        let reply = request.call(&["SETEX", new, "1440", &php_login(user, "")]);
+        assert!(
+            reply.starts_with(REFUSED) && !app.has(new),
+            "{user}: {reply}"
+        );
+    };
+
+    // The logout empties the session, which the slow request then deletes.
+    let (old, new) = (app.log_in(&php_login(1, "")), new_key());
+    let mut request = app.open(&old);
+    assert_eq!(app.page(&old, "page|i:1;"), OK);
+    assert_eq!(request.call(&["DEL", &old]), ":1\r\n");
+    let request = app.open(&new);
+    finish(&mut app, request, &new, 1);
+
+    // The browser logs out with its old cookie.
+    let (old, new) = (app.log_in(&php_login(2, "")), new_key());
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    let request = app.open(&new);
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":0\r\n");
+    finish(&mut app, request, &new, 2);
+
+    // The request regenerates its ID twice.
+    let (old, second, new) = (app.log_in(&php_login(3, "")), new_key(), new_key());
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    let mut request = app.open(&second);
+    app.revoke("3");
+    assert_eq!(request.call(&["DEL", &second]), ":0\r\n");
+    let request = app.open(&new);
+    finish(&mut app, request, &new, 3);
+}
+
+#[test]
+fn login_that_follows_a_move_belongs_to_another_device() {
+    let mut app = TestApp::new("late-two-devices");
+    let login = php_login(7, "__ci_last_regenerate|i:1;");
+    let old = app.log_in(&login);
+    assert_eq!(app.page(&old, &login), OK);
+    let [moved, other_device] = [(); 2].map(|()| app.log_in(&login));
+    app.assert_replies(&[(&format!("DEL {other_device}"), ":1")]);
+    assert!(app.has(&old) && app.has(&moved));
+}

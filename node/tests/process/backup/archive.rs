@@ -21,6 +21,7 @@ fn restore_keeps_everything_written_since_the_backup() {
     let is_key_char = |c: &char| c.is_ascii_alphanumeric() || "_-".contains(*c);
     let shop: String = output[start..].chars().take_while(is_key_char).collect();
     let redis = |command: &str| destination.call_redis(&shop, command);
+    old.run(&["applications", "fields", "shop", "--no-logins"], 0);
     for command in [
         "SET renewed a EX 600",
         "SET deleted a EX 600",

@@ -9,7 +9,7 @@ use super::vocabulary::WordCategory;
 use crate::{ParseStatus, Writer};
 
 /// A longer value is not a lock or an ID. If it is unreadable, it may be an encrypted session.
-const SHORT_MAX_BYTES: usize = 100;
+pub(super) const SHORT_MAX_BYTES: usize = 100;
 
 /// Counts for the keys that share a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]

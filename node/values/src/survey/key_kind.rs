@@ -4,13 +4,14 @@ use super::vocabulary::{WordCategory, categorize};
 
 /// No session ID is shorter.
 const ID_MIN_BYTES: usize = 16;
+const DATA_WORDS: [&str; 5] = ["basket", "cache", "cached", "cart", "report"];
 const TOKEN_WORDS: [&str; 4] = ["reset", "token", "tokens", "verify"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum KeyKind {
     Session,
     OneTimeToken,
-    /// A record, a lock, or a counter.
+    /// A record, a cache entry, a lock, or a counter.
     Data,
     Unknown,
 }
@@ -32,13 +33,21 @@ impl KeyKind {
         }
         // Whatever follows the first digit belongs to an ID.
         let name = segment.split(|c: char| c.is_ascii_digit()).next()?;
-        let mut words = name.rsplit(|c: char| !c.is_ascii_alphabetic());
+        let words = name.rsplit(|c: char| !c.is_ascii_alphabetic());
+        // Session libraries build on caches, as in `sessions.cache` and `cache_session`.
+        let has_session = words
+            .clone()
+            .any(|word| Self::from_word(word) == Some(Self::Session));
+        let mut words = words.filter(|word| !(has_session && word.starts_with("cache")));
         words.find_map(Self::from_word)
     }
 
     fn from_word(word: &str) -> Option<Self> {
         if word.starts_with("sess") || word.ends_with("session") || word.ends_with("sessid") {
             return Some(Self::Session);
+        }
+        if DATA_WORDS.contains(&word) {
+            return Some(Self::Data);
         }
         match categorize(word.as_bytes())? {
             WordCategory::OneTime => Some(Self::OneTimeToken),
@@ -57,7 +66,7 @@ pub(super) fn may_contain_session_id(key: &[u8], user: &str) -> bool {
     let is_users = last.strip_suffix(user).is_some_and(|rest| {
         user.len() >= ID_MIN_BYTES || !rest.ends_with(|c: char| c.is_ascii_alphanumeric())
     });
-    last.len() >= ID_MIN_BYTES && !is_users
+    last.len() >= ID_MIN_BYTES && (user.is_empty() || !is_users)
 }
 
 #[cfg(test)]
@@ -80,6 +89,7 @@ mod tests {
             ("user:7:sessions", Data),
             ("user:account:github:7", Data),
             ("settings", Data),
+            (":1:cart:5d0c7e21", Data),
             ("assessment:12", Unknown),
             ("ticket:12", Unknown),
             ("d8c61eda7ed1522f", Unknown),

@@ -111,3 +111,21 @@ fn new_key_at_login_blocks_saves_to_revoked_key() {
     late_save.metadata.has_new_key_at_login = true;
     assert_eq!(env.apply_put(late_save), 0);
 }
+
+#[test]
+fn tombstone_outlasts_the_copy_in_the_applications_database() {
+    let mut env = TestEnv::at_newest_level();
+    let mut login = env.build_put(EXPRESS, LastRead::default(), 1, "ann", "login");
+    let empty_value = *b"{ }";
+    login.metadata.copy = Some(curfew_model::domain::DatabaseCopy {
+        expires_at: env.now.plus_ms(14 * DAY),
+        empty_value,
+    });
+    env.apply_put(login);
+    env.revoke_key(1);
+    for (days, expected) in [(0, Some(empty_value)), (14, Some(empty_value)), (2, None)] {
+        env.advance(days * DAY);
+        env.delete_expired();
+        assert_eq!(env.state.empty_value(&token(1), "shop"), expected, "{days}");
+    }
+}
