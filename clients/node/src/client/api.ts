@@ -455,6 +455,11 @@ export interface components {
             /** @description The numbers of the Redis databases that the sessions were written to. */
             databases: number[];
             /**
+             * @description Whether the application is declared to have no logins.
+             * @default false
+             */
+            has_no_logins: boolean;
+            /**
              * @description Whether a user has been identified recently, even if nobody is logged in now.
              * @default false
              */
@@ -487,11 +492,6 @@ export interface components {
              * @description The number of sessions in which Curfew has identified a user.
              */
             with_user: number;
-            /**
-             * Format: uint64
-             * @description The number of values that may be permanent records, because they have no TTL and are not logins from a known framework. The policy will expire them.
-             */
-            without_lifetime: number;
         };
         Unbounded: {
             /** Format: uint64 */

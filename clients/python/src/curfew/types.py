@@ -436,6 +436,8 @@ class StoreReport(TypedDict):
     """The number of sessions whose TTL is shorter than the application requested."""
     databases: list[int]
     """The numbers of the Redis databases that the sessions were written to."""
+    has_no_logins: bool
+    """Whether the application is declared to have no logins."""
     has_visible_users: bool
     """Whether a user has been identified recently, even if nobody is logged in now."""
     plain_values: int
@@ -453,9 +455,6 @@ class StoreReport(TypedDict):
     """Any problems, with their fixes."""
     with_user: int
     """The number of sessions in which Curfew has identified a user."""
-    without_lifetime: int
-    """The number of values that may be permanent records, because they have no TTL and are not logins from
-    a known framework. The policy will expire them."""
 
 
 class SessionsEnded(TypedDict):
