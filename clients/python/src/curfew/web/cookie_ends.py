@@ -75,9 +75,8 @@ def cookie_max_age(session: Session) -> int | None:
 
 def max_age_of(session: Session) -> int:
     """Computes ``Max-Age`` from the node's timestamps, so local clock skew has no effect."""
-    return max(
-        int((_parse_timestamp(session["expires_at"]) - _parse_timestamp(session["last_seen_at"])).total_seconds()), 1
-    )
+    remaining = _parse_timestamp(session["expires_at"]) - _parse_timestamp(session["last_seen_at"])
+    return max(round(remaining.total_seconds()), 1)
 
 
 def _parse_timestamp(text: str) -> datetime:
