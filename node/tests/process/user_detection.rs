@@ -38,6 +38,7 @@ fn suggested_user_field_makes_sessions_revocable() {
     let revocation = curfew()
         .args(["session", "revoke", "--user", "bob"])
         .target_node(&node)
+        .current_dir(dir.path())
         .run();
     let error = String::from_utf8_lossy(&revocation.stderr);
     assert!(!revocation.status.success() && error.contains("curfew applications fields shop"));
