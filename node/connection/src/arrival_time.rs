@@ -3,6 +3,7 @@
 //! The kernel accepts data while a process is stopped or a thread is blocked, and a read does not
 //! report the data's age. Each listener thread therefore records when it runs.
 
+use super::connections::entrance_delay_us;
 use curfew_platform::clock::{BootTime, Clock, wait};
 use std::cell::Cell;
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub fn earliest_arrival(clock: &Clock) -> BootTime {
     let waited_us = RECENT_TICKS
         .get()
         .map_or(0, |[oldest, ..]| CLOCK.with(Clock::boot).us_since(oldest));
-    BootTime(now.0.saturating_sub(waited_us))
+    BootTime(now.0.saturating_sub(waited_us + entrance_delay_us()))
 }
 
 #[cfg(test)]

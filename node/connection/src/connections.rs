@@ -2,15 +2,17 @@
 //!
 //! The HTTP library applies a timeout only to the headers of a connection's first request. This
 //! module applies one to every connection that has no request in progress, and evicts such
-//! connections early when the listener is nearly full.
+//! connections early when the listener is nearly full or the node needs their memory.
 
+use curfew_platform::budget::{self, Charge};
+use curfew_platform::clock::{Clock, wait};
 use curfew_telemetry::names;
 use futures::future::{AbortHandle, Abortable};
 use futures::task::AtomicWaker;
 use metrics::{counter, gauge};
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Context;
 use std::time::Duration;
@@ -25,6 +27,11 @@ const IDLE_TICKS_MAX: u64 = 300;
 const GRACE_PERIOD_TICKS: u64 = 4;
 /// The listener keeps `1 / HEADROOM_DIVISOR` of its capacity free for new clients.
 const HEADROOM_DIVISOR: usize = 16;
+/// While the memory budget has no room for a connection, the listener admits one at this interval.
+/// Stopping altogether would lock logouts out.
+const ENTRANCE_INTERVAL: Duration = Duration::from_millis(8);
+/// A burst of connections is faster than the budget's own measurements.
+const CONNECTIONS_PER_MEASUREMENT: u64 = 32;
 /// The value of `idle_since` while a request is in progress.
 const IN_REQUEST: u64 = u64::MAX;
 
@@ -43,13 +50,27 @@ pub enum IdlePolicy {
     CloseUnused,
 }
 
+impl IdlePolicy {
+    /// Returns the memory that a connection needs before it has any charge. The policy tells HTTP
+    /// from the Redis protocol.
+    fn connection_bytes(self) -> usize {
+        match self {
+            Self::CloseAll => 32 << 10,
+            Self::CloseUnused => 16 << 10,
+        }
+    }
+}
+
 /// The open connections of one listener.
 pub struct Connections {
     listener: &'static str,
     max: usize,
     idle_policy: IdlePolicy,
+    clock: Clock,
     tick: Arc<AtomicU64>,
     open: Mutex<OpenConnections>,
+    /// New connections wait here in order.
+    entrance: tokio::sync::Mutex<()>,
     /// Whether the warning about evicting idle connections has already been logged.
     has_warned: AtomicBool,
 }
@@ -63,7 +84,11 @@ struct OpenConnections {
 struct OpenConnection {
     /// The tick at which the connection was opened or finished its last response.
     idle_since: AtomicU64,
-    has_sent_request: AtomicBool,
+    requests_begun: AtomicUsize,
+    /// The connection's part of the memory budget.
+    held_bytes: Arc<AtomicUsize>,
+    /// How long the connection waited at the entrance, until its first request has ended.
+    entrance_delay_us: AtomicU64,
     tick: Arc<AtomicU64>,
     /// The waker to notify on the next tick. See [`wake_soon`].
     deferred_waker: AtomicWaker,
@@ -75,7 +100,7 @@ impl Connections {
     pub fn new(listener: &'static str, max: usize, idle_policy: IdlePolicy) -> Self {
         gauge!(names::CONNECTIONS_MAX, "listener" => listener)
             .set(u32::try_from(max).unwrap_or(u32::MAX));
-        for reason in ["idle", "full"] {
+        for reason in ["idle", "full", "memory"] {
             counter!(names::CONNECTIONS_CLOSED_TOTAL, "listener" => listener, "reason" => reason)
                 .increment(0);
         }
@@ -83,16 +108,30 @@ impl Connections {
             listener,
             max,
             idle_policy,
+            clock: Clock::system(),
             tick: Arc::default(),
             open: Mutex::default(),
+            entrance: tokio::sync::Mutex::default(),
             has_warned: AtomicBool::new(false),
         }
     }
 
     /// Runs a connection until it finishes, times out, or is evicted.
     pub async fn serve(&self, connection: impl Future) {
+        let clock = &self.clock;
+        let accepted_at = clock.boot();
+        let turn = self.entrance.lock().await;
+        if self.lock().by_id.len() >= self.memory_max() {
+            wait::sleep(ENTRANCE_INTERVAL).await;
+        }
+        drop(turn);
         let (abort_handle, registration) = AbortHandle::new_pair();
         let guard = self.register(abort_handle);
+        let delay_us = clock.boot().us_since(accepted_at);
+        (guard.connection.entrance_delay_us).store(delay_us, Ordering::Relaxed);
+        if guard.id.is_multiple_of(CONNECTIONS_PER_MEASUREMENT) {
+            budget::measure();
+        }
         let _ = CURRENT
             .scope(
                 guard.connection.clone(),
@@ -101,12 +140,18 @@ impl Connections {
             .await;
     }
 
+    fn memory_max(&self) -> usize {
+        budget::connections_max(self.idle_policy.connection_bytes())
+    }
+
     fn register(&self, abort_handle: AbortHandle) -> ConnectionGuard<'_> {
         let tick = self.tick.clone();
         let idle_since = AtomicU64::new(tick.load(Ordering::Relaxed));
         let connection = Arc::new(OpenConnection {
             idle_since,
-            has_sent_request: AtomicBool::new(false),
+            requests_begun: AtomicUsize::new(0),
+            held_bytes: Arc::default(),
+            entrance_delay_us: AtomicU64::new(0),
             tick,
             deferred_waker: AtomicWaker::new(),
             abort_handle,
@@ -132,11 +177,16 @@ impl Connections {
         self.close_idle(&mut open, usize::MAX, "idle", |connection, ticks| {
             ticks >= IDLE_TICKS_MAX && !(keeps_used && connection.has_sent_request())
         });
+        if budget::is_low() {
+            self.close_idle(&mut open, usize::MAX, "memory", |connection, ticks| {
+                ticks >= GRACE_PERIOD_TICKS && connection.held_bytes.load(Ordering::Relaxed) > 0
+            });
+        }
         open.by_id
             .values()
             .for_each(|connection| connection.deferred_waker.wake());
         self.evict_if_full(&mut open);
-        if open.by_id.len() < self.max / 2 {
+        if open.by_id.len() < self.max.min(self.memory_max()) / 2 {
             self.has_warned.store(false, Ordering::Relaxed);
         }
         gauge!(names::CONNECTIONS, "listener" => self.listener)
@@ -146,8 +196,9 @@ impl Connections {
     /// Evicts idle connections in a batch, so that a nearly full listener does not have to search
     /// on every accept.
     fn evict_if_full(&self, open: &mut OpenConnections) {
-        let headroom = (self.max / HEADROOM_DIVISOR).max(1);
-        if open.by_id.len() + headroom <= self.max {
+        let max = self.max.min(self.memory_max());
+        let headroom = (max / HEADROOM_DIVISOR).max(1);
+        if open.by_id.len() + headroom <= max {
             return;
         }
         // Evict connections that never sent a request first, even if that means waiting for their
@@ -164,12 +215,13 @@ impl Connections {
         let is_evictable = |connection: &OpenConnection, ticks| {
             ticks >= GRACE_PERIOD_TICKS && !(connection.has_sent_request() && any_in_grace_period)
         };
-        if self.close_idle(open, headroom, "full", is_evictable) > 0
+        let count = headroom + open.by_id.len().saturating_sub(max);
+        if self.close_idle(open, count, "full", is_evictable) > 0
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 listener = self.listener,
-                max = self.max,
+                max,
                 "the listener is almost full and is closing idle connections"
             );
         }
@@ -215,7 +267,7 @@ impl Connections {
 
 impl OpenConnection {
     fn has_sent_request(&self) -> bool {
-        self.has_sent_request.load(Ordering::Relaxed)
+        self.requests_begun.load(Ordering::Relaxed) > 0
     }
 
     /// Returns how many ticks the connection has been idle, or `None` while a request is in
@@ -233,6 +285,45 @@ pub fn wake_soon(cx: &Context<'_>) {
     if result.is_err() {
         cx.waker().wake_by_ref();
     }
+}
+
+/// Returns an empty charge that counts toward the current task's connection.
+#[must_use]
+pub fn charge() -> Charge {
+    let account = CURRENT.try_with(|connection| connection.held_bytes.clone());
+    account.map(Charge::to_account).unwrap_or_default()
+}
+
+/// Returns the total of the current connection's charges.
+#[must_use]
+pub fn held_bytes() -> usize {
+    let bytes = CURRENT.try_with(|connection| connection.held_bytes.load(Ordering::Relaxed));
+    bytes.unwrap_or(0)
+}
+
+pub(crate) fn entrance_delay_us() -> u64 {
+    let delay = CURRENT.try_with(|connection| connection.entrance_delay_us.load(Ordering::Relaxed));
+    delay.unwrap_or(0)
+}
+
+pub(crate) fn requests_begun() -> usize {
+    let count = CURRENT.try_with(|connection| connection.requests_begun.load(Ordering::Relaxed));
+    count.unwrap_or(0)
+}
+
+/// Runs a part of a request that only the client can delay. The connection counts as idle meanwhile.
+pub async fn wait_for_client<T>(transfer: impl Future<Output = T>) -> T {
+    let previous = CURRENT.try_with(|connection| {
+        // The connection may have stopped reading for lack of memory.
+        connection.deferred_waker.wake();
+        let tick = connection.tick.load(Ordering::Relaxed);
+        connection.idle_since.swap(tick, Ordering::Relaxed)
+    });
+    let result = transfer.await;
+    if previous == Ok(IN_REQUEST) {
+        CURRENT.with(|connection| connection.idle_since.store(IN_REQUEST, Ordering::Relaxed));
+    }
+    result
 }
 
 /// Removes a connection from [`OpenConnections`] when dropped.
@@ -261,7 +352,7 @@ impl RequestGuard {
     }
 
     fn new(connection: Arc<OpenConnection>) -> Self {
-        connection.has_sent_request.store(true, Ordering::Relaxed);
+        connection.requests_begun.fetch_add(1, Ordering::Relaxed);
         connection.idle_since.store(IN_REQUEST, Ordering::Relaxed);
         Self(connection)
     }
@@ -269,6 +360,7 @@ impl RequestGuard {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
+        self.0.entrance_delay_us.store(0, Ordering::Relaxed);
         self.0
             .idle_since
             .store(self.0.tick.load(Ordering::Relaxed), Ordering::Relaxed);

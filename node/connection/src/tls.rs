@@ -18,6 +18,8 @@ use tokio_rustls::server::TlsStream;
 /// How often to check the certificate files for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The library buffers this much of an unfinished handshake.
+const HANDSHAKE_MAX_BYTES: usize = 64 << 10;
 /// A TLS record with the fatal alert `internal_error` (RFC 8446, section 6). Alerts cannot carry an
 /// error message.
 const NO_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
@@ -220,6 +222,10 @@ impl TlsServer {
             reject_connection(stream, &NO_CERTIFICATE_ALERT, "").await?;
             return Ok(None);
         };
+        let mut buffers = super::connections::charge();
+        if !buffers.raise(HANDSHAKE_MAX_BYTES).await {
+            return Err(io::Error::other("the node is low on memory"));
+        }
         TlsAcceptor::from(config).accept(stream).await.map(Some)
     }
 }

@@ -4,12 +4,15 @@ use actix_http::{HttpService, KeepAlive, Protocol, Request};
 use actix_service::{Service as _, ServiceFactory, fn_factory, fn_service, map_config};
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{AppConfig, Payload, ServiceRequest, ServiceResponse};
+use actix_web::http::ConnectionType;
 use actix_web::web::ServiceConfig;
 use actix_web::{App, HttpRequest, HttpResponse};
 use bytes::Bytes;
-use curfew_connection::connections::{Connections, IdlePolicy, RequestGuard};
+use curfew_connection::connections::{Connections, IdlePolicy, RequestGuard, held_bytes};
+use curfew_connection::metered::Metered;
 use curfew_connection::server::{RunningServer, ServerSocket, StopSignal};
 use curfew_connection::tls::{HandshakeFailures, ListenerTls, TlsServer};
+use curfew_platform::budget;
 use curfew_service::error::document::bad_request_response;
 use std::future::ready;
 use std::io;
@@ -121,7 +124,9 @@ where
                     // would reserve space for a copy, per connection.
                     let connection = Box::pin(async {
                         if let Some(stream) = handshake.await {
-                            let _ = http.call((stream, Protocol::Http1, client)).await;
+                            let _ = http
+                                .call((Metered::new(stream), Protocol::Http1, client))
+                                .await;
                         }
                     });
                     connections.serve(connection).await;
@@ -150,7 +155,12 @@ pub fn handler_service<Fut: Future<Output = HttpResponse> + 'static>(
         async move {
             let guard = RequestGuard::begin();
             let (request, payload) = request.into_parts();
-            let response = handler(request.clone(), payload).await;
+            let mut response = handler(request.clone(), payload).await;
+            // Only closing a connection frees its buffers.
+            if budget::is_low() && held_bytes() > 0 {
+                let head = response.head_mut();
+                head.set_connection_type(ConnectionType::Close);
+            }
             Ok(ServiceResponse::new(request, attach_guard(response, guard)))
         }
     })

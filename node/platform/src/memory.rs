@@ -30,6 +30,24 @@ pub fn scale(full_size: usize) -> usize {
     (full_size as u128 * u128::from(memory)).div_ceil(AMPLE_BYTES.into()) as usize
 }
 
+/// Returns this process's resident memory, or `None` on platforms other than Linux.
+#[must_use]
+pub fn resident_bytes() -> Option<u64> {
+    status_bytes("VmRSS:")
+}
+
+/// Like [`resident_bytes`], but without mapped files, which the kernel can read again.
+pub(crate) fn unreclaimable_bytes() -> Option<u64> {
+    status_bytes("RssAnon:")
+}
+
+fn status_bytes(field: &str) -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let value = status.lines().find_map(|line| line.strip_prefix(field))?;
+    let kib: u64 = value.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib << 10)
+}
+
 /// The systemd service cannot read /proc/meminfo.
 #[cfg(target_os = "linux")]
 fn machine_bytes() -> Option<u64> {

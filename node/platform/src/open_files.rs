@@ -19,6 +19,9 @@ const PEER_CONNECTIONS_MAX: usize = 512;
 /// The connection limit of the `admin` listener, which serves operators, the CLI, and Prometheus.
 const ADMIN_CONNECTIONS_MAX: usize = 1_024;
 
+/// The memory of an idle HTTP connection. A Redis connection needs about half as much.
+const HTTP_CONNECTION_BYTES: usize = 26 << 10;
+
 /// The maximum number of connections for each listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConnectionLimits {
@@ -91,7 +94,19 @@ impl ConnectionLimits {
                 "the open file limit is too low for this node: raise it (ulimit -n, LimitNOFILE)"
             );
         }
-        connections
+        let memory = crate::memory::limit().map_or(usize::MAX, |bytes| bytes as usize);
+        connections.within_memory(memory)
+    }
+
+    /// Lowers the limits so that the open connections of a listener need at most a fifth of `memory`.
+    fn within_memory(self, memory: usize) -> Self {
+        let http = (memory / (5 * HTTP_CONNECTION_BYTES)).max(CONNECTIONS_MIN * 8);
+        Self {
+            api: self.api.min(http),
+            admin: self.admin.min(http / 8),
+            peer: self.peer,
+            redis: self.redis.min(2 * http),
+        }
     }
 
     fn total(self) -> usize {

@@ -2,7 +2,9 @@
 
 use super::auth::RedisLogin;
 use super::availability::Availability;
-use super::commands::call::{BATCH_KEYS_MAX, CommandCall, CommandReply, ConnectionContext};
+use super::commands::call::{
+    BATCH_KEYS_MAX, CommandCall, CommandReply, ConnectionContext, UnsentReplies,
+};
 use super::commands::table::{RedisCommand, is_unsupported_command};
 use super::error::{CommandError, CommandResult};
 use super::limits::RequestLimits;
@@ -69,6 +71,7 @@ impl ClientState {
                 database: Cell::new(0),
                 has_used_keys: Cell::new(false),
                 availability,
+                replies: RefCell::new(UnsentReplies::new()),
             },
             name: Bytes::new(),
             version: ProtocolVersion::default(),
@@ -128,6 +131,8 @@ impl ClientState {
             let audit = AuditContext::default();
             let run = async {
                 let mut store = self.store(node, &audit)?;
+                let caller = store.call.caller;
+                node.fairness.wait_for_turn(caller, started).await;
                 // Read order is meaningless on a connection that many users share.
                 store.recent_reads.take_if(|_| batch.len() > 1);
                 let args = pending.args.as_args();
@@ -233,6 +238,8 @@ impl ClientState {
         };
         let Some(transaction) = &mut self.transaction else {
             let store = self.store(node, audit)?;
+            let now = node.clock.boot();
+            node.fairness.wait_for_turn(store.call.caller, now).await;
             return validated?
                 .run(CommandCall::new(store, &self.context, args))
                 .await;

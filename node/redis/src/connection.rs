@@ -11,10 +11,11 @@ use super::socket::{PeerInfo, RespService};
 use super::stats::record_traffic;
 use bytes::BytesMut;
 use curfew_connection::arrival_time::earliest_arrival;
-use curfew_connection::connections::RequestGuard;
+use curfew_connection::connections::{self, RequestGuard, wait_for_client};
 use curfew_connection::rejection::reject_connection;
 use curfew_model::domain::RejectionKind;
-use curfew_platform::clock::{BootTime, Clock};
+use curfew_platform::budget::{self, FREE_BYTES, REQUEST_COPIES};
+use curfew_platform::clock::{BootTime, Clock, wait};
 use curfew_service::audit::CompletedCall;
 use curfew_service::caller::Caller;
 use curfew_service::rejections::DOCTOR_CLIENT_NAME;
@@ -25,13 +26,14 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::task::coop::{consume_budget, unconstrained};
 use tracing::Instrument as _;
 use tracing::field::display;
 
-/// The reply buffer capacity that an idle connection may retain.
-const IDLE_BUFFER_MAX_BYTES: usize = 16 * 1024;
+/// A connection that has been idle for this long gives its large buffers back.
+const SHRINK_DELAY: Duration = Duration::from_millis(200);
 /// Replies are flushed at this size, even if more commands are pending.
 const FLUSH_THRESHOLD_BYTES: usize = 64 * 1024;
 /// Replies are also flushed after this many milliseconds, because a client that receives nothing
@@ -101,8 +103,25 @@ impl RedisService {
         let address = client.address().map(display);
         let span =
             tracing::debug_span!(target: WRITES_TARGET, "redis", connection, client = address);
+        let mut buffers = connections::charge();
+        let mut granted = 0;
+        let (mut has_waited, mut is_idle) = (false, false);
         loop {
-            let mut has_waited = false;
+            if std::mem::take(&mut is_idle) || buffers.bytes() > 0 && budget::is_low() {
+                requests.shrink();
+                output = BytesMut::new();
+            }
+            // The connection reads no further until the incomplete request has its memory.
+            let allocated = requests.allocated_bytes() + output.capacity();
+            let needed = requests.pending_bytes() * REQUEST_COPIES;
+            granted = granted.min(needed);
+            buffers.set(allocated.max(granted));
+            if !client.is_authenticated() || buffers.raise(needed).await {
+                granted = needed;
+            } else {
+                requests.refuse();
+            }
+            let can_shrink = allocated > FREE_BYTES && needed == 0;
             let bytes_read = {
                 let mut read_future = pin!(stream.read_buf(requests.read_buffer()));
                 let read_future = poll_fn(|cx| {
@@ -117,26 +136,32 @@ impl RedisService {
                     read = unconstrained(read_future) => read?,
                     () = &mut stopped => 0,
                     _ = &mut disconnected => if self.must_stay_open(client) { continue } else { 0 },
+                    () = async { Box::pin(wait::sleep(SHRINK_DELAY)).await }, if can_shrink => {
+                        is_idle = true;
+                        continue;
+                    }
                 }
             };
             if bytes_read == 0 || !client.lock.begin_commands(&self.availability) {
                 break;
             }
             requests.record_read(bytes_read);
-            if has_waited {
+            if std::mem::take(&mut has_waited) {
                 client.arrival.advance_to(earliest_arrival(&self.clock));
             }
-            let drained_at = match client.arrival.is_late(self.clock.boot()) {
+            let drained_at = match client.arrival.is_aging(self.clock.boot()) {
                 true => self.drain(&mut stream, &mut requests)?,
                 false => None,
             };
+            buffers.set((requests.pending_bytes() * REQUEST_COPIES).max(buffers.bytes()));
             if let Some(node) = self.node.get() {
                 client.revalidate_api_key(node);
             }
-            let result = self
-                .process_requests(&mut stream, client, &mut requests, &mut output)
-                .instrument(span.clone())
-                .await?;
+            // An idle connection shouldn't hold the memory of this future.
+            let result =
+                Box::pin(self.process_requests(&mut stream, client, &mut requests, &mut output))
+                    .instrument(span.clone())
+                    .await?;
             match result {
                 Ok(()) => {}
                 Err(CloseReason::Protocol(error)) => {
@@ -150,18 +175,13 @@ impl RedisService {
                 client.arrival.advance_to(time);
             }
             record_traffic(bytes_read, output.len());
-            stream.write_all(&output).await?;
-            stream.flush().await?;
+            send(&mut stream, &mut output, client).await?;
             if client.has_quit
                 || !client.lock.end_commands(&self.availability)
                 || (&mut stopped).now_or_never().is_some()
                 || (&mut disconnected).now_or_never().is_some() && !self.must_stay_open(client)
             {
                 break;
-            }
-            output.clear();
-            if output.capacity() > IDLE_BUFFER_MAX_BYTES {
-                output = BytesMut::new();
             }
             consume_budget().await;
         }
@@ -181,7 +201,12 @@ impl RedisService {
         requests: &mut RequestReader,
     ) -> io::Result<Option<BootTime>> {
         let mut bytes = 0;
-        while bytes < DRAIN_MAX_BYTES {
+        let max = if budget::is_low() {
+            FREE_BYTES
+        } else {
+            DRAIN_MAX_BYTES
+        };
+        while bytes < max {
             match unconstrained(stream.read_buf(requests.read_buffer()))
                 .now_or_never()
                 .transpose()?
@@ -221,7 +246,7 @@ impl RedisService {
                 && must_run_batch
                 && let Some(node) = node
             {
-                let pending = batch.take();
+                let (pending, _charge) = batch.take();
                 let completed = client.execute_batch(node, &pending).await;
                 let known_count = completed
                     .iter()
@@ -243,9 +268,7 @@ impl RedisService {
                     && self.clock.boot().ms_since(last_flush) >= FLUSH_INTERVAL_MS;
             if should_flush && args.is_some() {
                 record_traffic(0, output.len());
-                stream.write_all(output).await?;
-                stream.flush().await?;
-                output.clear();
+                wait_for_client(send(stream, output, client)).await?;
                 last_flush = self.clock.boot();
             }
             match (next, command) {
@@ -268,6 +291,21 @@ impl RedisService {
             }
         }
     }
+}
+
+/// Sends the replies, and returns their memory to the budget.
+async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    output: &mut BytesMut,
+    client: &ClientState,
+) -> io::Result<()> {
+    let replies = &client.context.replies;
+    replies.borrow_mut().reduce_to(output.len());
+    stream.write_all(output).await?;
+    stream.flush().await?;
+    output.clear();
+    replies.borrow_mut().reduce_to(0);
+    Ok(())
 }
 
 /// Records a command in the metrics and logs.
@@ -350,5 +388,6 @@ fn record_rejections(completed: &CompletedCommand, node: &Service, client: &Clie
 
 fn write_reply(completed: CompletedCommand, client: &ClientState, output: &mut BytesMut) {
     let reply = completed.reply.unwrap_or_else(Reply::Error);
+    output.reserve(reply.memory_bytes());
     reply.write(client.version, output);
 }

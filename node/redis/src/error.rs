@@ -2,7 +2,7 @@
 
 use super::request::LimitExceeded;
 use curfew_model::domain::{RejectionKind, SecretHash};
-use curfew_service::error::{Kind, Problem, RejectionCause};
+use curfew_service::error::{Kind, Problem, RejectionCause, problems};
 use std::borrow::Cow;
 use std::fmt;
 
@@ -117,6 +117,7 @@ impl CommandError {
                     "ERR the command has too many bytes; send its keys in several commands"
                         .to_owned()
                 }
+                LimitExceeded::Memory => return problems::low_memory().into(),
                 LimitExceeded::ArgCount(count) => {
                     format!("ERR the command has {count} words; send its keys in several commands")
                 }

@@ -5,8 +5,11 @@
 
 use super::commands::table::RedisCommand;
 use super::request::{Args, OwnedArgs};
+use curfew_platform::budget::{Charge, Purpose};
 
 const BATCH_MAX: usize = 256;
+/// The memory of a command while it runs, apart from its arguments and its reply.
+const RUNNING_COMMAND_BYTES: usize = 12 << 10;
 
 pub(crate) struct PendingCommand {
     pub(crate) command: &'static RedisCommand,
@@ -15,16 +18,16 @@ pub(crate) struct PendingCommand {
 
 /// Commands that can run in any order.
 #[derive(Default)]
-pub(crate) struct CommandBatch(Vec<PendingCommand>);
+pub(crate) struct CommandBatch(Vec<PendingCommand>, Charge);
 
 impl CommandBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the batch must run before `command`, because it is full or uses the same key. Two
-    /// reads don't conflict, nor do identical renewals, which Express sends on every page load.
-    pub(crate) fn must_run_before(&self, command: &RedisCommand, args: Args<'_>) -> bool {
+    /// Whether the batch must run before `command`, because it is full, the memory budget has no
+    /// room for more, or it uses the same key. Two reads don't conflict, nor do identical renewals, which Express sends on every page load.
+    pub(crate) fn must_run_before(&mut self, command: &RedisCommand, args: Args<'_>) -> bool {
         let is_renewal = is_renewal(command, args);
         let conflicts = |pending: &PendingCommand| {
             pending.args.as_args().get(1) == args.get(1)
@@ -33,7 +36,10 @@ impl CommandBatch {
                     && pending.command.name == command.name
                     && pending.args.as_args().iter_from(2).eq(args.iter_from(2)))
         };
-        self.0.len() == BATCH_MAX || self.0.iter().any(conflicts)
+        let bytes = (self.0.len() + 1) * RUNNING_COMMAND_BYTES;
+        self.0.len() == BATCH_MAX
+            || self.0.iter().any(conflicts)
+            || !self.1.try_raise(bytes, Purpose::Bulk)
     }
 
     pub(crate) fn add(&mut self, command: &'static RedisCommand, args: Args<'_>) {
@@ -41,8 +47,8 @@ impl CommandBatch {
         self.0.push(PendingCommand { command, args });
     }
 
-    pub(crate) fn take(&mut self) -> Vec<PendingCommand> {
-        std::mem::take(&mut self.0)
+    pub(crate) fn take(&mut self) -> (Vec<PendingCommand>, Charge) {
+        (std::mem::take(&mut self.0), std::mem::take(&mut self.1))
     }
 }
 

@@ -70,6 +70,19 @@ impl Reply {
         value.map_or(Self::Nil, Self::Bytes)
     }
 
+    /// Returns the memory that the reply's strings and elements need.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let contents = match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Array(items) => items.iter().map(Self::memory_bytes).sum(),
+            Self::Pairs(pairs) => (pairs.iter())
+                .map(|(name, value)| name.len() + value.memory_bytes())
+                .sum(),
+            _ => 0,
+        };
+        size_of::<Self>() + contents
+    }
+
     pub(crate) fn write(&self, version: ProtocolVersion, out: &mut BytesMut) {
         match self {
             Self::Status(text) => write_line(out, '+', text),

@@ -12,8 +12,6 @@ use std::ops::Range;
 /// The initial read size, which doubles whenever a read fills the buffer.
 const READ_MIN_BYTES: usize = 4 * 1024;
 const READ_MAX_BYTES: usize = 64 * 1024;
-/// The buffer capacity that an idle connection may retain.
-const IDLE_BUFFER_MAX_BYTES: usize = 16 * 1024;
 /// The maximum size of a length header, such as `$1048576`.
 const LENGTH_LINE_MAX_BYTES: usize = 32;
 /// A larger argument is a protocol error, as in Redis.
@@ -39,6 +37,12 @@ pub(crate) struct RequestReader {
     /// The size of the last returned request, which is still in `buffer`.
     consumed_bytes: usize,
     next_read_bytes: usize,
+    /// The size of the incomplete request, as far as its headers reveal it.
+    expected_bytes: usize,
+    /// The size of the allocation behind `buffer`, which its capacity doesn't reveal.
+    allocated_bytes: usize,
+    /// Whether the node has no memory for the rest of the incomplete request.
+    is_refused: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,6 +50,7 @@ pub(crate) enum LimitExceeded {
     ArgSize(usize),
     RequestSize,
     ArgCount(usize),
+    Memory,
 }
 
 /// A protocol violation, which closes the connection.
@@ -116,9 +121,36 @@ pub fn describe_requests<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Vec<Stri
 impl RequestReader {
     /// Reserves space for the next read and returns the buffer.
     pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
-        self.buffer
-            .reserve(self.next_read_bytes.max(READ_MIN_BYTES));
+        let missing = self.expected_bytes.saturating_sub(self.buffer.len());
+        let wanted = self.next_read_bytes.max(missing).max(READ_MIN_BYTES);
+        self.buffer.reserve(wanted);
+        self.allocated_bytes = self.allocated_bytes.max(self.buffer.capacity());
         &mut self.buffer
+    }
+
+    /// Returns the size of the unprocessed input, including what a header has announced.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.buffer.len().max(self.expected_bytes)
+    }
+
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        self.allocated_bytes.max(self.next_read_bytes)
+    }
+
+    /// Rejects the incomplete request, if there is one, when more of it arrives.
+    pub(crate) fn refuse(&mut self) {
+        self.is_refused = self.remaining_args > 0;
+        self.expected_bytes = 0;
+    }
+
+    /// Gives back the memory that earlier requests needed.
+    pub(crate) fn shrink(&mut self) {
+        self.next_read_bytes = 0;
+        if self.remaining_args == 0 && self.allocated_bytes > READ_MIN_BYTES {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.arg_ranges = Vec::new();
+            self.allocated_bytes = self.buffer.len();
+        }
     }
 
     /// Adapts the next read's size to the number of bytes just read.
@@ -161,9 +193,7 @@ impl RequestReader {
         self.position = 0;
         self.exceeded_limit = None;
         self.arg_ranges.clear();
-        if self.buffer.is_empty() && self.buffer.capacity() > IDLE_BUFFER_MAX_BYTES {
-            self.buffer = BytesMut::new();
-        }
+        self.expected_bytes = 0;
     }
 
     /// Skips the buffered part of a rejected request. Returns `true` once nothing is left to skip.
@@ -247,6 +277,10 @@ impl RequestReader {
         let Some((length, start)) = self.parse_arg_header()? else {
             return Ok(false);
         };
+        if std::mem::take(&mut self.is_refused) {
+            self.reject(LimitExceeded::Memory);
+            return Ok(true);
+        }
         if length > limits.arg_max_bytes {
             self.reject(LimitExceeded::ArgSize(length));
             return Ok(true);
@@ -257,7 +291,7 @@ impl RequestReader {
         }
         let end = start + length;
         let Some(terminator) = self.buffer.get(end..end + 2) else {
-            self.buffer.reserve(end + 2 - self.buffer.len());
+            self.expected_bytes = end + 2;
             return Ok(false);
         };
         if terminator != b"\r\n" {

@@ -80,7 +80,10 @@ impl<S: RespService> RespServer<S> {
                 let connections = connections.clone();
                 let stopping = stopping.clone();
                 async move {
-                    connections.serve(server.serve(stream, &stopping)).await;
+                    // Box this large future, once the connection is admitted. Otherwise, every async
+                    // function that it passes through would reserve space for a copy.
+                    let connection = async { Box::pin(server.serve(stream, &stopping)).await };
+                    connections.serve(connection).await;
                     Ok::<_, ()>(())
                 }
             };

@@ -10,7 +10,10 @@ use super::commands::table::RedisCommand;
 use super::error::{CommandError, CommandResult};
 use super::reply::Reply;
 use super::request::{Args, OwnedArgs};
+use curfew_connection::connections;
 use curfew_model::domain::Timestamp;
+use curfew_platform::budget::{Charge, Purpose};
+use curfew_service::error::problems;
 use curfew_service::stored::{Lifetime, StoredSessions, WatchedKeys};
 
 /// How much memory a transaction's commands may use in addition to one value.
@@ -21,6 +24,7 @@ const QUEUE_MAX: usize = 10_000;
 pub(crate) struct QueuedTransaction {
     commands: Vec<QueuedCommand>,
     bytes: usize,
+    charge: Charge,
     /// Set once a command is rejected, which makes `EXEC` fail.
     pub(crate) is_aborted: bool,
 }
@@ -43,6 +47,12 @@ impl QueuedTransaction {
             return Err(CommandError::new(
                 "ERR the transaction is too large; send its commands without MULTI",
             ));
+        }
+        if self.commands.is_empty() {
+            self.charge = connections::charge();
+        }
+        if !self.charge.try_raise(self.bytes, Purpose::Request) {
+            return Err(problems::low_memory().into());
         }
         self.commands.push(QueuedCommand { command, args });
         Ok(())

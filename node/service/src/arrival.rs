@@ -29,6 +29,11 @@ impl Arrival {
         now.ms_since(self.since()) > PUT_AGE_MAX_MS
     }
 
+    /// Returns whether such a write has used up a quarter of its time.
+    pub fn is_aging(&self, now: BootTime) -> bool {
+        now.ms_since(self.since()) > PUT_AGE_MAX_MS / 4
+    }
+
     /// Records that a pipelined command has finished. Clients expect long pipelines to take a
     /// while, so the next command's age is measured from `started`. After a stall, the arrival time
     /// is left unchanged so that all queued commands remain late.

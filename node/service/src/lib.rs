@@ -28,6 +28,7 @@ pub mod console;
 pub mod credential;
 pub mod custom_token;
 pub mod error;
+pub mod fairness;
 pub mod json;
 pub mod jwt;
 pub mod lookup;

@@ -6,15 +6,18 @@ use super::call::ServiceCall;
 use super::lookup::SessionWithStatus;
 use crate::actors::PatchError;
 use crate::error::{Kind, Problem, problems};
+use crate::fairness::WritePlace;
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
 use curfew_model::command::{Command, Outcome, ReplayedWrite, Revoke, SaveOutcome, Selector};
 use curfew_model::command_rules::Deadline;
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Session, SessionStatus, Timestamp};
+use curfew_platform::clock::wait;
 use curfew_platform::random;
 use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 /// Timeout for a write to a stored key. `apply` starts rejecting the write before this elapses, so
 /// a timed-out write cannot overwrite a later one.
@@ -59,6 +62,8 @@ impl ServiceCall<'_> {
             Command::Revoke(_) | Command::EndStoredSession(_) | Command::Refresh(_)
         );
         let idempotency = self.idempotency_with_secret(secret);
+        let is_logout = || rules.is_urgent || self.state().may_use_reserve(&command, self.now());
+        let _place = self.wait_for_place(deadline, is_logout).await?;
         let applied = self
             .service
             .cluster
@@ -104,12 +109,35 @@ impl ServiceCall<'_> {
             Ok(command)
         };
         let idempotency = self.idempotency_with_secret(secret);
+        let deadline = self.deadline(Deadline::FromArrival);
+        let _place = self.wait_for_place(deadline, || false).await?;
         let actors = &self.service.actors;
         let result = actors.update(session, idempotency, build_authorized).await;
         result.map_err(|error| match error {
             PatchError::Aborted(problem) => problem,
             PatchError::Propose(error) => error.into(),
         })
+    }
+
+    /// Waits until the caller's application may have another write in flight. A logout never waits.
+    async fn wait_for_place(
+        self,
+        deadline: WriteDeadline,
+        is_logout: impl FnOnce() -> bool,
+    ) -> Result<Option<WritePlace>, Problem> {
+        let next_place = match self.service.fairness.begin_write(self.caller) {
+            Ok(place) => return Ok(Some(place)),
+            Err(_) if is_logout() => return Ok(None),
+            Err(next_place) => next_place,
+        };
+        let age_ms = self.service.clock.boot().ms_since(deadline.started_at);
+        let wait_max = Duration::from_millis(deadline.submit_timeout_ms.saturating_sub(age_ms));
+        let Ok(Ok(place)) = Box::pin(wait::timeout(wait_max, next_place)).await else {
+            let detail = "this application sends more writes than its share of the node; no changes were made. Retry later";
+            return Err(Problem::new(Kind::Overloaded, detail));
+        };
+        self.revalidate_caller()?;
+        Ok(Some(place))
     }
 
     /// Proposes a revocation. The calling operation must have checked access to the sessions.

@@ -96,6 +96,8 @@ rules! {
     /// Stored sessions have guessed users, a default quarantine, exact TTLs, and separate databases,
     /// and other values without a TTL are permanent.
     pub needs_no_store_settings since 27;
+    /// The records of immediate updates count toward the memory limit.
+    pub(crate) limits_memory_of_updates since 27;
     /// A caller's reason is never mistaken for one of Curfew's own.
     pub(crate) has_typed_reasons since TYPED_REASONS_LEVEL;
 }

@@ -19,6 +19,7 @@ pub use logs::{
 pub use stdio::{FlushOnDrop, format_fatal, log_fatal, log_fatal_and_close, log_format, print};
 
 use curfew_platform::clock::wait;
+use curfew_platform::{budget, memory};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -98,9 +99,11 @@ impl Telemetry {
             hook();
         }
         metrics::counter!(names::LOG_LINES_DROPPED_TOTAL).absolute(stdio::dropped_log_lines());
-        if let Some(bytes) = resident_memory_bytes() {
-            metrics::gauge!(names::MEMORY_BYTES).set(bytes);
+        if let Some(bytes) = memory::resident_bytes() {
+            metrics::gauge!(names::MEMORY_BYTES).set(bytes as f64);
         }
+        metrics::gauge!(names::WORK_MEMORY_BYTES).set(budget::held() as f64);
+        metrics::gauge!(names::WORK_MEMORY_MAX_BYTES).set(budget::capacity() as f64);
         self.handle.render()
     }
 }
@@ -109,20 +112,6 @@ impl fmt::Debug for Telemetry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Telemetry(..)")
     }
-}
-
-/// Returns this process's resident memory, or `None` on platforms other than Linux.
-#[must_use]
-pub fn resident_memory_bytes() -> Option<f64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib: f64 = status.lines().find_map(|line| {
-        line.strip_prefix("VmRSS:")?
-            .trim()
-            .strip_suffix(" kB")?
-            .parse()
-            .ok()
-    })?;
-    Some(kib * 1024.0)
 }
 
 fn install_recorder() -> Result<PrometheusHandle, TelemetryError> {

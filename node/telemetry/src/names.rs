@@ -55,6 +55,10 @@ names! {
             "Findings about the cluster that `curfew doctor` gets from this node. The `level` label is `failure`, `warning`, or `ok`. The value can lag by one scrape, or by a minute for stored sessions.";
         Gauge Bytes MEMORY_BYTES = "curfew_memory_bytes":
             "Resident memory of the process. Available only on Linux.";
+        Gauge Bytes WORK_MEMORY_BYTES = "curfew_work_memory_bytes":
+            "Memory that connections, requests, and replies in progress hold.";
+        Gauge Bytes WORK_MEMORY_MAX_BYTES = "curfew_work_memory_max_bytes":
+            "The budget for that memory, which shrinks as the process approaches its limit.";
         Counter Count LOG_LINES_DROPPED_TOTAL = "curfew_log_lines_dropped_total":
             "Log lines dropped because standard error wasn't read quickly enough or couldn't be written to.";
     }
@@ -76,7 +80,7 @@ names! {
         Gauge Count CONNECTIONS_MAX = "curfew_connections_max" {listener}:
             "Maximum number of open connections, derived from the open file limit. Additional connections have to wait.";
         Counter Count CONNECTIONS_CLOSED_TOTAL = "curfew_connections_closed_total" {listener, reason}:
-            "Idle connections closed by the process. The `reason` label is `idle` if the connection was idle for too long, or `full` if it was closed to make room for a new one.";
+            "Idle connections closed by the process. The `reason` label is `idle` if the connection was idle for too long, `full` if it was closed to make room for a new one, or `memory` if the node needed its buffers.";
         Gauge Seconds CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS = "curfew_certificate_expiration_timestamp_seconds" {listener}:
             "Unix time at which the certificate of the `api`, `admin`, or `redis` listener expires, or 0 if the expiration time can't be read.";
         Gauge Seconds CA_EXPIRATION_TIMESTAMP_SECONDS = "curfew_ca_expiration_timestamp_seconds":

@@ -1,5 +1,7 @@
 //! Tests that idle, slow, and blocked clients cannot exhaust a node's resources.
 
+mod memory_budget;
+
 use crate::node::{ApiClient, TestDir, curfew, curfew_with_shell_setup, serve};
 use curfew_consensus::raft::CONFIRMS_MAX;
 use serde_json::json;

@@ -93,6 +93,7 @@ impl Call {
             request,
             payload: Some(payload),
             body: Bytes::new(),
+            body_charge: Default::default(),
             idempotency: None,
         };
         call.caller = call.identify(route.access).await?;
@@ -108,6 +109,10 @@ impl Call {
         }
         if !is_proxy_route {
             check_headers(route, call.headers())?;
+        }
+        if !call.is_admin_listener {
+            let fairness = &call.shared.fairness;
+            fairness.wait_for_turn(&call.caller, started).await;
         }
         if needs_catch_up {
             Box::pin(call.service().catch_up()).await?;

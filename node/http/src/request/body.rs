@@ -9,9 +9,10 @@ use actix_web::http::header::{
 };
 use bytes::{Bytes, BytesMut};
 use curfew_connection::arrival_time::earliest_arrival;
-use curfew_connection::connections::wake_soon;
+use curfew_connection::connections::{charge, wait_for_client, wake_soon};
+use curfew_platform::budget::{FREE_BYTES, REQUEST_COPIES};
 use curfew_platform::clock::wait;
-use curfew_service::error::{Kind, Problem};
+use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::json::{self, EmptyRequest, JsonObject};
 use futures::StreamExt as _;
 use serde::de::DeserializeOwned;
@@ -95,8 +96,17 @@ impl Call {
     /// Fails if the body is too large, times out, or is truncated.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Problem> {
         if let Some(payload) = self.payload.take() {
+            let max = self.body_max_bytes();
+            // A chunked body may reach the limit, and a longer one is rejected without being read.
+            let length = content_length(self.headers()).unwrap_or(max);
+            if length <= max && length * REQUEST_COPIES > FREE_BYTES {
+                self.body_charge = charge();
+                if !self.body_charge.raise(length * REQUEST_COPIES).await {
+                    return Err(problems::low_memory());
+                }
+            }
             let read_start = self.shared.clock.boot();
-            let result = read_body(self.headers(), payload, self.body_max_bytes()).await;
+            let result = read_body(self.headers(), payload, max).await;
             self.body = result.map_err(|problem| self.add_setting_hint(problem))?;
             let now = self.shared.clock.boot();
             // Don't count a slow upload toward the write's age, unless the write was already late
@@ -214,6 +224,10 @@ pub async fn read_json_object(
     json::parse_object(&read_body(headers, payload, max).await?)
 }
 
+fn content_length(headers: &HeaderMap) -> Option<usize> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
 /// Reads an entire body of at most `max` bytes.
 ///
 /// # Errors
@@ -223,9 +237,7 @@ pub(crate) async fn read_body(
     mut payload: Payload,
     max: usize,
 ) -> Result<Bytes, Problem> {
-    let content_length = headers
-        .get(CONTENT_LENGTH)
-        .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    let content_length = content_length(headers);
     if content_length.is_some_and(|length| length > max) {
         return Err(too_large(max));
     }
@@ -263,7 +275,7 @@ pub(crate) async fn read_body(
             ),
         )
     };
-    Box::pin(wait::timeout(BODY_TIMEOUT, body_future))
+    Box::pin(wait::timeout(BODY_TIMEOUT, wait_for_client(body_future)))
         .await
         .map_err(timeout_error)?
 }

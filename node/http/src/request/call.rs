@@ -10,6 +10,7 @@ use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_crypto::tokens::SessionToken;
 use curfew_model::domain::{AuditRecord, Idempotency};
+use curfew_platform::budget::Charge;
 use curfew_platform::clock::BootTime;
 use curfew_service::arrival::Arrival;
 use curfew_service::audit::AuditContext;
@@ -87,6 +88,8 @@ pub(crate) struct Call {
     pub(super) payload: Option<Payload>,
     /// The body, once it has been read.
     pub(super) body: Bytes,
+    /// The memory for the body and its copies.
+    pub(super) body_charge: Charge,
     /// Identifies a write that has an `Idempotency-Key`, so that a retry is recognized.
     pub(super) idempotency: Option<Box<Idempotency>>,
 }

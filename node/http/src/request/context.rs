@@ -131,6 +131,7 @@ impl ApiContext {
                 cluster: deps.cluster,
                 actors: deps.actors,
                 keys: deps.keys,
+                fairness: curfew_service::fairness::Fairness::new(deps.clock.clone()),
                 clock: deps.clock,
                 secrets: deps.secrets,
                 configured_root_key: deps.configured_root_key,

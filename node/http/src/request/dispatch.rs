@@ -9,18 +9,21 @@ use super::hints;
 use super::idempotency::IDEMPOTENCY_KEY;
 use super::route::{ListenerName, PathRoutes, RouteAccess};
 use crate::error_response::{ErrorRecipient, build_error_response};
-use actix_web::body::{BodySize, MessageBody as _};
+use actix_web::body::{BodySize, BoxBody, MessageBody as _};
 use actix_web::dev::Payload;
 use actix_web::http::header::{
     CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::http::{ConnectionType, Method};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use bytes::Bytes;
+use curfew_connection::connections;
 use curfew_model::domain::AuditRecord;
+use curfew_platform::budget::{Charge, FREE_BYTES, Purpose};
 use curfew_platform::clock::BootTime;
 use curfew_platform::random;
 use curfew_service::audit::redact_credential;
-use curfew_service::error::{Kind, Problem};
+use curfew_service::error::{Kind, Problem, problems};
 use curfew_telemetry::names;
 use metrics::{Counter, Histogram};
 use std::cell::RefCell;
@@ -76,6 +79,7 @@ pub(crate) async fn handle_request(
             Ok(call) => call.handle().await,
             Err(problem) => Err(problem),
         };
+        let result = result.and_then(|response| charge_body(response, info.is_write));
         let mut response = result.unwrap_or_else(|problem| {
             let problem = hints::locate_unknown_name(problem, path, &info.method);
             let problem = hints::describe_missing_field(problem, path, &info.method);
@@ -114,6 +118,38 @@ pub(crate) async fn handle_request(
         run_queued_tasks().await;
     }
     response
+}
+
+/// A response body that counts toward the memory budget until it has been sent.
+struct ChargedBody {
+    bytes: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for ChargedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Charges a large response to the memory budget. Without room, only a read can still be refused.
+fn charge_body(response: HttpResponse, is_write: bool) -> Result<HttpResponse, Problem> {
+    let length = match response.body().size() {
+        BodySize::Sized(length) if length > FREE_BYTES as u64 => length as usize,
+        _ => return Ok(response),
+    };
+    let mut charge = connections::charge();
+    if !is_write && !charge.try_raise(length, Purpose::Reply) {
+        return Err(problems::low_memory());
+    }
+    charge.set(length);
+    let charged = |bytes| {
+        BoxBody::new(Bytes::from_owner(ChargedBody {
+            bytes,
+            _charge: charge,
+        }))
+    };
+    Ok(response.map_body(|_, body| body.try_into_bytes().map_or_else(|body| body, charged)))
 }
 
 /// Moves this task to the back of the run queue. Unlike `yield_now`, this doesn't poll for I/O.

@@ -4,15 +4,19 @@ use crate::availability::Availability;
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use crate::request::Args;
+use curfew_connection::connections;
 use curfew_model::domain::{Timestamp, parse_strict_integer};
-use curfew_service::error::Problem;
+use curfew_platform::budget::{Charge, Purpose};
+use curfew_service::error::problems;
 use curfew_service::stored::{StoredSessions, StoredValue};
 use futures::{Stream, StreamExt as _, stream};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 /// Maximum concurrent reads per command. Concurrent reads share a barrier.
 pub(crate) const BATCH_KEYS_MAX: usize = 256;
+/// The memory of one such read, apart from its value.
+const RUNNING_READ_BYTES: usize = 3 << 10;
 
 /// A command from an authenticated client.
 #[derive(Clone, Copy)]
@@ -28,6 +32,40 @@ pub(crate) struct ConnectionContext {
     pub(crate) database: Cell<u16>,
     pub(crate) has_used_keys: Cell<bool>,
     pub(crate) availability: Arc<Availability>,
+    pub(crate) replies: RefCell<UnsentReplies>,
+}
+
+/// The memory of the replies that a connection hasn't sent yet.
+pub(crate) struct UnsentReplies {
+    bytes: usize,
+    charge: Charge,
+}
+
+impl UnsentReplies {
+    pub(crate) fn new() -> Self {
+        Self {
+            bytes: 0,
+            charge: connections::charge(),
+        }
+    }
+
+    /// Counts a reply and its encoded copy. Fails if there is no room, unless the command has
+    /// changed something.
+    pub(crate) fn add(&mut self, bytes: usize, is_repeatable: bool) -> CommandResult<()> {
+        let total = self.bytes + 2 * bytes;
+        if is_repeatable && !self.charge.try_raise(total, Purpose::Reply) {
+            return Err(problems::low_memory().into());
+        }
+        self.bytes = total;
+        self.charge.set(total);
+        Ok(())
+    }
+
+    /// Records that only `bytes` of encoded replies are left.
+    pub(crate) fn reduce_to(&mut self, bytes: usize) {
+        self.bytes = bytes;
+        self.charge.set(bytes);
+    }
 }
 
 pub(crate) type CommandReply = CommandResult<Reply>;
@@ -64,13 +102,26 @@ impl<'a> CommandCall<'a> {
     }
 
     /// Reads all of the command's keys concurrently, without adding them to the connection's recent
-    /// reads.
-    pub(crate) fn read_all_keys(&self) -> impl Stream<Item = Result<Option<StoredValue>, Problem>> {
+    /// reads. `keep` sees each value as soon as it has been read.
+    pub(crate) fn read_all_keys<T>(
+        &self,
+        keep: impl Fn(Option<StoredValue>) -> CommandResult<T> + Copy,
+    ) -> impl Stream<Item = CommandResult<T>> {
         let mut store = self.store;
         store.recent_reads = None;
+        let mut charge = Charge::default();
+        let mut concurrency = self.args.len().min(BATCH_KEYS_MAX);
+        while !charge.try_raise(concurrency * RUNNING_READ_BYTES, Purpose::Bulk) {
+            concurrency /= 2;
+        }
+        let read = move |key| {
+            // The stream owns the charge until it is dropped.
+            let _charge = &charge;
+            async move { keep(store.get(key).await?) }
+        };
         stream::iter(self.args.iter_from(1))
-            .map(move |key| store.get(key))
-            .buffered(BATCH_KEYS_MAX)
+            .map(read)
+            .buffered(concurrency)
     }
 
     /// Returns the first argument. The arity has already been checked.

@@ -1,6 +1,6 @@
 //! Commands for hashes, in which Spring Session and some other stores keep a session.
 
-use super::call::{CommandCall, CommandReply, is_option, parse_integer};
+use super::call::{CommandCall, CommandReply, UnsentReplies, is_option, parse_integer};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use bytes::Bytes;
@@ -58,11 +58,13 @@ pub(crate) async fn get(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
     let build_reply = |hash: &StoredHash<'_>| {
         let values = call.args.iter_from(2).filter_map(|name| hash.0.get(name));
-        if values.map(|value| value.len()).sum::<usize>() > REPLY_MAX_BYTES {
+        let bytes = values.map(|value| value.len()).sum();
+        if bytes > REPLY_MAX_BYTES {
             return Err(CommandError::new(
                 "ERR these fields are too large for one response; request fewer fields",
             ));
         }
+        UnsentReplies::new().add(bytes, true)?;
         Ok(Reply::Array(
             call.args
                 .iter_from(2)

@@ -5,8 +5,8 @@ use super::server::REDIS_VERSION;
 use crate::availability::{host_and_port, run_id};
 use crate::reply::Reply;
 use crate::stats;
+use curfew_platform::memory;
 use curfew_service::scope::ApiScope;
-use curfew_telemetry::resident_memory_bytes;
 
 /// `INFO [section ..]`. Keys are counted only for `keyspace` or `all`, so that a plain `INFO` works
 /// without a leader.
@@ -60,7 +60,7 @@ fn default_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
         host_and_port(&availability.address).1,
         node.cluster.uptime_seconds(),
     );
-    let memory = resident_memory_bytes()
+    let memory = memory::resident_bytes()
         .map(|bytes| format!("used_memory:{bytes}\r\nused_memory_rss:{bytes}\r\n"));
     let (open, total) = availability.connection_counts();
     vec![

@@ -32,10 +32,8 @@ pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
         return Ok(stored.is_some().into());
     }
     let count = call
-        .read_all_keys()
-        .try_fold(0, async |count, session| {
-            Ok(count + usize::from(session.is_some()))
-        })
+        .read_all_keys(|stored| Ok(usize::from(stored.is_some())))
+        .try_fold(0, async |count, found| Ok(count + found))
         .await?;
     Ok(Reply::count(count))
 }

@@ -1,6 +1,6 @@
 //! Commands that read and store values: `GET`, `SET`, and their variants.
 
-use super::call::{CommandCall, CommandReply, is_option, parse_integer};
+use super::call::{CommandCall, CommandReply, UnsentReplies, is_option, parse_integer};
 use super::lifetime::{TimeUnit, invalid_expiry_error};
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
@@ -9,7 +9,7 @@ use curfew_model::domain::Timestamp;
 use curfew_service::error::Problem;
 use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
 use futures::TryStreamExt as _;
-use std::pin::pin;
+use std::cell::RefCell;
 
 /// The maximum size of an `MGET` reply.
 const REPLY_MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -26,20 +26,21 @@ pub(crate) async fn get(call: CommandCall<'_>) -> CommandReply {
 
 /// `MGET key ..`
 pub(crate) async fn get_many(call: CommandCall<'_>) -> CommandReply {
-    let mut values = Vec::with_capacity(call.args.len() - 1);
-    let mut bytes = 0;
-    let mut sessions = pin!(call.read_all_keys());
-    while let Some(stored) = sessions.try_next().await? {
+    let collected = RefCell::new((0, UnsentReplies::new()));
+    let values = call.read_all_keys(|stored| {
         let stored = stored.filter(|stored| !stored.is_hash());
-        bytes += stored.as_ref().map_or(0, |stored| stored.value.len());
-        if bytes > REPLY_MAX_BYTES {
+        let length = stored.as_ref().map_or(0, |stored| stored.value.len());
+        let (bytes, memory) = &mut *collected.borrow_mut();
+        *bytes += length;
+        if *bytes > REPLY_MAX_BYTES {
             return Err(CommandError::new(
                 "ERR the values of these keys are too large for one response; request fewer keys",
             ));
         }
-        values.push(Reply::bytes_or_nil(stored.map(|stored| stored.value)));
-    }
-    Ok(Reply::Array(values))
+        memory.add(length, true)?;
+        Ok(Reply::bytes_or_nil(stored.map(|stored| stored.value)))
+    });
+    Ok(Reply::Array(values.try_collect().await?))
 }
 
 /// `STRLEN key`

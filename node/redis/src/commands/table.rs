@@ -134,7 +134,15 @@ impl RedisCommand {
         if self.accesses_keys {
             call.connection.has_used_keys.set(true);
         }
-        (self.handler)(call).await
+        let reply = (self.handler)(call).await?;
+        let is_repeatable = self.is_read_only()
+            || matches!(
+                self.name,
+                "GETEX" | "HKEYS" | "HVALS" | "KEYS" | "MGET" | "SCAN"
+            );
+        let mut replies = call.connection.replies.borrow_mut();
+        replies.add(reply.memory_bytes(), is_repeatable)?;
+        Ok(reply)
     }
 
     /// Whether a call with `arg_count` arguments accesses only the key in its first argument.

@@ -7,7 +7,7 @@ use crate::config::{Config, Flags};
 use crate::sidecar::{Sidecar, SidecarSettings};
 use curfew_consensus::raft::InvitationCode;
 use curfew_platform::clock::wait;
-use curfew_platform::{memory, open_files};
+use curfew_platform::{budget, memory, open_files};
 use curfew_telemetry::{self as telemetry, LogFormat, LogSettings, Telemetry};
 use nix::sys::signal::{SIGINT, SIGTERM, SigSet};
 use std::net::SocketAddr;
@@ -45,6 +45,9 @@ pub fn serve(config: Config, options: LaunchOptions) -> u8 {
             Err(error) => return fail(2, &error),
         };
         open_files::raise_limit();
+        if let Err(error) = budget::start() {
+            return fail(1, &error);
+        }
         let result = tokio::select! {
             result = start(config, options, telemetry) => result,
             signal = signals.next() => {

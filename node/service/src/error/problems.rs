@@ -85,6 +85,15 @@ impl From<BarrierError> for Problem {
     }
 }
 
+/// The error for a request or a reply that the node's memory budget has no room for.
+#[must_use]
+pub fn low_memory() -> Problem {
+    Problem::new(
+        Kind::Overloaded,
+        "this node is low on memory for requests in progress; no changes were made. Retry later, or with a smaller request",
+    )
+}
+
 impl From<CatchUpError> for Problem {
     fn from(error: CatchUpError) -> Self {
         match error {

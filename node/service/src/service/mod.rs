@@ -3,6 +3,7 @@
 use super::provider_keys::ProviderKeys;
 use crate::actors::Actors;
 use crate::error::{Kind, Problem, problems};
+use crate::fairness::Fairness;
 use crate::outbound::OutboundClient;
 use crate::rejections::RejectionCounts;
 use arc_swap::ArcSwapOption;
@@ -36,6 +37,7 @@ pub struct Service {
     /// The (application, setting) pairs for which a capped lifetime has already been logged.
     pub logged_lifetime_caps: Mutex<BTreeSet<(String, &'static str)>>,
     pub rejections: RejectionCounts,
+    pub fairness: Arc<Fairness>,
     pub key_locks: KeyLocks,
     /// When a client of this node last saved or deleted a login that it had read.
     pub login_closed_at: Mutex<Option<BootTime>>,

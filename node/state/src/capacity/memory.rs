@@ -107,6 +107,12 @@ impl State {
             && self.is_memory_above(100 + RESERVE_PERCENT)
     }
 
+    /// Whether there is room for a revocation that isn't a logout. These records get a reserve of
+    /// their own, so that idempotency records can't keep a role from being taken away.
+    pub(crate) fn has_memory_for_update_record(&self) -> bool {
+        !(self.limits_memory_of_updates() && self.is_memory_above(100 + 2 * RESERVE_PERCENT))
+    }
+
     pub(crate) fn has_memory_for_idempotency_record(&self) -> bool {
         !self.is_memory_above(100 + RESERVE_PERCENT)
     }

@@ -79,6 +79,9 @@ impl State {
         share: Share,
     ) -> Result<(), Rejection> {
         self.check_revocation_capacity()?;
+        if matches!(share, Share::Normal) && !self.has_memory_for_update_record() {
+            return Err(Rejection::Overloaded(Resource::Memory.into()));
+        }
         let usage = &self.indexes.usage;
         let own = usage.revocations_of(self.user_group(application));
         let used = usage.total(Resource::Revocations).live;

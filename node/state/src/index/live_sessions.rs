@@ -90,6 +90,15 @@ impl UserIndex {
             .map(|(_, rev)| *rev)
     }
 
+    /// Returns each user who has more than `count` live sessions.
+    pub(crate) fn with_more_than(&self, count: usize) -> impl Iterator<Item = UserHash> {
+        let mut run = (None, 0);
+        self.live.iter().filter_map(move |(user, _)| {
+            run = (Some(user), if run.0 == Some(user) { run.1 + 1 } else { 0 });
+            (run.1 == count).then_some(*user)
+        })
+    }
+
     /// Returns the user's tombstones, oldest first, starting at `from`.
     pub(crate) fn ended_revs(
         &self,

@@ -2,6 +2,7 @@
 //! never stored. A hash map is never iterated where its order could change the rows.
 
 mod api_keys;
+mod crowded_users;
 mod cutoffs;
 pub(crate) mod live_sessions;
 pub(crate) mod session_totals;
@@ -22,6 +23,7 @@ use crate::collections::session_bitmap::SessionBitmap;
 use crate::parallel::Workers;
 use crate::queries::application_stores::StoredIndex;
 use api_keys::ApiKeyIndex;
+use crowded_users::CrowdedUsers;
 use curfew_model::domain::{
     BrowserHash, CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey,
     Timestamp,
@@ -44,6 +46,7 @@ pub(crate) struct Indexes {
     pub(crate) by_scope: PrefixIndex,
     pub(crate) usage: Usage,
     pub(crate) users: UserIndex,
+    pub(crate) crowded_users: CrowdedUsers,
     pub(crate) live: SessionBitmap,
     pub(crate) global_cutoffs: CutoffSeries,
     application_cutoffs: ApplicationCutoffs,
@@ -221,6 +224,7 @@ impl Indexes {
         let index_by_user = || {
             live.iter().for_each(|(_, rev)| self.live.insert(*rev));
             self.users.load_sessions(live, ended);
+            self.crowded_users = CrowdedUsers::build(&self.users, &self.by_application);
         };
         let index_by_key = || {
             self.by_id = PrefixIndex::from_entries(ids);
@@ -310,6 +314,7 @@ impl Indexes {
         self.users.insert_session(session);
         self.records.add(session);
         self.by_application.add(session);
+        self.update_crowded_user(session);
         self.add_secondary_entries(session);
         self.live.insert(session.rev);
         self.by_id.insert(&session.id.0, session.rev);
@@ -334,9 +339,14 @@ impl Indexes {
         }
     }
 
+    pub(crate) fn update_crowded_user(&mut self, session: &Session) {
+        (self.crowded_users).update(session, &self.users, &self.by_application);
+    }
+
     fn mark_ended(&mut self, session: &Session) -> Vec<LogIndex> {
         self.live.remove(session.rev);
         let mut obsolete: Vec<LogIndex> = self.users.mark_ended(session).into_iter().collect();
+        self.update_crowded_user(session);
         // Check for cutoffs first, because finding the first live session is slow.
         while !self.global_cutoffs.is_empty()
             && let Some(index) = self.global_cutoffs.pop_obsolete(self.live.first())

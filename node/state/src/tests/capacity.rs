@@ -449,6 +449,28 @@ fn full_memory_rejects_growth_until_there_is_room_again() {
 }
 
 #[test]
+fn records_of_immediate_updates_stay_within_memory() {
+    let mut env = TestEnv::with_small_limits(&["shop"]);
+    let mut session = env.start("ada", 1);
+    let limit = env.state.memory_bytes() + 10_000;
+    env.limit_memory(limit);
+    let rejection = (0..100).find_map(|_| {
+        let change = Patch {
+            revoke_old_jwts: true,
+            ..patch(&session)
+        };
+        let outcome = env.run(Command::Patch(change));
+        session = env.state.session(&session.id).unwrap();
+        matches!(outcome, Outcome::Rejected(_)).then_some(outcome)
+    });
+    let full = Rejection::Overloaded(Resource::Memory.into());
+    assert_eq!(rejection, Some(Outcome::Rejected(full)));
+    assert!((limit..limit * 5 / 4).contains(&env.state.memory_bytes()));
+    let logout = revoke(Selector::SessionId(session.id));
+    assert_eq!(env.run(logout), Outcome::Count(1));
+}
+
+#[test]
 fn one_gibibyte_holds_half_a_million_logins() {
     let mut env = TestEnv::at_newest_level();
     let before = env.state.memory_bytes();

@@ -29,8 +29,8 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use writer::{LogJob, LogOperation, LogWriter, WriteCallback};
 
-/// Appends wait once this many KiB are queued for writing.
-const QUEUE_KIB_MAX: u32 = 64 << 10;
+/// Appends wait once this many KiB are queued for writing, on a node with ample memory.
+const QUEUE_KIB_MAX: usize = 64 << 10;
 /// Reads wait once this many are queued for the reader thread.
 const QUEUED_READS_MAX: usize = 64;
 
@@ -76,7 +76,9 @@ impl Log {
                 }
             })?,
         ];
-        let queue_capacity = Arc::new(Semaphore::new(QUEUE_KIB_MAX as usize));
+        let queue_capacity = Arc::new(Semaphore::new(curfew_platform::memory::scale(
+            QUEUE_KIB_MAX,
+        )));
         Ok(Self(Arc::new(LogInner {
             shared,
             queue_capacity,
@@ -275,9 +277,7 @@ impl Log {
         change: impl FnOnce(&mut LogMemory) -> Result<Option<LogOperation>, StoreError>,
     ) -> Result<(), StoreError> {
         let inner = &*self.0;
-        let kib = u32::try_from(bytes / 1024 + 1)
-            .unwrap_or(QUEUE_KIB_MAX)
-            .min(QUEUE_KIB_MAX);
+        let kib = (bytes / 1024 + 1).min(curfew_platform::memory::scale(QUEUE_KIB_MAX)) as u32;
         let permit = Arc::clone(&inner.queue_capacity)
             .acquire_many_owned(kib)
             .await

@@ -16,7 +16,8 @@ use crate::machine;
 use bytes::Bytes;
 use curfew_model::command::{Event, Outcome, Request};
 use curfew_model::domain::{LogIndex, NodeId, Stamp};
-use curfew_platform::clock::{Clock, ClusterClock};
+use curfew_platform::budget;
+use curfew_platform::clock::{Clock, ClusterClock, wait};
 use curfew_state::{ApplyResult, ChangeTracker, FrozenState, Loader, Row, StateWriter};
 use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
 use curfew_telemetry::spans;
@@ -119,6 +120,8 @@ impl StateMachine {
         let Some(last) = self.last_applied else {
             return Ok(());
         };
+        let values = rows.iter().filter_map(|row| row.value.as_deref());
+        let pause = budget::pause_after(|| values.map(<[u8]>::len).sum());
         self.tables
             .write(last, membership, rows)
             .await
@@ -129,6 +132,9 @@ impl StateMachine {
             if let Some(responder) = responder {
                 responder.send(outcome);
             }
+        }
+        if let Some(pause) = pause {
+            wait::sleep(pause).await;
         }
         Ok(())
     }

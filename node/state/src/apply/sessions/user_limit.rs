@@ -8,7 +8,7 @@ use crate::capacity::share::Share;
 use crate::index::live_sessions::UserHash;
 use crate::{EVICTIONS_MAX, State};
 use curfew_model::command::{LoginRestrictions, Rejection, Start};
-use curfew_model::domain::{CONSOLE_CLIENT_ID, LimitMode, LogIndex, Session};
+use curfew_model::domain::{CONSOLE_CLIENT_ID, LimitMode, LogIndex, Session, SessionStatus};
 use curfew_model::paging::page_size;
 use std::sync::Arc;
 
@@ -80,13 +80,21 @@ impl State {
         let is_limited = |session: &Session| {
             !session.is_console() && session.actor.is_none() && is_counted(session)
         };
-        let is_in_reach = |session: &Session| match restrictions.own_sessions {
-            true => session.client_id == start.client_id,
-            false => self.in_same_user_group(&session.client_id, &start.client_id),
+        let is_in_reach = |application: &str| match restrictions.own_sessions {
+            true => application == start.client_id,
+            false => self.in_same_user_group(application, &start.client_id),
+        };
+        let is_active = |session: &Arc<Session>| {
+            self.session_status(session, entry.at) == SessionStatus::Active
         };
         let sessions = || {
-            self.active_user_sessions(user, 0, entry.at)
-                .filter(|session| is_limited(session) && is_in_reach(session))
+            let crowded = self.indexes.crowded_users.live_revs(user, is_in_reach);
+            let ordinary = (crowded.is_none()).then(|| self.indexes.users.live_revs(user, 0));
+            let revs = crowded.into_iter().flatten();
+            (revs.chain(ordinary.into_iter().flatten()))
+                .filter_map(|rev| self.session_by_rev(rev))
+                .filter(is_active)
+                .filter(|session| is_limited(session) && is_in_reach(&session.client_id))
         };
         let evictions_max = page_size(EVICTIONS_MAX);
         let active = if self.has_applications() || restrictions.own_sessions {

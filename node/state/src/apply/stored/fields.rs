@@ -284,6 +284,8 @@ impl State {
     fn update_session_user(&mut self, old: &Session, new: &Session) {
         self.indexes.update_session(old, new);
         self.indexes.users.reassign_session(old, new);
+        self.indexes.update_crowded_user(old);
+        self.indexes.update_crowded_user(new);
         let bytes = self.tables.sessions.row_size(old.rev);
         self.indexes.usage.remove_session(old, bytes);
         let data_bytes = self.tables.data.row_size(old.rev);

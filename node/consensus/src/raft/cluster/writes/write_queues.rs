@@ -18,6 +18,7 @@ use curfew_model::codec;
 use curfew_model::command::{Command, Request};
 use curfew_model::domain::Timestamp;
 use curfew_model::paging::page_size;
+use curfew_platform::budget;
 use curfew_state::DiskUse;
 use curfew_store::RESERVED_BYTES;
 use futures::{FutureExt as _, StreamExt};
@@ -32,7 +33,8 @@ pub(crate) const FORWARD_TIMEOUT_MS: u64 = 5_000;
 /// The maximum number of writes waiting to be proposed or forwarded. Additional writes are
 /// rejected.
 const WRITES_WAITING_MAX: usize = 8_192;
-/// The maximum total size of a queue's unfinished writes. Additional writes are rejected.
+/// The maximum total size of a queue's unfinished writes, if the memory budget allows that much.
+/// Additional writes are rejected.
 const WRITES_WAITING_KIB_MAX: usize = 64 << 10;
 /// Additional capacity that only logouts may use. Each write takes at least 1 KiB of it, so this also
 /// limits their number.
@@ -141,8 +143,10 @@ impl WriteQueue {
     ) -> Option<impl Future<Output = AttemptResult> + use<>> {
         let kib = u32::try_from(body.len() / 1024 + 1).ok()?;
         let acquire = |capacity: &Arc<Semaphore>| capacity.clone().try_acquire_many_owned(kib).ok();
+        let queued_bytes = (WRITES_WAITING_KIB_MAX - self.capacity_kib.available_permits()) << 10;
         let permit = acquire(&self.capacity_kib)
             .filter(|_| self.sender.capacity() > RESERVED_KIB)
+            .filter(|_| queued_bytes < budget::write_queue_bytes())
             .or_else(|| may_use_reserve(&body).then(|| acquire(&self.reserved_kib))?)?;
         let (sender, receiver) = oneshot::channel();
         let reply = WriteReply {

@@ -1,0 +1,266 @@
+//! The memory budget for work in progress: connection buffers, requests, replies, and queued writes.
+//!
+//! The budget is what the process has left below its limit. Everything else that it holds, such as
+//! the state and the old rows that a snapshot or a compaction keeps alive, therefore comes out of
+//! the budget without being counted. When nothing is left, the node also applies entries more
+//! slowly, because only those make the rest grow.
+
+use crate::clock::wait;
+use crate::memory;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// How many times its own size a request needs, as it is parsed, encoded, and logged.
+pub const REQUEST_COPIES: usize = 6;
+/// Work up to this size, such as a logout or a session check, needs no budget.
+pub const FREE_BYTES: usize = 16 << 10;
+/// A larger charge is more than a typical session needs, so it counts as bulk work.
+const SESSION_BYTES_MAX: usize = 1 << 20;
+const CAPACITY_MAX_BYTES: usize = 1 << 30;
+/// A listener can always use this much for its connections.
+const CONNECTIONS_MIN_BYTES: usize = 10 << 20;
+/// The limit rarely changes, and takes longer to read than the memory in use.
+const MEASUREMENTS_PER_LIMIT: usize = 10;
+/// How long a request waits for memory. A stored session's write must still be recent afterward.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+/// At this share of the limit, nothing is left for work in progress but the minimum.
+const TIGHT_PERCENT: usize = 80;
+/// The slowed pace would reach this share of the limit in [`PACE_HORIZON_SECONDS`].
+const FULL_PERCENT: usize = 92;
+const PACE_HORIZON_SECONDS: usize = 16;
+const PACE_MIN_BYTES_PER_SECOND: usize = 256 << 10;
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+static LIMIT: AtomicUsize = AtomicUsize::new(0);
+static HELD: AtomicUsize = AtomicUsize::new(0);
+static CAPACITY: AtomicUsize = AtomicUsize::new(CAPACITY_MAX_BYTES);
+static PACE: AtomicUsize = AtomicUsize::new(usize::MAX);
+/// Requests wait in order, and bulk work doesn't hold up the others.
+static QUEUES: [Mutex<()>; 2] = [const { Mutex::const_new(()) }; 2];
+
+/// What memory is needed for. The value is the number of quarters of the budget that may be in use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    /// Large requests and replies, and input from clients that haven't authenticated.
+    Bulk = 2,
+    Request = 3,
+    /// A reply has the largest share, because an application reads a session before it logs out.
+    Reply = 4,
+}
+
+impl Purpose {
+    fn for_size(self, bytes: usize) -> Self {
+        match bytes {
+            ..=SESSION_BYTES_MAX => self,
+            _ => Self::Bulk,
+        }
+    }
+}
+
+/// A part of the budget, which is returned when this is dropped.
+#[derive(Default, Debug)]
+pub struct Charge {
+    bytes: usize,
+    /// The total of one connection's charges.
+    account: Option<Arc<AtomicUsize>>,
+}
+
+impl Charge {
+    #[must_use]
+    pub fn to_account(account: Arc<AtomicUsize>) -> Self {
+        Self {
+            bytes: 0,
+            account: Some(account),
+        }
+    }
+
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Records memory that is already in use, even beyond the budget.
+    pub fn set(&mut self, bytes: usize) {
+        let bytes = if bytes <= FREE_BYTES { 0 } else { bytes };
+        // Adding the wrapped difference also subtracts.
+        let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        if change != 0 {
+            for total in [&HELD].into_iter().chain(self.account.as_deref()) {
+                total.fetch_add(change, Relaxed);
+            }
+        }
+    }
+
+    /// Raises the charge to `bytes` if the budget has room.
+    #[must_use]
+    pub fn try_raise(&mut self, bytes: usize, purpose: Purpose) -> bool {
+        if bytes <= self.bytes.max(FREE_BYTES) {
+            return true;
+        }
+        let others = held().saturating_sub(self.bytes);
+        // On an otherwise quiet node, one request may use the whole budget.
+        let is_alone = others <= capacity() / 8 && bytes <= capacity();
+        let has_room = is_alone || others + bytes <= share(purpose.for_size(bytes));
+        if has_room {
+            self.set(bytes);
+        }
+        has_room
+    }
+
+    /// Raises the charge to `bytes` for a request, waiting briefly for room.
+    #[must_use]
+    pub async fn raise(&mut self, bytes: usize) -> bool {
+        if bytes <= self.bytes.max(FREE_BYTES) {
+            return true;
+        }
+        let attempts = async {
+            let _turn = QUEUES[usize::from(bytes > SESSION_BYTES_MAX)].lock().await;
+            while !self.try_raise(bytes, Purpose::Request) {
+                wait::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        Box::pin(wait::timeout(WAIT_MAX, attempts)).await.is_ok()
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// Returns the total of all charges.
+#[must_use]
+pub fn held() -> usize {
+    HELD.load(Relaxed)
+}
+
+/// Returns the current size of the budget.
+#[must_use]
+pub fn capacity() -> usize {
+    CAPACITY.load(Relaxed)
+}
+
+fn share(purpose: Purpose) -> usize {
+    capacity() / 4 * purpose as usize
+}
+
+/// Whether connections should give their buffers back, which leaves room for bulk work.
+#[must_use]
+pub fn is_low() -> bool {
+    held() > share(Purpose::Bulk) / 2
+}
+
+/// Returns how many bytes of writes may wait. A logout queues behind them, so they must take at most
+/// an eighth of a second at the current pace.
+#[must_use]
+pub fn write_queue_bytes() -> usize {
+    (capacity() / 4).min(PACE.load(Relaxed) / 8)
+}
+
+/// Returns how long to pause after applying entries that wrote `bytes` of rows.
+#[must_use]
+pub fn pause_after(bytes: impl FnOnce() -> usize) -> Option<Duration> {
+    let pace = Some(PACE.load(Relaxed)).filter(|pace| *pace != usize::MAX)?;
+    let micros = (bytes() as u64).saturating_mul(1_000_000) / pace as u64;
+    // A timer would round a shorter pause up, and slow down small writes such as logouts.
+    (micros >= 1_000).then(|| Duration::from_micros(micros).min(PAUSE_MAX))
+}
+
+/// Returns the size of the budget, and the pace in bytes per second.
+fn plan(limit: usize, resident: usize, held: usize) -> (usize, usize) {
+    let [tight, full] = [TIGHT_PERCENT, FULL_PERCENT].map(|percent| limit / 100 * percent);
+    // Charges are estimates, and some of their memory isn't resident yet.
+    let capacity = (tight + held / 2).saturating_sub(resident);
+    let capacity = capacity.clamp(limit / 64, limit / 4);
+    let pace = match resident < tight {
+        true => usize::MAX,
+        false => full.saturating_sub(resident) / PACE_HORIZON_SECONDS,
+    };
+    (
+        capacity.min(CAPACITY_MAX_BYTES),
+        pace.max(PACE_MIN_BYTES_PER_SECOND),
+    )
+}
+
+/// Returns how many connections of this size the budget has room for.
+#[must_use]
+pub fn connections_max(bytes_each: usize) -> usize {
+    match capacity() {
+        CAPACITY_MAX_BYTES => usize::MAX,
+        bytes => bytes.max(CONNECTIONS_MIN_BYTES) / bytes_each,
+    }
+}
+
+/// Fits the budget to the memory in use, and returns how much is left below the limit. Does nothing
+/// before [`start`].
+pub fn measure() -> Option<usize> {
+    let limit = Some(LIMIT.load(Relaxed)).filter(|limit| *limit > 0)?;
+    let resident = memory::unreclaimable_bytes().map(|bytes| bytes as usize);
+    let (capacity, pace) = plan(limit, resident.unwrap_or(0), held());
+    CAPACITY.store(capacity, Relaxed);
+    PACE.store(pace, Relaxed);
+    Some(limit.saturating_sub(resident?))
+}
+
+/// Starts the thread that keeps measuring.
+///
+/// # Errors
+/// Fails if the thread can't be started.
+pub fn start() -> io::Result<()> {
+    let watch = || {
+        while let Some(limit) = memory::limit() {
+            LIMIT.store(limit as usize, Relaxed);
+            for _ in 0..MEASUREMENTS_PER_LIMIT {
+                // Look again before the process could use up the rest at 2 MB per millisecond.
+                let millis = measure().map_or(1_000, |left| (left >> 21).clamp(10, 1_000));
+                wait::sleep_thread(Duration::from_millis(millis as u64));
+            }
+        }
+    };
+    let thread = std::thread::Builder::new().name("memory".to_owned());
+    thread.spawn(watch).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn budget_is_what_the_process_has_left() {
+        let plan = |resident| plan(200 * MIB, resident * MIB, 0);
+        assert_eq!(plan(40), (50 * MIB, usize::MAX));
+        assert_eq!(plan(150), (10 * MIB, usize::MAX));
+        assert_eq!(plan(168), (200 * MIB / 64, MIB));
+        assert_eq!(plan(900), (200 * MIB / 64, PACE_MIN_BYTES_PER_SECOND));
+    }
+
+    #[tokio::test]
+    async fn bulk_work_leaves_room_for_sessions_and_logouts() {
+        let account = Arc::new(AtomicUsize::new(0));
+        let mut bulk = Charge::to_account(account.clone());
+        assert!(bulk.raise(capacity()).await);
+        bulk.set(capacity() / 2);
+        assert!(!Charge::default().raise(2 * MIB).await);
+        assert!(Charge::default().raise(MIB).await);
+
+        bulk.set(capacity() / 4 * 3);
+        assert!(!Charge::default().try_raise(MIB, Purpose::Request));
+        assert!(Charge::default().try_raise(MIB, Purpose::Reply));
+
+        bulk.set(2 * capacity());
+        assert!(Charge::default().raise(FREE_BYTES).await);
+        assert_eq!(account.load(Relaxed), 2 * capacity());
+
+        let mut waiting = Charge::default();
+        let (is_admitted, ()) = tokio::join!(waiting.raise(MIB), async { drop(bulk) });
+        assert!(is_admitted);
+        assert_eq!((held(), account.load(Relaxed)), (MIB, 0));
+    }
+}
