@@ -20,7 +20,7 @@ PASSWORD = secrets.token_hex(8)
 ROUNDS = 3
 JSON = {"content-type": "application/json"}
 HOOKS = "utils/initialization/__init__.py"
-# Each entry is a file, a text in it, and the replacement.
+# Each entry is a file, a string in it, and the replacement.
 PORT = [
     ("__init__.py", "import jinja2\n", "import jinja2\nfrom curfew.flask import Curfew\n"),
     ("__init__.py", "from_object(config)\n", 'from_object(config)\n        Curfew(app, session=True, user_key="id")\n'),

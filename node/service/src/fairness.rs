@@ -2,7 +2,7 @@
 //!
 //! A request waits behind others in two places: on its listener's thread, and in the pipeline that
 //! commits writes. While several applications use the node, each may fill only a small part of
-//! either, and the rest of its requests wait in a queue of its own.
+//! either, and the rest of its requests wait in a separate queue.
 
 use crate::caller::Caller;
 use curfew_platform::clock::{BootTime, Clock};

@@ -1,7 +1,7 @@
 //! Decides whether a save is late, meaning that its request read the session before it ended.
 //!
 //! A request that provably read the ended login can't save it, under any key. If the framework
-//! replaces an unknown ID, the key stays closed for good. Otherwise, it reopens when it is read after
+//! replaces an unknown ID, the key stays closed permanently. Otherwise, it reopens when it is read after
 //! the *quarantine*: a real login reads its key first, but so does the redirect after a logout.
 
 use crate::{REQUEST_DURATION_MAX_MS, State};

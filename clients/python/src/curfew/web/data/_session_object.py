@@ -289,7 +289,7 @@ class SessionObject:
         return state.identity.session.user_id if state.identity else None
 
     def _paths_of(self, user_id: str | None) -> set[tuple[str, ...]]:
-        """Beside a better key, a weak guess is ordinary data, so changing it is not a logout."""
+        """Alongside a better key, a weak guess is ordinary data, so changing it is not a logout."""
         logins = enumerate(find_logins(self.values, self._user_key))
         return {login.path for rank, login in logins if login.user_id == user_id and not (rank and login.is_weak)}
 
