@@ -19,6 +19,8 @@ var (
 	ErrSessionRevoked error = core.ErrRevoked
 	// ErrSessionChanged means that the JWT's claims are outdated. The client must get a new JWT.
 	ErrSessionChanged error = core.ErrChanged
+	// ErrStepUpRequired means that the session is active, but the user must verify a factor. See [Session.Require].
+	ErrStepUpRequired error = core.ErrStepUp
 	// ErrStale means that the verifier may have missed a revocation. The JWT may be valid, so respond with 503 and
 	// never with 401, which would log the user out.
 	ErrStale error = core.ErrStale

@@ -53,6 +53,7 @@ func (v *Verifier) authenticate(next http.Handler, tolerates func(error) bool) h
 func WriteError(w http.ResponseWriter, err error) {
 	const challenge = `Bearer realm="curfew"`
 	header, status, code := w.Header(), http.StatusUnauthorized, ErrorCode(err)
+	var stepUp stepUpError
 	switch {
 	case code == "":
 		status, code, err = http.StatusInternalServerError, "internal", errors.New("the session could not be checked")
@@ -62,6 +63,8 @@ func WriteError(w http.ResponseWriter, err error) {
 		header.Set("Retry-After", "1")
 	case errors.Is(err, ErrTokenMissing):
 		header.Set("WWW-Authenticate", challenge)
+	case errors.As(err, &stepUp):
+		header.Set("WWW-Authenticate", challenge+`, error="insufficient_user_authentication"`+stepUp.parameters())
 	default:
 		header.Set("WWW-Authenticate", challenge+`, error="invalid_token", error_description="`+code+`"`)
 	}

@@ -28,6 +28,13 @@ func (s Session) Claims() map[string]any {
 	return s.verified.Claims.All()
 }
 
+// Actor returns the staff member who is impersonating the user, or "" if there is none.
+func (s Session) Actor() string {
+	act, _ := s.Claims()["act"].(map[string]any)
+	actor, _ := act["sub"].(string)
+	return actor
+}
+
 type sessionKey struct{}
 
 // NewContext returns a copy of ctx that carries the session. Use it to write middleware for another framework.

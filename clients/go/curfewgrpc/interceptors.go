@@ -47,7 +47,7 @@ func UnaryServerInterceptor(verifier *curfew.Verifier, options ...Option) grpc.U
 		}
 		session, err := authenticate(ctx, verifier)
 		if err != nil {
-			return nil, statusError(err)
+			return nil, StatusError(err)
 		}
 		return handler(curfew.NewContext(ctx, session), request)
 	}
@@ -67,7 +67,7 @@ func StreamServerInterceptor(verifier *curfew.Verifier, options ...Option) grpc.
 		}
 		session, err := authenticate(stream.Context(), verifier)
 		if err != nil {
-			return statusError(err)
+			return StatusError(err)
 		}
 		ctx, stop := verifier.Watch(curfew.NewContext(stream.Context(), session), session)
 		defer stop()
@@ -87,7 +87,8 @@ func authenticate(ctx context.Context, verifier *curfew.Verifier) (curfew.Sessio
 	return verifier.VerifyAuthorization(metadata.ValueFromIncomingContext(ctx, "authorization"))
 }
 
-func statusError(err error) error {
+// StatusError converts a verification error, such as one from [curfew.Session.Require], for a handler to return.
+func StatusError(err error) error {
 	code := codes.Unauthenticated
 	if errors.Is(err, curfew.ErrStale) {
 		code = codes.Unavailable

@@ -77,7 +77,7 @@ func (s *watchedStream) serve(server any, handler grpc.StreamHandler) error {
 // rejection returns an error if the verifier ended the watch.
 func (s *watchedStream) rejection() error {
 	if cause := context.Cause(s.ctx); curfew.ErrorCode(cause) != "" {
-		return statusError(cause)
+		return StatusError(cause)
 	}
 	return nil
 }

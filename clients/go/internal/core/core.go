@@ -50,6 +50,13 @@ type Verified struct {
 	epoch  int
 }
 
+// NowMs returns the verifier's estimate of cluster time.
+func (v Verified) NowMs() int64 {
+	v.core.mu.RLock()
+	defer v.core.mu.RUnlock()
+	return v.core.nowMs(v.core.Clock.Read())
+}
+
 // New returns a core that is stale until it receives keys and a lease.
 func New(policy Policy, source clock.Source) *Core {
 	return &Core{

@@ -3,6 +3,7 @@ package example.curfew;
 import java.io.Serializable;
 import java.time.Instant;
 import java.util.Map;
+import java.util.Optional;
 
 /**
  * The session of an accepted JWT, as returned by {@link Verifier#verify}.
@@ -19,6 +20,13 @@ public record Session(Map<String, Object> header, Map<String, Object> claims) im
     /** Returns the {@code sid} claim. */
     public String sessionId() {
         return (String) claims.get("sid");
+    }
+
+    /** Returns the staff member who is impersonating the user, if any. */
+    public Optional<String> actor() {
+        return claims.get("act") instanceof Map<?, ?> act && act.get("sub") instanceof String actor
+                ? Optional.of(actor)
+                : Optional.empty();
     }
 
     /** Returns the ID of the key that signed the JWT. */

@@ -36,6 +36,13 @@ public interface Verifier extends AutoCloseable {
     Session verify(String jwt) throws RejectedException;
 
     /**
+     * Checks that the login of a verified session is strong and recent enough.
+     *
+     * @throws RejectedException with {@link Reason#REAUTHENTICATION_REQUIRED} if the user must verify a factor
+     */
+    void require(Session session, StepUp stepUp) throws RejectedException;
+
+    /**
      * Calls {@code onEnd} once when the session is revoked or changed, the JWT expires, its key is withdrawn, or the
      * verifier is closed. The callback must not block, and it may run before this method returns.
      */

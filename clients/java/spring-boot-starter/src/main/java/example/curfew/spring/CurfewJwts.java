@@ -1,10 +1,14 @@
 package example.curfew.spring;
 
+import example.curfew.RejectedException;
 import example.curfew.Session;
+import example.curfew.StepUp;
+import example.curfew.Verifier;
 import java.time.Instant;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
+import org.springframework.security.authentication.InsufficientAuthenticationException;
 import org.springframework.security.oauth2.jwt.Jwt;
 
 /** Converts between sessions and Spring's {@code Jwt}. A subclass would not work, because Spring may copy the JWT. */
@@ -20,6 +24,15 @@ public final class CurfewJwts {
             claims.computeIfPresent(name, (unused, value) -> jwt.getClaimAsInstant(name).getEpochSecond());
         }
         return new Session(jwt.getHeaders(), Collections.unmodifiableMap(claims));
+    }
+
+    /** Calls {@link Verifier#require}. If it fails, Spring Security responds with a step-up challenge (RFC 9470). */
+    public static void require(Verifier verifier, Jwt jwt, StepUp stepUp) {
+        try {
+            verifier.require(session(jwt), stepUp);
+        } catch (RejectedException error) {
+            throw new InsufficientAuthenticationException(error.getMessage(), error);
+        }
     }
 
     /** Gives the registered claims the types that Spring's own decoders produce. */

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import example.curfew.Reason;
 import example.curfew.RejectedException;
+import example.curfew.StepUp;
 import example.curfew.internal.json.JsonWriter;
 import java.util.Map;
 import java.util.TreeMap;
@@ -14,15 +15,21 @@ import org.springframework.security.core.AuthenticationException;
 import org.springframework.security.oauth2.core.OAuth2AuthenticationException;
 
 /** The response to a failed authentication: a problem document (RFC 9457) and its headers. */
-record Problem(Reason reason, String detail) {
+record Problem(Reason reason, String detail, String requirement) {
     private static final String CHALLENGE = "Bearer realm=\"curfew\"";
 
     static Problem of(AuthenticationException failure) {
         if (NestedExceptionUtils.getRootCause(failure) instanceof RejectedException rejected) {
-            return new Problem(rejected.reason(), rejected.getMessage());
+            String requirement = rejected.stepUp().map(Problem::parameters).orElse("");
+            return new Problem(rejected.reason(), rejected.getMessage(), requirement);
         }
         Reason reason = failure instanceof OAuth2AuthenticationException ? Reason.TOKEN_INVALID : Reason.TOKEN_MISSING;
-        return new Problem(reason, reason.description());
+        return new Problem(reason, reason.description(), "");
+    }
+
+    private static String parameters(StepUp stepUp) {
+        String maxAge = stepUp.maxAge() == null ? "" : ", max_age=\"" + stepUp.maxAge().toSeconds() + "\"";
+        return ", acr_values=\"" + stepUp.acr().code() + "\"" + maxAge;
     }
 
     HttpStatus status() {
@@ -35,6 +42,8 @@ record Problem(Reason reason, String detail) {
         switch (reason) {
             case VERIFIER_STALE -> header.accept("Retry-After", "1");
             case TOKEN_MISSING -> header.accept("WWW-Authenticate", CHALLENGE);
+            case REAUTHENTICATION_REQUIRED -> header.accept("WWW-Authenticate",
+                    CHALLENGE + ", error=\"insufficient_user_authentication\"" + requirement);
             default -> header.accept("WWW-Authenticate",
                     CHALLENGE + ", error=\"invalid_token\", error_description=\"" + reason.code() + "\"");
         }

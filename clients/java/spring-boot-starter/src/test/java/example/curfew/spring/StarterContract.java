@@ -5,12 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import example.curfew.StepUp;
 import example.curfew.testing.FakeVerifier;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Arrays;
 import java.util.Iterator;
 import java.util.List;
@@ -99,6 +101,15 @@ abstract class StarterContract {
         }
     }
 
+    @RestController
+    record Payments(FakeVerifier verifier) {
+        @GetMapping("/pay")
+        String pay(@AuthenticationPrincipal Jwt jwt) {
+            CurfewJwts.require(verifier, jwt, new StepUp(StepUp.Level.AAL2, Duration.ofMinutes(5)));
+            return "paid";
+        }
+    }
+
     abstract WebApplicationType stack();
 
     /** Returns a filter chain configuration that omits Curfew's entry point and uses a custom principal. */
@@ -176,6 +187,16 @@ abstract class StarterContract {
                 expect(404, request("/open/unknown", token));
             }
         }
+    }
+
+    @Test
+    void weakLoginGetsAStepUpChallenge() throws Exception {
+        start(Payments.class);
+        var rejected = expectProblem(401, "reauthentication_required", request("/pay", verifier.login("ada")));
+        assertEquals(List.of("Bearer realm=\"curfew\", error=\"insufficient_user_authentication\", "
+                + "acr_values=\"aal2\", max_age=\"300\""), rejected.headers().allValues("WWW-Authenticate"));
+        var claims = Map.of("acr", "aal2", "amr", List.of("mfa"), "auth_time", Instant.now().getEpochSecond());
+        expect(200, request("/pay", verifier.login("ada", claims)));
     }
 
     @Test

@@ -6,6 +6,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import example.curfew.Reason;
 import example.curfew.RejectedException;
 import example.curfew.Session;
+import example.curfew.StepUp;
 import example.curfew.Verifier;
 import example.curfew.Watch;
 import example.curfew.internal.core.Core;
@@ -139,6 +140,11 @@ public final class FakeVerifier implements Verifier {
     @Override
     public Session verify(String jwt) throws RejectedException {
         return core.verify(jwt);
+    }
+
+    @Override
+    public void require(Session session, StepUp stepUp) throws RejectedException {
+        core.require(session, stepUp);
     }
 
     @Override

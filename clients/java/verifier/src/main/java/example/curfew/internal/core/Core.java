@@ -3,6 +3,7 @@ package example.curfew.internal.core;
 import example.curfew.Reason;
 import example.curfew.RejectedException;
 import example.curfew.Session;
+import example.curfew.StepUp;
 import example.curfew.internal.json.MalformedException;
 import example.curfew.internal.time.MonitoredClock;
 import example.curfew.internal.time.Reading;
@@ -88,6 +89,12 @@ public final class Core {
             return session;
         } catch (MalformedException error) {
             throw new RejectedException(Reason.TOKEN_INVALID, "the JWT is invalid: " + error.getMessage());
+        }
+    }
+
+    public void require(Session session, StepUp stepUp) throws RejectedException {
+        if (!Claims.meets(session, stepUp, timeMs(state, clock.read()))) {
+            throw new RejectedException(stepUp);
         }
     }
 

@@ -3,6 +3,7 @@ package example.curfew.internal.network;
 import example.curfew.Reason;
 import example.curfew.RejectedException;
 import example.curfew.Session;
+import example.curfew.StepUp;
 import example.curfew.Verifier;
 import example.curfew.Watch;
 import example.curfew.internal.core.Core;
@@ -73,6 +74,11 @@ public final class ClusterVerifier implements Verifier {
     @Override
     public Session verify(String jwt) throws RejectedException {
         return core.verify(jwt);
+    }
+
+    @Override
+    public void require(Session session, StepUp stepUp) throws RejectedException {
+        core.require(session, stepUp);
     }
 
     @Override

@@ -1,9 +1,12 @@
 package example.curfew.internal.token;
 
 import example.curfew.Session;
+import example.curfew.StepUp;
 import example.curfew.internal.json.JsonObject;
 import example.curfew.internal.json.JsonParser;
 import example.curfew.internal.json.MalformedException;
+import java.time.Duration;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
 import java.util.regex.Pattern;
@@ -34,6 +37,22 @@ public final class Claims {
         long lifetime = claims.integer("exp") - claims.integer("iat");
         MalformedException.unless(lifetime > 0 && lifetime <= LIFETIME_MAX_SECONDS, "its lifetime is invalid");
         return claims.fields();
+    }
+
+    /** Returns whether the user has reached the required level, or a higher one, recently enough. */
+    public static boolean meets(Session session, StepUp stepUp, long nowMs) {
+        Map<String, Object> claims = session.claims();
+        Map<?, ?> times = claims.get("curfew_acr_times") instanceof Map<?, ?> map ? map : Map.of();
+        boolean hasLevel = false;
+        long reachedAt = integer(session, "auth_time");
+        for (StepUp.Level level : EnumSet.range(stepUp.acr(), StepUp.Level.AAL3)) {
+            hasLevel |= level.code().equals(claims.get("acr"));
+            reachedAt = Math.max(reachedAt, times.get(level.code()) instanceof Long seconds ? seconds : 0);
+        }
+        // Without factors, auth_time is only the start of the session.
+        boolean hasFactor = claims.get("amr") instanceof List<?> methods && !methods.isEmpty();
+        Duration age = Duration.ofMillis(nowMs).minusSeconds(reachedAt);
+        return hasLevel && (stepUp.maxAge() == null || hasFactor && age.compareTo(stepUp.maxAge()) <= 0);
     }
 
     /** Returns an integer claim, or 0 if an optional claim is missing or has another type. */
