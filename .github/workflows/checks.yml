@@ -39,7 +39,7 @@ jobs:
             ~/.cache/curfew-checks
             ~/.cache/go-build
       - run: .ci/run
-      - run: scripts/interop console browser applications suite providers aspnet go-guide java-guide openapi issuer pack helm leases rustdoc
+      - run: scripts/interop console browser applications suite providers aspnet go-guide java-guide organizations openapi issuer pack helm leases rustdoc
         env:
           CURFEW_FORBID_SKIPS: 1
 

@@ -155,6 +155,24 @@ def revocations(client: Client) -> None:
 
 
 @contract
+def tags(client: Client) -> None:
+    tag = f"org:{client.user}"
+    for invalid in ([""], ["x" * 129], [str(number) for number in range(17)]):
+        client.call("POST", "", user_id=client.user, tags=invalid)
+    client.call("POST", "", tags=[tag])
+    (kept, token), (path, _) = client.start(tags=[tag, "a", "a"]), client.start(max_age_seconds=60)
+    client.call("PATCH", path, tags=[tag], apply="next_jwt")
+    client.call("PATCH", path, tags=[tag], max_age_seconds=120, idle_timeout_seconds=30)
+    client.call("POST", "/change", tag=tag)
+    client.call("POST", "/change", tag=tag, claims={"role": "guest"})
+    client.call("PATCH", kept, tags=[])
+    client.call("POST", "/revoke", tag=tag)
+    for exception in (path, kept):
+        client.call("POST", "/revoke", user_id=client.user, except_session_id=exception[1:], replace_token=True)
+    client.authenticate(token)
+
+
+@contract
 def data(client: Client) -> None:
     path, anonymous = client.start(user_id=None)
     for value in ("1", "x" * 65_536):

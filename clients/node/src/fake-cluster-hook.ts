@@ -2,6 +2,7 @@
  * The hook through which `curfew/testing` replaces the cluster with a fake. It is unused unless that module is
  * imported.
  */
+import type { RequestScope } from "./client/request-scope.js";
 import type { HttpResponse } from "./http/http.js";
 import type { Clock } from "./verifier/clock.js";
 import type { Core } from "./verifier/core.js";
@@ -14,6 +15,7 @@ export interface FakeRequest {
   readonly body: string | undefined;
   readonly idempotencyKey?: string | undefined;
   readonly bearer?: string | undefined;
+  readonly scope: RequestScope | null;
 }
 
 /** The parts of a verifier that the fake cluster updates. */

@@ -72,17 +72,20 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
       "socket" in request.raw
         ? { secure: request.protocol === "https", host: request.host, ip: request.ip, requestId: request.id }
         : {};
-    const attach = (session: RequestSession): void => {
+    const attach = (session: RequestSession): RequestSession => {
       request.curfew = session;
       attachSession(request.raw, reply.raw, session);
       if ("session" in request) refuseOtherLogins(reply.raw, request);
+      return session;
     };
     sessions
       .open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent })
       .then(attach)
       .then(
-        () => {
-          next();
+        (session) => {
+          session.run(() => {
+            next();
+          });
         },
         (error: unknown) => {
           if (error instanceof CurfewError)

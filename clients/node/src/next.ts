@@ -7,6 +7,7 @@
  */
 import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
+import { ambient, RequestScope } from "./client/request-scope.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
 import type { Cookie } from "./web/cookies/cookies.js";
 import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
@@ -44,11 +45,32 @@ interface SharedState {
   hasWarned?: boolean;
   /** Each request has its own cookie store, and so does the render that follows a server action. */
   requests?: WeakMap<CookieStore, { readonly cookie: string; readonly session: Promise<RequestSession> }>;
+  scopes?: WeakMap<CookieStore, RequestScope>;
 }
 
 /** Next.js loads this module several times into one process. All copies share one verifier. */
 const shared = globalThis as unknown as Record<symbol, SharedState | undefined>;
 const SHARED = Symbol.for("curfew.next");
+
+// A server action can use a `Client` before it calls `curfew()`. Outside a request, `cookies` throws.
+ambient.find = async () => {
+  try {
+    return scopeOf(await cookies());
+  } catch {
+    return null;
+  }
+};
+
+function scopeOf(store: CookieStore): RequestScope {
+  const scopes = ((shared[SHARED] ??= {}).scopes ??= new WeakMap());
+  const scope = ambient.storage.getStore() ?? scopes.get(store) ?? new RequestScope();
+  if (!scopes.has(store))
+    after(() => {
+      scope.hasResponded = true;
+    });
+  scopes.set(store, scope);
+  return scope;
+}
 
 /** Supplies settings that aren't in the environment. Call it from `register` in `instrumentation.ts`. */
 export function configure(settings: WebSettings): void {
@@ -101,13 +123,17 @@ async function openSession(
   const method = requestHeaders.has("origin") ? "POST" : "GET";
   const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
-  const session = await sessions().openFacts(request, {
-    mayBeReadOnly: !hasBody && !requestHeaders.has("origin"),
-    hasBegun: () => false,
-    setCookie: (cookie) => {
-      setNextCookie(store, cookie);
+  const session = await sessions().openFacts(
+    request,
+    {
+      mayBeReadOnly: !hasBody && !requestHeaders.has("origin"),
+      hasBegun: () => false,
+      setCookie: (cookie) => {
+        setNextCookie(store, cookie);
+      },
     },
-  });
+    scopeOf(store),
+  );
   // A body indicates a POST, such as a server action, whose response is never cached.
   if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
   const isAction =

@@ -11,10 +11,12 @@ const ROOTS = [
   "StartRequest",
   "AuthenticateRequest",
   "ChangeRequest",
+  "ChangeSessionsRequest",
   "RefreshRequest",
   "RevokeRequest",
   "SessionAnswer",
   "SessionPage",
+  "SessionsChanged",
   "SessionsEnded",
   "Problem",
 ];

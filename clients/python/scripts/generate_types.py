@@ -21,7 +21,8 @@ OPERATIONS = [
     ("/v1/sessions/{session_id}", "get"),
     ("/v1/sessions/{session_id}", "patch"),
     ("/v1/sessions/revoke", "post"),
-    ("/v1/users/{user_id}/sessions", "get"),
+    ("/v1/sessions/change", "post"),
+    ("/v1/sessions", "get"),
 ]
 POSITIONAL = {"StartRequest": {"user_id"}}
 """Fields that a method takes as separate parameters, and that are therefore omitted from its options."""

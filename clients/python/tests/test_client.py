@@ -209,3 +209,29 @@ def test_forked_child_opens_new_connections(client: Client) -> None:
         client.start("dan")
     assert os.waitpid(child, 0)[1] == 0
     assert len(list(client.list("dan"))) == 12
+
+
+def test_long_operation_is_awaited_for_as_long_as_it_makes_progress() -> None:
+    reports = [(504, {"code": "outcome_unknown", "in_progress": {"sessions": count}}) for count in range(100)]
+    with (
+        FakeNode(*reports, (200, {"revoked": 100})) as node,
+        Client(nodes=[node.url], api_key="k", timeout=2) as client,
+    ):
+        assert client.revoke(tag="org:acme")["revoked"] == 100
+        assert len({request.headers["Idempotency-Key"] for request in node.requests}) == 1
+    with (
+        FakeNode(reports[1]) as node,
+        Client(nodes=[node.url], api_key="k", timeout=1) as client,
+        pytest.raises(Unavailable),
+    ):
+        client.revoke(tag="org:acme")
+
+
+def test_selector_narrows_lists_and_changes(client: Client) -> None:
+    for user, org in (("member", "acme"), ("member", "globex"), ("colleague", "acme")):
+        client.start(user, tags=[f"org:{org}"], claims={"role": "admin"})
+    assert client.change_claims("member", {"role": "guest"}, tag="org:acme", confirm="everywhere") == 1
+    assert [session["claims"]["role"] for session in client.list(tag="org:acme")] == ["guest", "admin"]
+    with pytest.raises(TypeError, match="user_id is None"):
+        client.revoke(user_id=None, tag="org:acme")
+    assert client.revoke(tag="org:acme")["revoked"] == 2

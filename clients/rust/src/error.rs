@@ -56,7 +56,7 @@ pub struct Error {
     code: String,
     message: String,
     /// Step-up parameters for `WWW-Authenticate` (RFC 9470).
-    pub(crate) challenge: String,
+    pub(crate) challenge: Box<str>,
     /// The login page, if the response leads there.
     pub(crate) location: Option<Box<str>>,
     /// Whether the browser shows this error before it goes to `location`.
@@ -64,6 +64,25 @@ pub struct Error {
     /// Whether a newer login or a step-up replaced the rejected token, if a node has said so.
     pub(crate) is_replaced: Option<bool>,
     pub(crate) end_reason: Option<Box<EndReason>>,
+    pub(crate) operation: Option<Box<OperationDetails>>,
+}
+
+/// The fields of a node's error that concern a revocation or change of many sessions.
+#[derive(Clone, Deserialize)]
+pub(crate) struct OperationDetails {
+    pub(crate) superseded_by: Option<SupersededBy>,
+    pub(crate) in_progress: Option<Progress>,
+}
+
+#[derive(Clone, Deserialize)]
+pub(crate) struct SupersededBy {
+    pub(crate) position: String,
+    pub(crate) age_ms: u64,
+}
+
+#[derive(Clone, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) sessions: u64,
 }
 
 /// When and why a session ended. Log it, but don't show it to the user.
@@ -121,11 +140,12 @@ impl Error {
             kind,
             code: code.to_owned(),
             message: message.to_string(),
-            challenge: String::new(),
+            challenge: Box::default(),
             location: None,
             delays_redirect: false,
             is_replaced: None,
             end_reason: None,
+            operation: None,
         }
     }
 
@@ -218,11 +238,6 @@ impl Error {
 
     pub(crate) fn has_session_ended(&self) -> bool {
         matches!(self.code(), "session_revoked" | "session_expired")
-    }
-
-    /// Whether a write failed because its session has ended or was deleted.
-    pub(crate) fn is_session_gone(&self) -> bool {
-        matches!(self.code(), "session_ended" | "session_not_found")
     }
 
     /// Returns the response's headers and body, which don't reveal addresses or settings.

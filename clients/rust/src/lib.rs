@@ -15,7 +15,7 @@ mod identity;
 pub mod testing;
 mod web;
 
-pub use client::{Change, Client, Device, Login, Revoke};
+pub use client::{Change, ChangeSessions, Client, Device, Login, Revoke, Selector};
 pub use curfew::{Builder, Curfew};
 /// The crate that verifies JWTs, and has the connection settings.
 pub use curfew_verifier as verifier;

@@ -84,8 +84,9 @@ def changed_role_counts_with_the_next_request(shop: Shop) -> None:
 @row("sessions")
 def logout_everywhere_ends_other_browsers(shop: Shop) -> None:
     here, there = shop.login(), shop.start()
-    shop.ask("POST /logout-everywhere?keep=1", here).expect(200)
-    assert not shop.is_active(there.session_id)
+    kept = shop.ask("POST /logout-everywhere?keep=1", here).expect(200).session_cookie
+    assert kept and not shop.is_active(there.session_id)
+    here = kept.header
     own, there = shop.me(here)["session_id"], shop.start()
     shop.ask("POST /logout-everywhere", here).expect(200)
     assert not shop.is_active(own) and not shop.is_active(there.session_id)
@@ -188,9 +189,9 @@ def user_sees_and_ends_other_devices(shop: Shop) -> None:
     here, there = {**shop.login(), "accept": "application/json"}, shop.start()
     assert there.session_id in shop.ask("GET /devices", here).expect(200).text
     shop.ask("POST /devices?end=others", {**here, **FROM_STRANGER}).expect(403)
-    assert shop.ask("POST /devices?end=others", here).status < 400
-    assert not shop.is_active(there.session_id)
-    shop.me(here)
+    ended = shop.ask("POST /devices?end=others", here)
+    assert ended.status < 400 and ended.session_cookie and not shop.is_active(there.session_id)
+    shop.me(ended.session_cookie.header)
     shop.ask("GET /devices", {"accept": "application/json"}).expect(401)
 
 

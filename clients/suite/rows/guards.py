@@ -35,6 +35,9 @@ def old_factor_does_not_pass_the_guard(shop: Shop) -> None:
     cookie = shop.start(factors=factors).cookie
     shop.ask("GET /checked", cookie).expect(200)
     shop.ask("GET /strong", cookie).expect(401, "reauthentication_required")
+    for method, status in (("pwd", 401), ("otp", 200)):
+        session = shop.start(factors=[*factors, {"method": method}])
+        shop.ask("GET /strong", session.cookie).expect(status)
 
 
 @row("sessions")

@@ -1,18 +1,21 @@
 import type {
   AuthenticateRequest,
   ChangeRequest,
+  ChangeSessionsRequest,
   RefreshRequest,
   RevokeRequest,
   SessionAnswer,
   SessionPage,
   SessionShape,
+  SessionsChanged,
   SessionsEnded,
   StartRequest,
 } from "./api.js";
 import { type Call, FailoverTransport, type Transport } from "./transport.js";
 import { checkIdToken } from "./id-token.js";
+import type { RequestScope } from "./request-scope.js";
+import { checkSelector, mayWait, type Selector, toSelector } from "./selector.js";
 import type { Untyped } from "./untyped.js";
-import { RequestRefused } from "../errors.js";
 import { checkOptions } from "../options.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
@@ -28,6 +31,10 @@ export interface CallOptions {
 export interface WriteOptions extends CallOptions {
   /** Writes with the same key are applied only once. Default: a new random key for each call. */
   idempotencyKey?: string | undefined;
+  /** Applies the write even if its sessions were revoked or changed after the current HTTP request began. */
+  ignoreOverlap?: boolean | undefined;
+  /** @internal */
+  scope?: RequestScope;
 }
 
 export interface ListOptions extends CallOptions {
@@ -77,9 +84,12 @@ export class Client {
     this.#transport = transport;
   }
 
-  /** @internal Returns a client that shares this one's connections, and sends these headers with every call. */
-  withTrace(trace: Readonly<Record<string, string>>): Client {
-    return new Client(undefined, { call: (call) => this.#transport.call({ ...call, trace }), close: () => undefined });
+  /** @internal Returns a client that shares this one's connections, and makes every call for this request. */
+  forRequest(scope: RequestScope | null, trace: Readonly<Record<string, string>> | null): Client {
+    return new Client(undefined, {
+      call: (call) => this.#transport.call({ scope, trace, ...call }),
+      close: () => undefined,
+    });
   }
 
   /** Creates a session from a request of type `any`. Its `rotation` field determines which of the two tokens is present. */
@@ -122,23 +132,22 @@ export class Client {
     return this.#read(`/v1/sessions/${encodePathSegment(sessionId)}`, options);
   }
 
-  /** Iterates over a user's active sessions, oldest first. Pass `status: "all"` to include ended sessions. */
-  async *list(userId: string, options: ListOptions = {}): AsyncGenerator<SessionShape, void, undefined> {
-    const { status = "active", ...rest } = options;
-    yield* this.#list(userId, { status }, rest);
-  }
-
-  async *#list(
-    userId: string,
-    parameters: Record<string, string>,
-    options?: CallOptions,
+  /**
+   * Iterates over the active sessions of a user or a selector, oldest first. For a user, `status: "all"` includes ended
+   * sessions.
+   */
+  async *list(
+    sessions: string | Omit<Selector, "all_applications">,
+    { status = "active", ...options }: ListOptions = {},
   ): AsyncGenerator<SessionShape, void, undefined> {
-    const query = new URLSearchParams({ ...parameters, limit: "1000" });
+    const isUser = typeof sessions === "string";
+    if (!isUser && status !== "active") throw new TypeError("list: status requires a user ID instead of a selector");
+    const path = isUser ? `/v1/users/${encodePathSegment(sessions)}/sessions` : "/v1/sessions";
+    const query = new URLSearchParams({ limit: "1000" });
+    for (const [name, value] of Object.entries<unknown>(isUser ? { status } : toSelector("list", sessions)))
+      if (value != null) query.set(name, value as string);
     for (;;) {
-      const page: SessionPage = await this.#read(
-        `/v1/users/${encodePathSegment(userId)}/sessions?${query.toString()}`,
-        options,
-      );
+      const page: SessionPage = await this.#read(`${path}?${query.toString()}`, options);
       yield* page.sessions;
       if (page.next_cursor === null) return;
       query.set("cursor", page.next_cursor);
@@ -146,45 +155,39 @@ export class Client {
   }
 
   /**
-   * Changes `attributes` and `claims`, or adds a factor. Adding a factor returns a new `session_token` for the cookie.
+   * Changes `attributes`, `claims`, and `tags`, or adds a factor. Adding a factor returns a new `session_token` for the cookie.
    * If you change or remove a claim, verifiers reject the session's earlier JWTs, unless you pass `apply: "next_jwt"`.
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
-    return this.#write(
-      "PATCH",
-      `/v1/sessions/${encodePathSegment(sessionId)}`,
-      request,
-      options,
-      request.confirm === "everywhere",
-    );
+    return this.#write("PATCH", `/v1/sessions/${encodePathSegment(sessionId)}`, request, options, mayWait(request));
   }
 
   /**
-   * Merges claims into all of a user's active sessions with `apply: "now"`, and returns how many it changed. It is safe
-   * to repeat after a failure. A login that completes during the call may keep the old claims.
+   * Merges `claims` into all selected sessions, or lowers their `idle_timeout_seconds` or `max_age_seconds`. Verifiers
+   * reject their earlier JWTs. A session that is already past a new limit is revoked.
    */
-  async changeClaims(userId: string, claims: Record<string, unknown>, options: CallOptions = {}): Promise<number> {
-    checkOptions("changeClaims", options, ["signal", "timeoutMs"]);
-    let changed = 0;
-    for await (const { session_id } of this.#list(userId, { status: "active", consistency: "strict" }, options)) {
-      try {
-        await this.change(session_id, { claims, apply: "now" }, options);
-        changed++;
-      } catch (error) {
-        // The session has just ended, or it belongs to another application that has the same users.
-        if (!(error instanceof RequestRefused && ["session_ended", "session_not_found"].includes(error.code)))
-          throw error;
-      }
-    }
-    return changed;
+  async changeSessions(request: ChangeSessionsRequest, options?: WriteOptions): Promise<SessionsChanged> {
+    checkSelector(request);
+    return this.#write("POST", "/v1/sessions/change", request, options, mayWait(request));
+  }
+
+  /** Calls {@link changeSessions} for the claims of a user or a selector, and returns how many sessions it changed. */
+  async changeClaims(
+    sessions: string | Selector,
+    claims: Record<string, unknown>,
+    { confirm, ...options }: WriteOptions & Pick<ChangeSessionsRequest, "confirm"> = {},
+  ): Promise<number> {
+    const request = { ...toSelector("changeClaims", sessions), claims, ...(confirm != null && { confirm }) };
+    return (await this.changeSessions(request, options)).changed;
   }
 
   /**
-   * Revokes one session or all of a user's sessions. An unknown or ended session is not an error, but is not counted in
-   * `revoked`. With `confirm: "everywhere"`, resolves only when no node or verifier accepts the sessions.
+   * Revokes one session, or those that match a {@link Selector}. An unknown or ended session is not an error, but is not
+   * counted in `revoked`. With `confirm: "everywhere"`, resolves only when no node or verifier accepts the sessions.
    */
   async revoke(request: RevokeRequest, options?: WriteOptions): Promise<SessionsEnded> {
-    return this.#write("POST", "/v1/sessions/revoke", request, options, request.confirm === "everywhere");
+    checkSelector(request);
+    return this.#write("POST", "/v1/sessions/revoke", request, options, mayWait(request));
   }
 
   /** Calls a route that has no dedicated method, with the same retries and errors. */
@@ -202,7 +205,14 @@ export class Client {
   }
 
   async #call<Answer>(call: Call, options: WriteOptions = {}): Promise<Answer> {
-    checkOptions("this method of Client", options, ["signal", "timeoutMs", "idempotencyKey", "isProbe"]);
+    checkOptions("this method of Client", options, [
+      "signal",
+      "timeoutMs",
+      "idempotencyKey",
+      "ignoreOverlap",
+      "isProbe",
+      "scope",
+    ]);
     return (await this.#transport.call({ ...call, ...options })) as Answer;
   }
 
@@ -211,9 +221,9 @@ export class Client {
     path: string,
     body: object,
     options?: WriteOptions,
-    mayWait = false,
+    isSlow = false,
   ): Promise<Answer> {
-    return this.#call({ method, path, body, isWrite: true, mayWait }, options);
+    return this.#call({ method, path, body, isWrite: true, mayWait: isSlow }, options);
   }
 }
 

@@ -18,6 +18,10 @@ const API_KEY_ERROR_CODES = ["api_key_missing", "api_key_invalid", "insufficient
 export interface Failure {
   readonly error: CurfewError;
   readonly isRetryable: boolean;
+  /** The operation on the same sessions that may have happened after the request began. */
+  readonly supersededBy: { readonly position: string; readonly age_ms: number } | undefined;
+  /** The number of sessions that an unfinished operation has handled. */
+  readonly progress: number | undefined;
 }
 
 export function parseResponse({ status, headers, body }: HttpResponse): { readonly value: unknown } | Failure {
@@ -40,6 +44,8 @@ export function parseResponse({ status, headers, body }: HttpResponse): { readon
   const endReason = problem?.ended == null ? null : toEndReason(code, problem.ended as Record<string, unknown>);
   return {
     error: toError(message, { ...details, isReplaced, endReason }),
+    supersededBy: (problem?.superseded_by ?? undefined) as Failure["supersededBy"],
+    progress: (problem?.in_progress as { sessions?: number } | null | undefined)?.sessions,
     isRetryable: RETRYABLE_STATUSES.includes(status) || code === "position_ahead",
   };
 }

@@ -7,10 +7,13 @@ import type { ResolvedSettings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
 import { parseResponse, type Failure } from "./response.js";
 import { NodeList } from "./node-list.js";
+import { currentScope, type RequestScope } from "./request-scope.js";
 
 const ATTEMPT_TIMEOUT_MS = 3_000;
 /** Limits how many nodes split the timeout, so that a healthy node has enough time to respond. */
 const MAX_TIMEOUT_SHARES = 5;
+/** Limits how often a write is resent to find out whether an operation came before its request. */
+const OVERLAP_RETRIES_MAX = 4;
 const BACKOFF_MS = { min: 50, max: 1_000 };
 const NO_RESPONSE_CODE = "no_answer";
 const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
@@ -32,8 +35,20 @@ export interface Call {
   /** Tries each node only once. */
   readonly isProbe?: boolean;
   /** The trace headers of the request that caused this call. */
-  readonly trace?: Readonly<Record<string, string>>;
+  readonly trace?: Readonly<Record<string, string>> | null;
+  /** The request that makes this call. Default: the one whose handler is running. */
+  readonly scope?: RequestScope | null;
+  readonly ignoreOverlap?: boolean | undefined;
 }
+
+/** The parts of a call that all attempts share. */
+interface Prepared {
+  readonly headers: Record<string, string>;
+  readonly body: string | undefined;
+  readonly scope: RequestScope | null;
+}
+
+type Result = { readonly value: unknown } | Failure | string;
 
 export type Transport = Pick<FailoverTransport, "call" | "close">;
 
@@ -55,22 +70,28 @@ export class FailoverTransport {
 
   /** Returns the parsed response body. */
   async call(call: Call): Promise<unknown> {
-    const deadline = performance.now() + (call.timeoutMs ?? this.#settings.timeoutMs);
-    const request = { headers: this.#headers(call), body: call.body && JSON.stringify(call.body) };
-    const fakeResponse = this.#fakeCluster?.respond({ ...call, body: request.body });
+    const timeoutMs = call.timeoutMs ?? this.#settings.timeoutMs;
+    let deadline = performance.now() + timeoutMs;
+    const body = call.body && JSON.stringify(call.body);
+    let scope: RequestScope | null = null;
+    if (call.isWrite && call.ignoreOverlap !== true)
+      scope = call.scope === undefined ? await currentScope() : call.scope;
+    const request = { headers: this.#headers(call, scope), body, scope };
+    const fakeResponse = this.#fakeCluster?.respond({ ...call, body, scope });
     if (fakeResponse !== undefined) {
       const result = parseResponse(fakeResponse);
       if ("error" in result) throw withHttpProperties(result.error);
       return result.value;
     }
     let firstReason: string | undefined;
-    for (let round = 0; ; round++) {
+    let progress = -1;
+    rounds: for (let round = 0; ; round++) {
       const errors: CurfewError[] = [];
       const nodes = this.#nodes.byPreference;
       for (const [index, node] of nodes.entries()) {
         const remainingMs = deadline - performance.now();
         if (remainingMs <= 0) break;
-        const result = await this.#attempt(
+        const result = await this.#attemptInOrder(
           node,
           call,
           request,
@@ -84,6 +105,11 @@ export class FailoverTransport {
         }
         if ("value" in result) return result.value;
         if (!result.isRetryable) throw withHttpProperties(result.error);
+        if (result.progress !== undefined && result.progress > progress) {
+          progress = result.progress;
+          deadline = performance.now() + timeoutMs;
+          continue rounds;
+        }
         errors.push(result.error);
       }
       const delayMs = retryDelayMs(errors, round);
@@ -93,13 +119,22 @@ export class FailoverTransport {
     }
   }
 
+  /** Resends a write that a node rejected because of an operation, unless that operation followed the request's start. */
+  async #attemptInOrder(node: URL, call: Call, request: Prepared, timeoutMs: number): Promise<Result> {
+    for (let retries = 0; ; retries++) {
+      const sentMs = performance.now();
+      const result = await this.#attempt(node, call, request, timeoutMs);
+      const operation = typeof result === "object" && "error" in result ? result.supersededBy : undefined;
+      if (operation === undefined || request.scope === null || retries === OVERLAP_RETRIES_MAX) return result;
+      // The node measured the age at some time between the two readings. If they disagree, only ask again.
+      const { startedMs } = request.scope;
+      if (operation.age_ms <= sentMs - startedMs) return result;
+      if (operation.age_ms > performance.now() - startedMs) request.headers["curfew-after"] = operation.position;
+    }
+  }
+
   /** Returns the response, or a string that explains why there was none. */
-  async #attempt(
-    node: URL,
-    call: Call,
-    request: { headers: Record<string, string>; body: string | undefined },
-    timeoutMs: number,
-  ): Promise<{ readonly value: unknown } | Failure | string> {
+  async #attempt(node: URL, call: Call, request: Prepared, timeoutMs: number): Promise<Result> {
     const { method, path, signal } = call;
     const { position } = this.#nodes;
     const apiKey = this.#settings.apiKey.value;
@@ -118,7 +153,8 @@ export class FailoverTransport {
       if (isKeyRejected && this.#settings.apiKey.reload(apiKey))
         return await this.#attempt(node, call, request, timeoutMs);
       if ("error" in result && result.error.code === "position_ahead") this.#nodes.clearPosition();
-      else if ("error" in result && result.isRetryable) this.#nodes.recordFailure(node);
+      else if ("error" in result && result.isRetryable && result.progress === undefined)
+        this.#nodes.recordFailure(node);
       else this.#nodes.recordSuccess(node, response.headers["curfew-position"]?.toString() ?? null);
       return result;
     } catch (error) {
@@ -128,12 +164,13 @@ export class FailoverTransport {
     }
   }
 
-  #headers({ bearer, body, isWrite, idempotencyKey, trace }: Call): Record<string, string> {
+  #headers({ bearer, body, isWrite, idempotencyKey, trace }: Call, scope: RequestScope | null): Record<string, string> {
     if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer)) {
       throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
     }
     return {
       ...trace,
+      ...(scope && { "curfew-request": scope.id }),
       accept: "application/json",
       ...(body === undefined ? {} : { "content-type": "application/json" }),
       ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),

@@ -13,7 +13,7 @@ import { respond } from "./routes.js";
 import { Store } from "./store.js";
 
 /** Options for a test login: `claims`, `factors` such as `["pwd", "otp"]`, `ttl_seconds`, and other HTTP API fields. */
-export type TestLoginOptions = Omit<LoginOptions, "actor" | "rotation">;
+export type TestLoginOptions = Omit<LoginOptions, "actor" | "rotation" | "ignoreOverlap">;
 
 /** A test session and its credentials. */
 export interface TestLogin {
@@ -53,7 +53,7 @@ export class TestCluster {
   login(userId: string, options?: TestLoginOptions): TestLogin;
   login(
     userId: string,
-    { factors = [], idToken, remember, rotation, ...fields }: Omit<LoginOptions, "actor"> = {},
+    { factors = [], idToken, remember, rotation, ...fields }: Omit<LoginOptions, "actor" | "ignoreOverlap"> = {},
   ): TestLogin | RotatingTestLogin {
     if (typeof userId !== "string" || userId === "")
       throw new TypeError("login: the user ID must be a non-empty string");
@@ -83,6 +83,7 @@ export class TestCluster {
 
   /** Revokes one session, or all sessions of the user with this ID. */
   revoke(selector: Selector): void {
+    if (typeof selector === "string") this.#store.operations.record({ user_id: selector }, null);
     for (const record of this.#activeSessions(selector)) this.#store.revoke(record, null);
   }
 
@@ -93,6 +94,7 @@ export class TestCluster {
   ): void {
     const sessions = this.#activeSessions(selector);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
+    if (typeof selector === "string") this.#store.operations.record({ user_id: selector }, null);
     for (const record of sessions) this.#store.change(record, { ...changes, apply: "now" });
   }
 

@@ -4,20 +4,11 @@ import { readIssuers } from "../settings.js";
 import type { VerifierHandle } from "../fake-cluster-hook.js";
 import { parseJwks } from "../verifier/tokens/keys.js";
 import type { Revocation } from "../verifier/revocation-store.js";
+import { levelClaims } from "./levels.js";
 import type { SessionRecord } from "./record.js";
 
 const KID = "stand-in";
 const JWT_TTL_SECONDS = 300;
-
-/** Matches a real cluster's default policy. */
-const ASSURANCE_LEVELS = {
-  aal3: [
-    ["hwk", "pin"],
-    ["hwk", "user"],
-    ["pwd", "hwk"],
-  ],
-  aal2: [["mfa"], ["pwd", "otp"], ["pwd", "sms"], ["pwd", "swk"], ["swk", "pin"], ["swk", "user"]],
-};
 
 export class Feed {
   readonly #keyPair = generateKeyPairSync("ed25519");
@@ -67,8 +58,6 @@ export class Feed {
 
   sign({ session, rev, changeIndex }: SessionRecord): string {
     const iat = Math.floor(Date.now() / 1000);
-    const amr = [...new Set(session.factors.map(({ method }) => method))];
-    const times = session.factors.length > 0 ? session.factors.map(({ at }) => at) : [session.started_at];
     const claims = {
       ...session.claims,
       ...{
@@ -78,12 +67,7 @@ export class Feed {
       },
       ...{ sid: session.session_id, client_id: KID, jti: randomUUID(), rev, iat },
       exp: Math.min(iat + JWT_TTL_SECONDS, Math.ceil(Date.parse(session.expires_at) / 1000)),
-      auth_time: Math.floor(Math.max(...times.map((at) => Date.parse(at))) / 1000),
-      acr:
-        Object.entries(ASSURANCE_LEVELS).find(([, lists]) =>
-          lists.some((list) => list.every((method) => amr.includes(method))),
-        )?.[0] ?? "aal1",
-      ...(amr.length > 0 ? { amr } : {}),
+      ...levelClaims(session),
       ...(changeIndex > 0 ? { curfew_change: changeIndex } : {}),
       ...(session.actor ? { act: { sub: session.actor.user_id } } : {}),
     };

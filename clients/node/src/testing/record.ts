@@ -6,12 +6,16 @@ export interface SessionRecord {
   /** Never revealed if the session rotates. */
   token: string;
   rotation: Rotation | null;
-  /** Credentials that a step-up has replaced. They can only revoke the session. */
+  /** Credentials that were replaced. They can only revoke the session. */
   readonly replaced: Pick<SessionRecord, "token" | "rotation">[];
   readonly browserId: string | undefined;
   /** The log index at which the session started. */
   readonly rev: number;
   /** The log index of the last change that was applied immediately. */
   changeIndex: number;
+  /** The log index at which the token was last replaced. */
+  replacedIndex: number;
+  /** When the session expires, unless its maximum age ends it earlier. */
+  ttlEndMs: number;
   data: { readonly bytes: Buffer; readonly version: number } | null;
 }

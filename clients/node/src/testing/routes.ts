@@ -1,5 +1,7 @@
 /** The HTTP API routes that the fake cluster implements. */
-import type { AuthenticateRequest, RevokeRequest } from "../client/api.js";
+import type { AuthenticateRequest, ChangeSessionsRequest, RevokeRequest } from "../client/api.js";
+import type { RequestScope } from "../client/request-scope.js";
+import type { Selector } from "../client/selector.js";
 import { CurfewError } from "../errors.js";
 import type { HttpResponse } from "../http/http.js";
 import type { FakeRequest } from "../fake-cluster-hook.js";
@@ -7,8 +9,11 @@ import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
 import { changeKeys } from "./data.js";
 import type { Feed } from "./feed.js";
+import { matches } from "./operations.js";
 import type { SessionRecord } from "./record.js";
-import { checkFields, unsupportedError, apiError, type Store } from "./store.js";
+import { applyMaxAge, checkClaims, checkFields, checkLimits, unsupportedError, apiError, type Store } from "./store.js";
+
+const SELECTOR_FIELDS = ["user_id", "tag", "except_session_id", "all_applications"];
 
 export function respond(store: Store, feed: Feed, call: FakeRequest): HttpResponse {
   const json = (status: number, body: object | null): HttpResponse => ({
@@ -30,7 +35,7 @@ export function respond(store: Store, feed: Feed, call: FakeRequest): HttpRespon
 function route(
   store: Store,
   feed: Feed,
-  { method, path: target, body: text, bearer, idempotencyKey }: FakeRequest,
+  { method, path: target, body: text, bearer, idempotencyKey, scope }: FakeRequest,
 ): object | null {
   const [path = "", query] = target.split("?");
   const body = JSON.parse(text ?? "{}") as object;
@@ -40,7 +45,7 @@ function route(
       if (idempotencyKey !== undefined && (store.loginBodies.get(idempotencyKey) ?? text) !== text) {
         throw apiError(422, "idempotency_key_reused", "the Idempotency-Key was used with a different body");
       }
-      const record = store.start(body);
+      const record = store.start(body, scope);
       if (idempotencyKey !== undefined) store.loginBodies.set(idempotencyKey, text);
       return { ...withJwt(feed, record), ...tokenOf(record) };
     }
@@ -55,7 +60,9 @@ function route(
       changeKeys(store, body);
       return null;
     case "POST /v1/sessions/revoke":
-      return revoke(store, body);
+      return revoke(store, body, scope);
+    case "POST /v1/sessions/change":
+      return changeSessions(store, body, scope);
     case "POST /v1/sessions/explain": {
       const { session_id, user_id, status, revoked } = requireFound(store.find(body)).session;
       return { session_id, user_id, status, revoked, clock: { now: new Date().toISOString() } };
@@ -65,7 +72,8 @@ function route(
     case "PATCH /v1/sessions/{id}": {
       const record = requireUpdatable(store, id);
       const previousToken = record.token;
-      store.change(record, body);
+      store.change(record, body, scope);
+      requireUpdatable(store, id);
       if ("replaces_jwt" in body) return withJwt(feed, record);
       return { session: record.session, ...(record.token === previousToken ? {} : tokenOf(record)) };
     }
@@ -79,13 +87,14 @@ function route(
       store.putData(requireUpdatable(store, id), Buffer.from(text ?? ""));
       return null;
     case "DELETE /v1/sessions/{id}":
-      return revoke(store, { session_id: id });
+      return revoke(store, { session_id: id }, scope);
+    case "GET /v1/sessions":
     case "GET /v1/users/{id}/sessions": {
-      const all = new URLSearchParams(query).get("status") === "all" ? store.all() : store.active();
-      return {
-        sessions: all.map(({ session }) => session).filter(({ user_id }) => user_id === decodeURIComponent(id)),
-        next_cursor: null,
-      };
+      const parameters = Object.fromEntries(new URLSearchParams(query));
+      checkFields(parameters, [...SELECTOR_FIELDS, "status", "limit", "consistency"]);
+      const selector = { ...parameters, ...(id !== "" && { user_id: decodeURIComponent(id) }) };
+      const records = select(parameters.status === "all" ? store.all() : store.active(), selector);
+      return { sessions: records.map(({ session }) => session), next_cursor: null };
     }
     case "GET /v1/devices": {
       const [current, all] = devicesOf(store, bearer);
@@ -93,9 +102,16 @@ function route(
     }
     case "POST /v1/devices/end": {
       const [current, all] = devicesOf(store, bearer);
-      const isSelected = (record: SessionRecord): boolean =>
-        "session_id" in body ? record.session.session_id === body.session_id : record !== current;
-      return revokeAll(store, all.filter(isSelected), "ended by the user");
+      const reason = "ended by the user";
+      if ("session_id" in body)
+        return revokeAll(
+          store,
+          all.filter(({ session }) => session.session_id === body.session_id),
+          reason,
+        );
+      const { user_id, session_id } = current.session;
+      const replace_token = "replace_token" in body && body.replace_token === true;
+      return revoke(store, { user_id, except_session_id: session_id, reason, replace_token }, scope);
     }
     default:
       throw unsupportedError(`route ${method} ${path}; test this call with a real node`);
@@ -123,11 +139,9 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
   if (record.session.user_id !== null) checkStepUp(readJwt(feed.sign(record)).claims, stepUp, Date.now);
   if (request.extend_seconds != null) {
     const nowMs = Date.now();
-    const expiresAtMs = Math.max(Date.parse(record.session.expires_at), nowMs + request.extend_seconds * 1000);
-    Object.assign(record.session, {
-      last_seen_at: new Date(nowMs).toISOString(),
-      expires_at: new Date(expiresAtMs).toISOString(),
-    });
+    record.ttlEndMs = Math.max(record.ttlEndMs, nowMs + request.extend_seconds * 1000);
+    record.session.last_seen_at = new Date(nowMs).toISOString();
+    applyMaxAge(record);
   }
   const data = request.with_data === true ? record.data : null;
   return {
@@ -150,28 +164,43 @@ function tokenOf({ token, rotation }: SessionRecord): object {
   return rotation === null ? { session_token: token } : { refresh_token: rotation.firstToken };
 }
 
-function revoke(store: Store, request: RevokeRequest): object {
-  checkFields(request, [
-    "session_id",
-    "session_token",
-    "session_jwt",
-    "user_id",
-    "except_session_id",
-    "all_applications",
-    "reason",
-    "confirm",
-    "browser_id",
-    ...(request.session_token == null ? [] : ["dry_run"]),
-  ]);
+function select(records: SessionRecord[], selector: Selector): SessionRecord[] {
+  if (selector.user_id == null && selector.tag == null) throw apiError(400, "invalid_field", "specify user_id or tag");
+  return records.filter(
+    ({ session }) => matches(selector, session) && session.session_id !== selector.except_session_id,
+  );
+}
+
+function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null): object {
+  const fields = ["session_id", "session_token", "session_jwt", "browser_id", "replace_token"];
+  checkFields(request, [...fields, ...SELECTOR_FIELDS, "reason", "confirm", "dry_run"]);
+  const isOperation = (request.user_id ?? request.tag) != null;
   const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
-  const isSelected = (record: SessionRecord): boolean =>
-    request.user_id == null
-      ? record === target
-      : record.session.user_id === request.user_id && record.session.session_id !== request.except_session_id;
-  const presented = store.active().filter(isSelected);
+  const presented = isOperation ? select(store.active(), request) : store.active().filter((each) => each === target);
+  if (request.dry_run === true) return { ...revokeAll(store, [], null), revoked: presented.length, dry_run: true };
+  const kept = request.replace_token === true ? requireUpdatable(store, request.except_session_id ?? "") : null;
+  if (kept !== null) {
+    if (kept.session.user_id !== request.user_id)
+      throw apiError(400, "invalid_field", "replace_token requires the user_id of the kept session");
+    store.operations.check(kept.session, scope);
+    store.replaceToken(kept);
+  }
+  if (isOperation) store.operations.record(request, scope);
   const selected = request.browser_id == null ? presented : store.browsers.logOut(request.browser_id, presented[0]);
-  if (request.dry_run === true) return { ...revokeAll(store, [], null), revoked: selected.length, dry_run: true };
-  return revokeAll(store, selected, request.reason ?? null);
+  return { ...revokeAll(store, selected, request.reason ?? null), ...(kept && tokenOf(kept)) };
+}
+
+function changeSessions(store: Store, request: ChangeSessionsRequest, scope: RequestScope | null): object {
+  checkFields(request, [...SELECTOR_FIELDS, "claims", "idle_timeout_seconds", "max_age_seconds", "confirm", "dry_run"]);
+  if (!checkLimits(request) && checkClaims(request.claims) == null)
+    throw apiError(400, "invalid_field", "specify claims, idle_timeout_seconds, or max_age_seconds");
+  const records = select(store.active(), request);
+  if (request.dry_run === true) return { ...revokeAll(store, [], null), changed: records.length, dry_run: true };
+  store.operations.record(request, scope);
+  const { claims = null, max_age_seconds = null } = request;
+  for (const record of records) store.change(record, { claims, max_age_seconds, apply: "now" });
+  const revoked = records.filter(({ session }) => session.status !== "active").length;
+  return { ...revokeAll(store, [], null), changed: records.length - revoked, revoked };
 }
 
 function revokeAll(store: Store, sessions: readonly SessionRecord[], reason: string | null): object {

@@ -9,12 +9,14 @@ import type {
   SessionShape,
   StartRequest,
 } from "../client/api.js";
+import type { RequestScope } from "../client/request-scope.js";
 import { RequestRefused, toEndReason } from "../errors.js";
 import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
 import { Browsers } from "./browsers.js";
 import type { Feed } from "./feed.js";
+import { Operations } from "./operations.js";
 import type { SessionRecord } from "./record.js";
 import { Rotation } from "./rotation.js";
 
@@ -22,11 +24,13 @@ const SESSIONS_MAX = 100_000;
 const TTL_SECONDS = 30 * 86_400;
 const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
 const CLAIMS_MAX_BYTES = 4096;
+const TAGS_MAX = 16;
+const TAG_MAX_BYTES = 128;
 const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS =
-  "acr act amr aud auth_time azp client_id cnf curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(
+  "acr act amr aud auth_time azp client_id cnf curfew_acr_times curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(
     " ",
   );
 const START_FIELDS = [
@@ -49,7 +53,12 @@ const START_FIELDS = [
   "browser_id",
   "provisional",
   "cap_lifetimes",
+  "tags",
+  "max_age_seconds",
 ];
+
+const CHANGE_FIELDS =
+  "claims attributes tags idle_timeout_seconds max_age_seconds add_factor apply confirm replaces_jwt".split(" ");
 
 type JsonObject = Record<string, unknown>;
 
@@ -57,6 +66,7 @@ export class Store {
   readonly #feed: Feed;
   readonly #sessions = new Map<string, SessionRecord>();
   readonly browsers = new Browsers(() => this.active());
+  readonly operations = new Operations();
   /** The bodies of successful logins, by idempotency key. */
   readonly loginBodies = new Map<string, string | undefined>();
   /** The simulated log index. */
@@ -102,6 +112,12 @@ export class Store {
     return this.#requireActive(credential);
   }
 
+  /** Throws if the session's token has been replaced since this JWT was issued. */
+  requireCurrentToken({ replacedIndex }: SessionRecord, jwt: string): void {
+    if ((peekClaims(jwt)?.curfew_change ?? 0) < replacedIndex)
+      throw apiError(401, "session_not_found", "the session's token was replaced", true);
+  }
+
   /** Applies the rotation rules, and revokes the session if the token was reused. */
   refresh(token: unknown): [SessionRecord, { refresh_token?: string }] {
     if (!isRefreshToken(token)) throw apiError(401, "token_invalid", "the refresh token is malformed");
@@ -124,7 +140,10 @@ export class Store {
         this.findByReplacedToken(credential.session_token)?.session.status === "active",
       );
     const { status, revoked, session_id, user_id, ended_at } = record.session;
-    if (status === "active") return record;
+    if (status === "active") {
+      if (credential.session_jwt != null) this.requireCurrentToken(record, credential.session_jwt);
+      return record;
+    }
     const code = `session_${status}`;
     const ended = {
       session_id,
@@ -142,7 +161,7 @@ export class Store {
     });
   }
 
-  start(request: StartRequest & { replaces_token?: string | null }): SessionRecord {
+  start(request: StartRequest & { replaces_token?: string | null }, scope: RequestScope | null = null): SessionRecord {
     checkFields(request, START_FIELDS);
     if (request.id_token != null && request.user_id == null)
       throw apiError(400, "invalid_field", "id_token is for a login; send it with user_id");
@@ -193,6 +212,11 @@ export class Store {
         ? { actor: { user_id: staff.user_id ?? "", session_id: staff.session_id, reason: request.actor?.reason ?? "" } }
         : {}),
     };
+    if (session.user_id === null && (request.tags?.length ?? request.max_age_seconds))
+      throw apiError(400, "invalid_field", "tags and max_age_seconds require user_id");
+    setTags(session, checkTags(request.tags));
+    checkLimits(request);
+    if (session.user_id !== null) this.operations.check(session, scope);
     if (request.session_token != null) {
       if (request.user_id != null) throw unsupportedError("custom session_token for a login");
       const holder = this.find({ session_token: request.session_token });
@@ -230,7 +254,10 @@ export class Store {
       replaced: [],
       rev: ++this.index,
       changeIndex: 0,
+      replacedIndex: 0,
+      ttlEndMs: Date.parse(session.expires_at),
     };
+    applyMaxAge(record, request.max_age_seconds);
     this.#sessions.set(session.session_id, record);
     if (limit != null) {
       const logins = this.active().filter(
@@ -241,26 +268,44 @@ export class Store {
     return record;
   }
 
-  change(record: SessionRecord, request: ChangeRequest): void {
+  change(record: SessionRecord, request: ChangeRequest, scope: RequestScope | null = null): void {
     const { session } = record;
-    checkFields(request, ["claims", "attributes", "add_factor", "apply", "confirm", "replaces_jwt"]);
+    checkFields(request, CHANGE_FIELDS);
     const claims = mergePatch(session.claims, checkClaims(request.claims));
+    const tags = checkTags(request.tags);
+    const mustApplyNow = checkLimits(request) || tags !== undefined;
+    if (mustApplyNow && request.apply === "next_jwt")
+      throw apiError(400, "invalid_field", "tags and limits always apply now");
+    if (request.replaces_jwt != null) this.requireCurrentToken(record, request.replaces_jwt);
+    if (request.claims ?? tags ?? request.add_factor)
+      this.operations.check({ ...session, ...(tags && { tags }) }, scope);
     const altersClaim = Object.entries(session.claims).some(([name, value]) => !isDeepStrictEqual(claims[name], value));
     session.claims = claims;
     session.attributes = mergePatch(session.attributes, request.attributes);
+    setTags(session, tags);
     session.version++;
-    if (request.add_factor) {
-      session.factors.push(toFactor(request.add_factor));
-      record.replaced.push({ token: record.token, rotation: record.rotation });
-      record.token = newToken();
-      record.rotation &&= new Rotation(session.started_at);
-    }
-    const defaultApply = altersClaim || request.confirm === "everywhere" ? "now" : "next_jwt";
-    if ((request.apply ?? defaultApply) !== "now") return;
+    if (request.add_factor) session.factors.push(toFactor(request.add_factor));
+    applyMaxAge(record, request.max_age_seconds);
+    const defaultApply = mustApplyNow || altersClaim || request.confirm === "everywhere" ? "now" : "next_jwt";
+    if (Date.parse(session.expires_at) <= Date.now()) this.revoke(record, "past the new limit");
+    else if (request.add_factor) this.replaceToken(record);
+    else if ((request.apply ?? defaultApply) === "now") this.#invalidateJwts(record);
+  }
+
+  replaceToken(record: SessionRecord): void {
+    record.replaced.push({ token: record.token, rotation: record.rotation });
+    record.token = newToken();
+    record.rotation &&= new Rotation(record.session.started_at);
+    this.#invalidateJwts(record);
+    record.replacedIndex = record.changeIndex;
+    this.#endImpersonations(record.session, null);
+  }
+
+  #invalidateJwts(record: SessionRecord): void {
     record.changeIndex = ++this.index;
     this.#feed.publish({
       scope: "change",
-      sessionId: session.session_id,
+      sessionId: record.session.session_id,
       index: record.changeIndex,
       retentionMs: REVOCATION_RETENTION_MS,
     });
@@ -280,14 +325,18 @@ export class Store {
       revoked: { at, by: "stand-in", index: ++this.index, reason },
     });
     this.#feed.publish({ scope: "session", sessionId: session.session_id, retentionMs: REVOCATION_RETENTION_MS });
-    for (const other of this.active())
-      if (other.session.actor?.session_id === session.session_id) this.revoke(other, reason);
+    this.#endImpersonations(session, reason);
+  }
+
+  #endImpersonations({ session_id }: SessionShape, reason: string | null): void {
+    for (const other of this.active()) if (other.session.actor?.session_id === session_id) this.revoke(other, reason);
   }
 
   clear(): void {
     this.#sessions.clear();
     this.loginBodies.clear();
     this.browsers.clear();
+    this.operations.clear();
     this.#feed.publish({ scope: "all", revBelow: ++this.index, retentionMs: REVOCATION_RETENTION_MS });
   }
 }
@@ -307,7 +356,7 @@ export function checkFields(request: object, known: readonly string[]): void {
     throw unsupportedError(`field ${unknown[0]} in this request; it supports ${known.join(", ")}`);
 }
 
-function checkClaims(claims: JsonObject | null | undefined): JsonObject | null | undefined {
+export function checkClaims(claims: JsonObject | null | undefined): JsonObject | null | undefined {
   const reserved = RESERVED_CLAIMS.find((name) => name in (claims ?? {}));
   if (reserved !== undefined)
     throw apiError(
@@ -318,6 +367,36 @@ function checkClaims(claims: JsonObject | null | undefined): JsonObject | null |
   if (Buffer.byteLength(JSON.stringify(claims ?? {})) > CLAIMS_MAX_BYTES)
     throw apiError(400, "claims_too_large", `claims exceed ${CLAIMS_MAX_BYTES} bytes`);
   return claims;
+}
+
+function checkTags(tags: string[] | null | undefined): string[] | undefined {
+  const isValid = (tag: unknown): boolean =>
+    typeof tag === "string" && /^\P{Cc}+$/u.test(tag) && Buffer.byteLength(tag) <= TAG_MAX_BYTES;
+  if (tags == null) return undefined;
+  if (!Array.isArray(tags) || !tags.every(isValid) || new Set(tags).size > TAGS_MAX)
+    throw apiError(400, "invalid_field", `tags must be at most ${TAGS_MAX} strings of 1 to ${TAG_MAX_BYTES} bytes`);
+  return [...new Set(tags)].sort();
+}
+
+function setTags(session: SessionShape, tags: string[] | undefined): void {
+  if (tags?.length === 0) delete session.tags;
+  else if (tags !== undefined) session.tags = tags;
+}
+
+/** Returns whether the request has a limit. */
+export function checkLimits(request: Pick<ChangeRequest, "idle_timeout_seconds" | "max_age_seconds">): boolean {
+  const limits = [request.idle_timeout_seconds, request.max_age_seconds].filter((seconds) => seconds != null);
+  if (limits.some((seconds) => !Number.isInteger(seconds) || seconds < 1))
+    throw apiError(400, "invalid_field", "idle_timeout_seconds and max_age_seconds must be at least 1");
+  return limits.length > 0;
+}
+
+/** Lowers the maximum age to `seconds`, if given, and recomputes when the session expires. */
+export function applyMaxAge({ session, ttlEndMs }: SessionRecord, seconds?: number | null): void {
+  if (seconds != null) session.max_age_seconds = Math.min(seconds, session.max_age_seconds ?? Infinity);
+  const times = session.factors.length > 0 ? session.factors.map(({ at }) => at) : [session.started_at];
+  const ageEndMs = Math.max(...times.map((at) => Date.parse(at))) + (session.max_age_seconds ?? Infinity) * 1000;
+  session.expires_at = new Date(Math.min(ttlEndMs, ageEndMs)).toISOString();
 }
 
 /** Applies a JSON Merge Patch (RFC 7396). */

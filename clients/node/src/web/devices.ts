@@ -16,6 +16,12 @@ export interface Device {
   actor?: { user_id: string; reason: string } | null;
 }
 
+/** The token that has replaced a session's previous one. At most one field is set. */
+export interface NewTokens {
+  readonly session_token?: string | null | undefined;
+  readonly refresh_token?: string | null | undefined;
+}
+
 const USER_AGENT_LENGTH_MAX = 512;
 
 /** Returns the session attributes that describe the device at login. */
@@ -37,17 +43,11 @@ export async function listDevices(client: Client, token: string): Promise<Device
   return devices.sort((a, b) => Number(b.current) - Number(a.current));
 }
 
-/** Returns the number of revoked sessions. */
-export async function revokeDevices(
+/** Logs out one of the devices, or all others. The latter replaces `token`. */
+export function revokeDevices(
   client: Client,
   token: string,
-  selector: { session_id: string } | { others: true },
-): Promise<number> {
-  const response = await client.request<{ revoked: number }>({
-    method: "POST",
-    path: "/v1/devices/end",
-    bearer: token,
-    body: selector,
-  });
-  return response.revoked;
+  body: { session_id: string } | { others: true; replace_token: true },
+): Promise<NewTokens> {
+  return client.request({ method: "POST", path: "/v1/devices/end", bearer: token, body });
 }

@@ -85,6 +85,11 @@ export function isHandshake({ header }: WebRequest): boolean {
   return header("upgrade")?.toLowerCase() === "websocket";
 }
 
+/** Whether the handler's writes may come from WebSocket messages, which are not part of this request. */
+export function isSocket(request: WebRequest): boolean {
+  return request.method === "GET" && isHandshake(request);
+}
+
 export function isThirdPartyScript({ header }: WebRequest): boolean {
   return header("sec-fetch-site") === "cross-site" && header("sec-fetch-mode") === "cors";
 }

@@ -1,6 +1,6 @@
 /** Revokes the sessions that a request presents, at logout and at login. */
 import type { RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
-import type { StartedSession } from "../client/client.js";
+import type { StartedSession, WriteOptions } from "../client/client.js";
 import { CurfewError, hasCode, LoginRequired } from "../errors.js";
 import type { PresentedCredential } from "./identity/identify.js";
 import { peekClaims } from "./identity/jwt.js";
@@ -87,6 +87,7 @@ export async function replaceSession(
   presented: readonly PresentedCredential[],
   request: LoginRequest,
   browserId: string | undefined,
+  overlap: WriteOptions,
 ): Promise<StartedSession> {
   const cookies = presented.filter(({ isCookie, state }) => isCookie && state !== "rejected");
   const previous = cookies.length > 0 ? cookies : presented.filter(({ state }) => state === "active");
@@ -96,7 +97,7 @@ export async function replaceSession(
   if (browserId !== undefined) fields.browser_id = browserId;
   else if (first !== undefined && request.data == null) fields.inherit_data = true;
   const started = await services.checker.breaker.runWrite((options) =>
-    services.client.start({ ...fields, ...request }, options),
+    services.client.start({ ...fields, ...request }, { ...options, ...overlap }),
   );
   const remaining = previous.filter((entry) => entry !== first);
   await revokePresented(services, remaining, NEW_LOGIN_REASON);

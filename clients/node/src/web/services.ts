@@ -1,13 +1,15 @@
 import type { Client } from "../client/client.js";
+import type { RequestScope } from "../client/request-scope.js";
 import type { Verifier } from "../verifier/verifier.js";
 import type { SessionChecker } from "./identity/checker.js";
 import type { CrossSitePolicy } from "./cookies/cross-site.js";
 import type { SessionCookie } from "./cookies/session-cookie.js";
 import type { Lifetimes } from "./lifetimes.js";
 
-/** Dependencies shared by all requests. A request with trace headers has its own `client`. */
+/** Dependencies shared by all requests. Each request has its own `client` and `scope`. */
 export interface Services {
   readonly client: Client;
+  readonly scope: RequestScope;
   readonly verifier: Verifier;
   readonly checker: SessionChecker;
   readonly cookie: SessionCookie;

@@ -1,6 +1,7 @@
 import type { ChangeRequest, FactorRequest, RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
-import type { StartedSession } from "../client/client.js";
+import type { StartedSession, WriteOptions } from "../client/client.js";
 import { idTokenField } from "../client/id-token.js";
+import { ambient } from "../client/request-scope.js";
 import { CurfewError, type EndReason, hasCode, LoginRequired, Refused, toEndReason, Unavailable } from "../errors.js";
 import type { Claims } from "../index.js";
 import { CrossSiteRequest, toUserError, fromRefused } from "../problem.js";
@@ -15,7 +16,7 @@ import { newBrowserId } from "./cookies/browser-cookie.js";
 import { encodeEntries } from "./data/entries.js";
 import { SessionData } from "./data/session-data.js";
 import { DataStore } from "./data/store.js";
-import { type Device, deviceAttributes, revokeDevices, listDevices } from "./devices.js";
+import { type Device, deviceAttributes, type NewTokens, revokeDevices, listDevices } from "./devices.js";
 import {
   fromToken,
   ignoreMissingScope,
@@ -30,7 +31,7 @@ import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
 import { activeLoginWarning, isUnknownToken } from "./identity/replaced-cookie.js";
 import { NEW_LOGIN_REASON, STEP_UP_MESSAGE } from "./identity/rejection-cache.js";
-import { isThirdPartyScript, type WebRequest } from "./request.js";
+import { isSocket, isThirdPartyScript, type WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
 import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
@@ -65,12 +66,20 @@ export interface LoginOptions extends Omit<
   factors?: readonly (string | FactorRequest)[] | undefined;
   /** Makes the current session's user impersonate this user, for example for support. The node records the reason. */
   actor?: { reason: string } | undefined;
+  /** Allows the login even if its user or a tag was revoked during this request, for example by a service that it called. */
+  ignoreOverlap?: boolean | undefined;
 }
 
 /** Changes to a session, as merge patches (RFC 7396): nested objects are merged, and only `null` removes a field. */
 export interface SessionChanges {
   claims?: Record<string, unknown> | undefined;
   attributes?: Record<string, unknown> | undefined;
+  /** Replaces all of the session's tags. */
+  tags?: string[] | undefined;
+  /** Lowers the session's idle timeout. */
+  idle_timeout_seconds?: number | undefined;
+  /** Lowers how long the session lasts after its newest factor. */
+  max_age_seconds?: number | undefined;
   /**
    * When verifiers stop accepting the session's earlier JWTs: `now`, or with `next_jwt` only once they expire. The
    * default is `now` if you change or remove an existing claim.
@@ -80,8 +89,11 @@ export interface SessionChanges {
 
 const LOGIN_OPTIONS = (
   "claims factors attributes remember rotation idToken actor audience data ttl_seconds idle_timeout_seconds " +
-  "cap_lifetimes sessions_per_user_max session_token visitor_token"
+  "cap_lifetimes sessions_per_user_max session_token visitor_token tags max_age_seconds ignoreOverlap"
 ).split(" ");
+const CHANGE_OPTIONS = "claims attributes tags idle_timeout_seconds max_age_seconds apply confirm add_factor".split(
+  " ",
+);
 
 /** Without this check, `logoutEverywhere("bob")` would log out the caller. */
 const OWN_USER_HINT = ". It acts for the user of this request; for another user, use a Client";
@@ -257,7 +269,15 @@ export class RequestSession {
       this.#cookies.assertWritable();
       this.#requireCheckedCredentials();
       const cookieSeconds = this.#cookies.lifetimeSeconds?.();
-      const { actor, factors = [], idToken, remember = this.#cookies.isRemembered, rotation, ...fields } = options;
+      const {
+        actor,
+        factors = [],
+        idToken,
+        ignoreOverlap = false,
+        remember = this.#cookies.isRemembered,
+        rotation,
+        ...fields
+      } = options;
       if (actor !== undefined) checkOptions("login: actor", actor, ["reason"]);
       if (![undefined, "cookie", "body"].includes(rotation))
         throw new TypeError('login: rotation must be "cookie" or "body"');
@@ -288,10 +308,12 @@ export class RequestSession {
       // A partitioned refresh cookie applies to one site, but the browser ID applies to all of them.
       const hasBrowser = rotation === undefined || (rotation === "cookie" && !isThirdPartyScript(this.#request));
       const browserId = hasBrowser && browser.isExpected ? browser.ensure() : undefined;
+      // A login is checked even if its request looks like a WebSocket handshake, because any client can claim that.
+      const overlap = { scope: this.#services.scope, ignoreOverlap };
       const started = await this.#withoutWatch(() =>
         actor === undefined
-          ? replaceSession(this.#services, previous, request, browserId)
-          : this.#impersonate(request, actor.reason, browserId),
+          ? replaceSession(this.#services, previous, request, browserId, overlap)
+          : this.#impersonate(request, actor.reason, browserId, overlap),
       );
       if (fields.audience == null) checker.checkAudience(started.session.audience);
       if (this.#rejection !== null && isUnknownToken(this.#rejection) && !this.hasUser) {
@@ -374,10 +396,15 @@ export class RequestSession {
     return this.#withErrorHandling(() => this.#logOut(null));
   }
 
-  /** Revokes the user's sessions on every device, or on every other device with `keepThis`. An impersonator gets 403. */
-  logoutEverywhere(options: { keepThis?: boolean | undefined } = {}): Promise<void> {
+  /**
+   * Revokes the user's sessions on every device. With `keepThis`, this session stays active with a new token, as after
+   * `addFactor`, so copies of its cookie stop working. An impersonator gets 403.
+   */
+  logoutEverywhere(
+    options: { keepThis?: boolean | undefined; confirm?: "everywhere" | undefined } = {},
+  ): Promise<void> {
     return this.#withErrorHandling(async () => {
-      checkOptions("logoutEverywhere", options, ["keepThis"], OWN_USER_HINT);
+      checkOptions("logoutEverywhere", options, ["keepThis", "confirm"], OWN_USER_HINT);
       // A guessed user may not have passed a second factor.
       if (this.#provisional !== null) {
         if (!options.keepThis) await this.logout();
@@ -388,10 +415,14 @@ export class RequestSession {
         session: { userId: user_id, sessionId },
       } = this.#requireLogin();
       this.#rejectImpersonation();
-      await this.#services.checker.confirm(credential, this.#services.client);
-      const reason = "logout everywhere";
-      if (!options.keepThis) return this.#logOut({ user_id, reason }).then(this.onLogout);
-      await this.#services.client.revoke({ user_id, except_session_id: sessionId, reason });
+      const { checker, client } = this.#services;
+      const request = { user_id, reason: "logout everywhere", ...(options.confirm && { confirm: options.confirm }) };
+      if (options.keepThis)
+        return this.#logOutOthers(() =>
+          client.revoke({ ...request, except_session_id: sessionId, replace_token: true }),
+        );
+      await checker.confirm(credential, client);
+      await this.#logOut(request).then(this.onLogout);
     });
   }
 
@@ -414,7 +445,7 @@ export class RequestSession {
     return this.#change({ add_factor: { method } });
   }
 
-  /** Merges changes into the session's claims or attributes. To remove a key at any depth, set it to `null`. */
+  /** Merges changes into the session's claims or attributes, or replaces its tags. To remove a key, set it to `null`. */
   change(changes: SessionChanges): Promise<void> {
     return this.#change(changes);
   }
@@ -428,12 +459,15 @@ export class RequestSession {
   endDevice(which: { session_id: string } | { others: true }): Promise<void> {
     return this.#withErrorHandling(async () => {
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
-      await revokeDevices(this.#services.client, this.#requireUserToken(), which);
+      const [{ client }, token] = [this.#services, this.#requireUserToken()];
+      if ("session_id" in which) await revokeDevices(client, token, which);
+      else await this.#logOutOthers(() => revokeDevices(client, token, { ...which, replace_token: true }));
     });
   }
 
   /** @internal Returns the cookies to set just before the headers are sent. Some gateways keep only the last one. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
+    this.#services.scope.hasResponded = true;
     const isShared = isPublic(cacheControl ?? null, this.#wasRead);
     if (this.#wasRead && !isShared && this.#login !== null) {
       const token = this.#login.credential.value;
@@ -608,6 +642,11 @@ export class RequestSession {
     this.#adaptError = adapt;
   }
 
+  /** @internal Runs the handler, and attributes the writes of every `Client` in it to this request. */
+  run<Result>(handler: (session: RequestSession) => Result): Result {
+    return ambient.storage.run(isSocket(this.#request) ? null : this.#services.scope, handler, this);
+  }
+
   /** @internal Keeps `jwt` current until `endHandler` is called. */
   beginHandler(): void {
     this.#inFlight ??= this.#services.checker.track(this.#login);
@@ -628,41 +667,47 @@ export class RequestSession {
 
   #change(changes: SessionChanges & { add_factor?: { method: string } }): Promise<void> {
     return this.#withErrorHandling(async () => {
-      checkOptions("change", changes, ["claims", "attributes", "apply", "confirm", "add_factor"], OWN_USER_HINT);
+      checkOptions("change", changes, CHANGE_OPTIONS, OWN_USER_HINT);
       const { credential, session } = this.#requireLogin();
       if ("add_factor" in changes) this.#cookies.assertWritable();
-      const previousToken = this.sessionToken;
-      await this.#services.checker.confirm(credential, this.#services.client);
-      // Other processes accept a replaced token for as long as its cached JWT is valid.
-      const request = {
-        ...changes,
-        ...(changes.add_factor && previousToken !== null && { apply: "now" }),
-        ...(!changes.add_factor && previousToken === null && { replaces_jwt: credential.value }),
-      };
-      const changed = await this.#services.client.change(session.sessionId, request as ChangeRequest);
-      if (changed.refresh_token != null) return this.#finishStepUp(changed.refresh_token, changed.session);
-      const token = changed.session_token ?? previousToken;
-      if (token === null) {
-        // A step-up gets here only if the policy keeps the token. The node then exchanges the outdated JWT.
-        const jwt =
-          changed.session_jwt ??
-          (await this.#services.client.authenticate({ session_jwt: credential.value, consistency: "strict" }))
-            .session_jwt;
-        this.#setRotatingLogin(readJwt(jwt));
+      const { checker, client } = this.#services;
+      const token = this.sessionToken;
+      await checker.confirm(credential, client);
+      const request = { ...changes, ...(!changes.add_factor && token === null && { replaces_jwt: credential.value }) };
+      const changed = await client.change(session.sessionId, request as ChangeRequest);
+      if (await this.#adoptTokens(changed, changed.session)) return;
+      if (token !== null) {
+        this.#setLogin(token, await checker.reload(token, client));
         return;
       }
-      if (token !== previousToken) {
-        if (previousToken !== null) this.#services.checker.recordRevocation(previousToken, "replaced", STEP_UP_MESSAGE);
-        // The old token is now invalid, so set the cookie before the reload, which can fail.
-        if (this.#isInCookie(session.sessionId)) this.#setCookie(token, changed.session);
-        this.#presented = this.#presented.map((entry) =>
-          entry.sessionId === session.sessionId ? { ...entry, credential: { kind: "token", value: token } } : entry,
-        );
-        // With only a JWT, it wasn't known until now that the session has a token to replace.
-        if (previousToken === null) await this.#services.client.change(session.sessionId, { apply: "now" });
-      }
-      this.#setLogin(token, await this.#services.checker.reload(token, this.#services.client));
+      // A step-up gets here only if the policy keeps the token. The node then exchanges the outdated JWT.
+      const jwt =
+        changed.session_jwt ??
+        (await client.authenticate({ session_jwt: credential.value, consistency: "strict" })).session_jwt;
+      this.#setRotatingLogin(readJwt(jwt));
     });
+  }
+
+  /** Runs a revocation that replaces this session's token. */
+  async #logOutOthers(revoke: () => Promise<NewTokens>): Promise<void> {
+    this.#cookies.assertWritable();
+    const session = await this.#services.checker.readLatest(this.#requireLogin().credential, this.#services.client);
+    await this.#adoptTokens(await revoke(), session);
+  }
+
+  /** Switches to the token that has replaced the session's previous one. Returns `false` if there is none. */
+  async #adoptTokens({ session_token: token, refresh_token }: NewTokens, session: SessionShape): Promise<boolean> {
+    if (refresh_token != null) await this.#adoptRefreshToken(refresh_token, session);
+    if (token == null) return refresh_token != null;
+    const { checker, client } = this.#services;
+    if (this.sessionToken !== null) checker.recordRevocation(this.sessionToken, "replaced", STEP_UP_MESSAGE);
+    // The old token is now invalid, so set the cookie before the reload, which can fail.
+    if (this.#isInCookie(session.session_id)) this.#setCookie(token, session);
+    this.#presented = this.#presented.map((entry) =>
+      entry.sessionId === session.session_id ? { ...entry, credential: { kind: "token", value: token } } : entry,
+    );
+    this.#setLogin(token, await checker.reload(token, client));
+    return true;
   }
 
   /** Never deletes a rejected cookie, because the browser may have received a newer one in the meantime. */
@@ -686,7 +731,7 @@ export class RequestSession {
   }
 
   /** The old refresh token is now invalid, so the client must receive the new one even if no node can issue a JWT. */
-  async #finishStepUp(token: string, session: SessionShape): Promise<void> {
+  async #adoptRefreshToken(token: string, session: SessionShape): Promise<void> {
     this.#hasIssuedTokens = true;
     this.#cookies.refresh.deliver(token, session);
     try {
@@ -729,9 +774,13 @@ export class RequestSession {
     fields: StartRequest & { user_id: string },
     reason: string,
     browserId: string | undefined,
+    overlap: WriteOptions,
   ): Promise<StartedSession> {
     const actor = { session_token: this.#requireToken(), reason };
-    return this.#services.client.start({ ...fields, actor, ...(browserId !== undefined && { browser_id: browserId }) });
+    return this.#services.client.start(
+      { ...fields, actor, ...(browserId !== undefined && { browser_id: browserId }) },
+      overlap,
+    );
   }
 
   #isInCookie(sessionId: string): boolean {

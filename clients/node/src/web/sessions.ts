@@ -2,6 +2,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
+import { RequestScope } from "../client/request-scope.js";
 import { CurfewError, SettingsError, Unavailable } from "../errors.js";
 import { toUserError } from "../problem.js";
 import { isLambda, isServerless } from "../runtime.js";
@@ -19,7 +20,15 @@ import { handleFetch } from "./handlers/handle-fetch.js";
 import { handleNode } from "./handlers/handle-node.js";
 import { handleUpgrade } from "./handlers/handle-upgrade.js";
 import { identify } from "./identity/identify.js";
-import { type Forwarded, fromFetch, fromNode, isFetchRequest, traceHeaders, type WebRequest } from "./request.js";
+import {
+  type Forwarded,
+  fromFetch,
+  fromNode,
+  isFetchRequest,
+  isSocket,
+  traceHeaders,
+  type WebRequest,
+} from "./request.js";
 import type { Services } from "./services.js";
 import { RequestSession } from "./session.js";
 import { type CookieSettings, SessionCookie } from "./cookies/session-cookie.js";
@@ -50,7 +59,7 @@ export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings
 export class Sessions {
   /** An API client with the same settings. */
   readonly client: Client;
-  readonly #services: Services;
+  readonly #services: Omit<Services, "scope">;
   readonly #continuesOnOutage: boolean;
 
   constructor(settings: WebSettings = {}) {
@@ -110,11 +119,15 @@ export class Sessions {
   }
 
   /** @internal Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
-  async openFacts(request: WebRequest, response: WebResponse = UNSENT_RESPONSE): Promise<RequestSession> {
+  async openFacts(
+    request: WebRequest,
+    response: WebResponse = UNSENT_RESPONSE,
+    scope = new RequestScope(),
+  ): Promise<RequestSession> {
     // This may be a nested request, such as SvelteKit's `event.fetch`.
     currentFetchSession.getStore()?.markAsRead();
-    const trace = traceHeaders(request);
-    const services = trace === null ? this.#services : { ...this.#services, client: this.client.withTrace(trace) };
+    const client = this.client.forRequest(isSocket(request) ? null : scope, traceHeaders(request));
+    const services = { ...this.#services, scope, client };
     const cookies = new CookieState(services, request, response);
     try {
       return new RequestSession(services, request, cookies, await identify(services, request, cookies));

@@ -6,7 +6,7 @@ import { StepUpChallenge } from "../problem.js";
 export interface StepUp {
   /** The assurance level that the factors must reach. */
   acr?: "aal1" | "aal2" | "aal3" | undefined;
-  /** The maximum age of the most recent factor, in seconds. */
+  /** How recently the user must have reached that level, in seconds. Without `acr`, any factor counts. */
   maxAgeSeconds?: number | undefined;
 }
 
@@ -48,8 +48,9 @@ export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowM
   if (maxAgeSeconds === undefined) return;
   // Without factors, `auth_time` is the start of the session.
   const hasFactor = Array.isArray(claims.amr) && claims.amr.length > 0;
-  const factorAt = hasFactor && typeof claims.auth_time === "number" ? claims.auth_time : -Infinity;
+  const levelAt = (claims.curfew_acr_times as Record<string, unknown> | undefined)?.[acr ?? "aal1"] ?? claims.auth_time;
+  const factorAt = hasFactor && typeof levelAt === "number" ? levelAt : -Infinity;
   if (nowMs() / 1000 - factorAt > maxAgeSeconds) {
-    throw challenge(`the newest factor is older than ${maxAgeSeconds} seconds; verify a factor again`);
+    throw challenge(`the login reached ${acr ?? "aal1"} more than ${maxAgeSeconds} seconds ago; verify a factor again`);
   }
 }

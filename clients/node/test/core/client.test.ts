@@ -198,3 +198,28 @@ test("a read after a write sends its position", async () => {
   assert.deepEqual(positions, [undefined, "7f3ac210.10", "7f3ac210.10", "7f3ac210.10", undefined]);
   client.close();
 });
+
+test("a long operation is awaited for as long as it makes progress", async () => {
+  let handledMax = 8;
+  await using node = await FakeNode.start((_, response) => {
+    const sessions = Math.min(node.received.length, handledMax);
+    setTimeout(() => {
+      if (sessions === 8) send(response, 200, { revoked: sessions });
+      else send(response, 504, { code: "outcome_unknown", in_progress: { sessions } });
+    }, 300);
+  });
+  const client = new Client({ nodes: node.url, apiKey, timeoutMs: 2_000 });
+  assert.equal((await client.revoke({ tag: "org:acme" })).revoked, 8);
+  assert.equal(new Set(node.received.map(({ headers }) => headers["idempotency-key"])).size, 1);
+  handledMax = 1;
+  await assert.rejects(client.revoke({ tag: "org:acme" }), Unavailable);
+  client.close();
+});
+
+test("a selector with a missing value is rejected, because it would select more sessions", async () => {
+  const client = new Client({ nodes: UNREACHABLE_URL, apiKey });
+  const selector = { user_id: null, tag: "org:acme" };
+  await assert.rejects(client.revoke(selector), TypeError);
+  await assert.rejects(client.changeClaims(selector, { role: "admin" }), TypeError);
+  await assert.rejects(client.changeSessions({ ...selector, max_age_seconds: 1 }), TypeError);
+});

@@ -51,6 +51,13 @@ async function data({ session, query }) {
     factor: () => session.addFactor("otp"),
     wait: (ms) => sleep(ms),
     revoke: async (session_id) => void (await client().revoke({ session_id })),
+    "revoke-user": async (user_id) => void (await client().revoke({ user_id })),
+    "wait-for-end": async (id) => {
+      while ((await client().get(id)).session.status === "active") await sleep(20);
+    },
+    "login-with-tag": (user, tag) => session.login(user, { tags: [tag] }),
+    "login-ignoring-overlap": (user) => session.login(user, { ignoreOverlap: true }),
+    "set-tag": (tag) => session.change({ tags: [tag] }),
   };
   const results = [];
   for (const [name, ...values] of JSON.parse(query.steps)) results.push(await steps[name](...values));

@@ -6,6 +6,7 @@ This module performs no I/O. :func:`attempts` yields requests and pauses and rec
 
 from __future__ import annotations
 
+import contextlib
 import json
 import random
 import re
@@ -18,6 +19,7 @@ from urllib.parse import quote, urlencode
 
 from . import _process
 from ._http import NodeError, Request, Response
+from ._request_scope import RequestScope, current_scope
 from ._tracing import trace_headers
 from .errors import ApiKeyRefused, CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from .settings import STAND_IN_KEY, key_is_missing
@@ -34,8 +36,9 @@ PAUSE_MIN_SECONDS = 0.05
 PAUSE_MAX_SECONDS = 1.0
 RETRYABLE_STATUSES = frozenset({408, 502, 503, 504})
 API_KEY_ERROR_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
-UNCHANGEABLE_CODES = frozenset({"session_ended", "session_not_found"})
-"""A listed session may have just ended, or belong to another application that has the same users."""
+OVERLAP_RETRIES_MAX = 4
+"""Limits how often a write is resent to find out whether an operation came before its request."""
+CRITERIA = ("user_id", "tag", "provider")
 is_probing = ContextVar("is_probing", default=False)
 """While this is set, a call tries each node only once."""
 
@@ -90,9 +93,15 @@ def get(session_id: str) -> Call:
     return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
-def list_page(user_id: str, cursor: str | None, **parameters: str) -> Call:
-    query = {**parameters, "limit": PAGE_LIMIT, **({} if cursor is None else {"cursor": cursor})}
-    return Call("GET", f"/v1/users/{_path_segment(user_id)}/sessions?{urlencode(query)}")
+def list_page(user_id: str | None, selector: Mapping[str, Any], status: str, cursor: str | None) -> Call:
+    if user_id is not None and not selector:
+        path, query = f"/v1/users/{_path_segment(user_id)}/sessions", {"status": status}
+    elif status == "active":
+        path, query = "/v1/sessions", {**selector} if user_id is None else {"user_id": user_id, **selector}
+    else:
+        raise TypeError("status requires a user ID and no other conditions")
+    query |= {"limit": PAGE_LIMIT} if cursor is None else {"limit": PAGE_LIMIT, "cursor": cursor}
+    return Call("GET", f"{path}?{urlencode(query)}")
 
 
 def change(session_id: str, changes: Mapping[str, Any]) -> Call:
@@ -100,9 +109,13 @@ def change(session_id: str, changes: Mapping[str, Any]) -> Call:
     return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
 
 
-def revoke(sessions: Mapping[str, Any]) -> Call:
-    may_wait = sessions.get("confirm") == "everywhere"
-    return Call("POST", "/v1/sessions/revoke", sessions, is_write=True, may_wait=may_wait)
+def operation(action: str, body: Mapping[str, Any]) -> Call:
+    """Revokes or changes sessions. A criterion without a value is an error, because a node would select more."""
+    criteria = {name for name in CRITERIA if body.get(name) is not None}
+    if criteria and (missing := body.keys() & set(CRITERIA) - criteria):
+        raise TypeError(f"{min(missing)} is None; to select sessions regardless of it, omit the argument")
+    may_wait = body.get("confirm") == "everywhere" or bool(criteria - {"user_id"})
+    return Call("POST", f"/v1/sessions/{action}", body, is_write=True, may_wait=may_wait)
 
 
 def _path_segment(text: str) -> str:
@@ -146,14 +159,15 @@ def attempts(
     call: Call, settings: Settings, nodes: Nodes, api_key: Reloadable[str]
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
     """Tries a call on each node in turn until the timeout expires, and returns the response body."""
-    headers = _headers(call)
+    scope = current_scope() if call.is_write else None
+    headers = _headers(call, scope)
     body = None if call.body is None else _json(call.body)
     if _process.fake_cluster is not None:
         return _process.fake_cluster.answer(call, body, settings.audience)
     if settings.api_key == STAND_IN_KEY:
         raise key_is_missing()
     deadline = time.monotonic() + settings.timeout
-    rounds = 0
+    rounds, progress = 0, -1
     first_reason = ""
     while True:
         errors: list[CurfewError] = []
@@ -166,7 +180,7 @@ def attempts(
             timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
             position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
             request = Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
-            response = yield from _authorize(request, call.bearer, api_key)
+            response = yield from _send_in_order(request, call.bearer, api_key, scope)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
                 # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
@@ -178,6 +192,11 @@ def attempts(
             if not isinstance(result, CurfewError):
                 nodes.record_position(response)
                 return result
+            if (handled := _problem_field(response, "in_progress").get("sessions", -1)) > progress:
+                progress, deadline = handled, time.monotonic() + settings.timeout
+                errors = [Unavailable(str(result), code=result.code, status=result.status)]
+                rounds = 0
+                break
             if result.code == "position_ahead":
                 nodes.position = None  # The cluster was restored from a backup.
             elif result.status is not None and result.status not in RETRYABLE_STATUSES:
@@ -196,6 +215,29 @@ def attempts(
         rounds += 1
 
 
+def _send_in_order(
+    request: Request, bearer: str | None, api_key: Reloadable[str], scope: RequestScope | None
+) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
+    """Resends a write that a node rejected because of an operation, unless that followed the request's start."""
+    for _ in range(1 + OVERLAP_RETRIES_MAX):
+        sent_ms = scope.age_ms() if scope else 0
+        response = yield from _authorize(request, bearer, api_key)
+        operation = _problem_field(response, "superseded_by")
+        # The node measured the age at some time between the two readings. If they disagree, only ask again.
+        if scope is None or operation.get("age_ms", 0) <= sent_ms:
+            break
+        if operation["age_ms"] > scope.age_ms():
+            request = replace(request, headers={**request.headers, "Curfew-After": operation["position"]})
+    return response
+
+
+def _problem_field(response: Response | NodeError | None, name: str) -> dict[str, Any]:
+    if isinstance(response, Response) and response.status >= 400:
+        with contextlib.suppress(ValueError, LookupError, TypeError):
+            return dict(json.loads(response.body)[name])
+    return {}
+
+
 def _authorize(
     request: Request, bearer: str | None, api_key: Reloadable[str]
 ) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
@@ -209,7 +251,7 @@ def _authorize(
             return response
 
 
-def _headers(call: Call) -> dict[str, str]:
+def _headers(call: Call, scope: RequestScope | None) -> dict[str, str]:
     if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
         raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
     headers = {"Accept": "application/json", **trace_headers()}
@@ -217,6 +259,8 @@ def _headers(call: Call) -> dict[str, str]:
         headers["Content-Type"] = "application/json"
     if call.is_write:
         headers["Idempotency-Key"] = str(uuid.uuid4())
+    if scope is not None:
+        headers["Curfew-Request"] = scope.id
     return headers
 
 

@@ -12,6 +12,7 @@ import sys
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, overload
 from urllib.parse import quote
 
+from ._request_scope import within
 from ._tracing import traced
 from .errors import CurfewError, Unavailable
 from .settings import wrong_setting
@@ -108,7 +109,7 @@ class CurfewMiddleware:
             await self._serve_lifespan(scope, receive, send)
         elif scope["type"] in ("http", "websocket"):
             request = _request(scope)
-            with traced(request.header):
+            with traced(request.header), within(request.scope):
                 await self._serve(request, scope, receive, send)
         else:
             await self._app(scope, receive, send)

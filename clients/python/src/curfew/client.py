@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from . import _calls as calls
 from ._credentials import Credentials
 from ._http import AsyncSender, NodeError, Response, Sender
-from .errors import RequestRefused
 from .settings import Settings
 
 if TYPE_CHECKING:
@@ -22,12 +21,31 @@ if TYPE_CHECKING:
     from .types import (
         AuthenticateRequest,
         ChangeRequest,
+        ChangeSessionsRequest,
         RevokeRequest,
         Session,
         SessionAnswer,
+        SessionsChanged,
         SessionsEnded,
         StartRequest,
     )
+
+
+class Selector(TypedDict, total=False):
+    """Narrows a selection to the sessions that match all of these fields."""
+
+    tag: str
+    provider: str
+    application: str
+    issued_before: str
+    except_session_id: str
+
+
+class ClaimsOptions(Selector, total=False):
+    """The options of :meth:`Client.change_claims`."""
+
+    all_applications: bool
+    confirm: Literal["everywhere"]
 
 
 class Client:
@@ -82,21 +100,20 @@ class Client:
         response: SessionAnswer = self._call(calls.get(session_id))
         return response
 
-    def list(self, user_id: str, *, status: Literal["active", "all"] = "active") -> Iterator[Session]:
-        """Yields the sessions of a user, oldest first."""
-        yield from self._list(user_id, status=status)
-
-    def _list(self, user_id: str, **parameters: str) -> Iterator[Session]:
+    def list(
+        self, user_id: str | None = None, *, status: Literal["active", "all"] = "active", **selector: Unpack[Selector]
+    ) -> Iterator[Session]:
+        """Yields the sessions of a user, a ``tag``, or a ``provider``, oldest first."""
         cursor = None
         while True:
-            page = self._call(calls.list_page(user_id, cursor, **parameters))
+            page = self._call(calls.list_page(user_id, selector, status, cursor))
             yield from page["sessions"]
             cursor = page["next_cursor"]
             if cursor is None:
                 return
 
     def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
-        """Changes ``attributes`` and ``claims``, or adds a factor.
+        """Changes ``attributes``, ``claims``, and ``tags``, or adds a factor.
 
         If you change or remove a claim, verifiers reject the session's earlier JWTs with the code ``session_changed``,
         unless you pass ``apply="next_jwt"``. After ``add_factor``, the response contains a new ``session_token``, which
@@ -105,27 +122,24 @@ class Client:
         response: SessionAnswer = self._call(calls.change(session_id, changes))
         return response
 
-    def change_claims(self, user_id: str, claims: Mapping[str, Any]) -> int:
-        """Merges claims into all of a user's active sessions with ``apply="now"``, and returns how many it changed.
+    def change_sessions(self, **request: Unpack[ChangeSessionsRequest]) -> SessionsChanged:
+        """Merges ``claims`` into all selected sessions, or lowers ``idle_timeout_seconds`` or ``max_age_seconds``.
 
-        It is safe to repeat after a failure. A login that completes during the call may keep the old claims.
+        Verifiers reject their earlier JWTs. A session that is already past a new limit is revoked.
         """
-        changed = 0
-        for session in self._list(user_id, status="active", consistency="strict"):
-            try:
-                self.change(session["session_id"], claims=dict(claims), apply="now")
-                changed += 1
-            except RequestRefused as error:
-                if error.code not in calls.UNCHANGEABLE_CODES:
-                    raise
-        return changed
+        response: SessionsChanged = self._call(calls.operation("change", request))
+        return response
+
+    def change_claims(self, user_id: str, claims: Mapping[str, Any], **options: Unpack[ClaimsOptions]) -> int:
+        """Calls :meth:`change_sessions` for the claims of a user, and returns how many sessions it changed."""
+        return self.change_sessions(user_id=user_id, claims=dict(claims), **options)["changed"]
 
     def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
-        """Revokes the sessions identified by ``session_id``, ``session_token``, or ``user_id``.
+        """Revokes the sessions identified by ``session_id``, ``session_token``, ``user_id``, ``tag``, or ``provider``.
 
         With ``confirm="everywhere"``, returns only when no node or verifier accepts them.
         """
-        response: SessionsEnded = self._call(calls.revoke(sessions))
+        response: SessionsEnded = self._call(calls.operation("revoke", sessions))
         return response
 
     def request(
@@ -198,15 +212,13 @@ class AsyncClient:
         response: SessionAnswer = await self._call(calls.get(session_id))
         return response
 
-    async def list(self, user_id: str, *, status: Literal["active", "all"] = "active") -> AsyncIterator[Session]:
+    async def list(
+        self, user_id: str | None = None, *, status: Literal["active", "all"] = "active", **selector: Unpack[Selector]
+    ) -> AsyncIterator[Session]:
         """See :meth:`Client.list`."""
-        async for session in self._list(user_id, status=status):
-            yield session
-
-    async def _list(self, user_id: str, **parameters: str) -> AsyncIterator[Session]:
         cursor = None
         while True:
-            page = await self._call(calls.list_page(user_id, cursor, **parameters))
+            page = await self._call(calls.list_page(user_id, selector, status, cursor))
             for session in page["sessions"]:
                 yield session
             cursor = page["next_cursor"]
@@ -218,21 +230,18 @@ class AsyncClient:
         response: SessionAnswer = await self._call(calls.change(session_id, changes))
         return response
 
-    async def change_claims(self, user_id: str, claims: Mapping[str, Any]) -> int:
+    async def change_sessions(self, **request: Unpack[ChangeSessionsRequest]) -> SessionsChanged:
+        """See :meth:`Client.change_sessions`."""
+        response: SessionsChanged = await self._call(calls.operation("change", request))
+        return response
+
+    async def change_claims(self, user_id: str, claims: Mapping[str, Any], **options: Unpack[ClaimsOptions]) -> int:
         """See :meth:`Client.change_claims`."""
-        changed = 0
-        async for session in self._list(user_id, status="active", consistency="strict"):
-            try:
-                await self.change(session["session_id"], claims=dict(claims), apply="now")
-                changed += 1
-            except RequestRefused as error:
-                if error.code not in calls.UNCHANGEABLE_CODES:
-                    raise
-        return changed
+        return (await self.change_sessions(user_id=user_id, claims=dict(claims), **options))["changed"]
 
     async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
         """See :meth:`Client.revoke`."""
-        response: SessionsEnded = await self._call(calls.revoke(sessions))
+        response: SessionsEnded = await self._call(calls.operation("revoke", sessions))
         return response
 
     async def request(

@@ -24,6 +24,7 @@ from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.debug import sensitive_variables
 
+from ._request_scope import within
 from ._tracing import traced
 from .errors import CurfewError
 from .settings import wrong_setting
@@ -132,7 +133,8 @@ class CurfewMiddleware:
             curfew_request = self._attach_rejected_session(request, error)
         self._web.begin_handler(curfew_request.curfew.state)
         try:
-            return self._finish_response(curfew_request, self._get_response(request))
+            with within(curfew_request.curfew.state.request.scope):
+                return self._finish_response(curfew_request, self._get_response(request))
         finally:
             self._web.end_handler(curfew_request.curfew.state)
 
@@ -145,7 +147,8 @@ class CurfewMiddleware:
             curfew_request = self._attach_rejected_session(request, error)
         self._web.begin_handler(curfew_request.curfew.state)
         try:
-            return self._finish_response(curfew_request, await self._get_response(request))
+            with within(curfew_request.curfew.state.request.scope):
+                return self._finish_response(curfew_request, await self._get_response(request))
         finally:
             self._web.end_handler(curfew_request.curfew.state)
 

@@ -19,6 +19,7 @@ from flask import Response, current_app, g, has_request_context, request
 from flask import session as flask_session
 from flask.sessions import SecureCookieSessionInterface
 
+from ._request_scope import active_scope
 from ._tracing import request_header, traced
 from .errors import CurfewError
 from .settings import wrong_setting
@@ -184,6 +185,7 @@ class Curfew:
         vars(request).setdefault("_curfew_handlers", []).append((self._web(), state))
         self._web().begin_handler(state)
         request_header.set(state.request.header)
+        active_scope.set(state.request.scope)
 
     def _session(self, app_globals: Any) -> Session:
         """Implements ``g.curfew``. Flask-SocketIO events reuse the handshake request and skip ``before_request``."""
@@ -267,6 +269,7 @@ def _check_foreign_session() -> None:
 
 def _end_handlers(_error: BaseException | None) -> None:
     request_header.set(None)
+    active_scope.set(None)
     for web, state in vars(request).pop("_curfew_handlers", ()):
         web.end_handler(state)
 

@@ -49,7 +49,7 @@ def login_options(query: Mapping[str, Any]) -> Any:
     return {**options, "remember": query.get("remember") != "0"}
 
 
-def data_steps(session: Any, query: Mapping[str, Any], sleep: Any, revoke: Any) -> Iterator[Any]:
+def data_steps(session: Any, query: Mapping[str, Any], sleep: Any, revoke: Any, wait_for_end: Any) -> Iterator[Any]:
     """Runs the steps for `/data`. With an asynchronous session, await each result."""
     steps = {
         "get": session.data.get,
@@ -62,23 +62,36 @@ def data_steps(session: Any, query: Mapping[str, Any], sleep: Any, revoke: Any) 
         "logout-others": lambda: session.logout_everywhere(keep_this=True),
         "factor": lambda: session.add_factor("otp"),
         "wait": lambda ms: sleep(ms / 1000),
-        "revoke": revoke,
+        "revoke": lambda session_id: revoke(session_id=session_id),
+        "revoke-user": lambda user_id: revoke(user_id=user_id),
+        "wait-for-end": wait_for_end,
+        "login-with-tag": lambda user, tag: session.login(user, tags=[tag]),
+        "login-ignoring-overlap": lambda user: session.login(user, ignore_overlap=True),
+        "set-tag": lambda tag: session.change(tags=[tag]),
     }
     return (steps[name](*values) for name, *values in json.loads(query["steps"]))
 
 
 def data(session: Any, query: Mapping[str, Any]) -> dict[str, Any]:
-    def revoke(session_id: str) -> None:
-        client.revoke(session_id=session_id)
+    def revoke(**sessions: Any) -> None:
+        client.revoke(**sessions)
 
-    return {"results": list(data_steps(session, query, time.sleep, revoke))}
+    def wait_for_end(session_id: str) -> None:
+        while client.get(session_id)["session"]["status"] == "active":
+            time.sleep(0.02)
+
+    return {"results": list(data_steps(session, query, time.sleep, revoke, wait_for_end))}
 
 
 async def adata(session: Any, query: Mapping[str, Any]) -> dict[str, Any]:
-    async def revoke(session_id: str) -> None:
-        await async_client.revoke(session_id=session_id)
+    async def revoke(**sessions: Any) -> None:
+        await async_client.revoke(**sessions)
 
-    return {"results": [await step for step in data_steps(session, query, asyncio.sleep, revoke)]}
+    async def wait_for_end(session_id: str) -> None:
+        while (await async_client.get(session_id))["session"]["status"] == "active":  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
+
+    return {"results": [await step for step in data_steps(session, query, asyncio.sleep, revoke, wait_for_end)]}
 
 
 def change_role(query: Mapping[str, Any]) -> dict[str, int]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 
 import pytest
 from cluster import Cluster, wait_until
 
-from curfew import Client, LoginRequired
+from curfew import Client, CurfewError, LoginRequired
 from curfew.testing import StandIn
 from curfew.web import Answer, AsyncSession, Web, WebRequest, answer_to
 from curfew.web.nodes import run
@@ -96,3 +97,14 @@ def test_only_a_form_is_warned_about_a_newer_login(cluster: Cluster) -> None:
             assert (response.status, response.headers["Content-Type"]) == (401, content_type)
             assert b"A newer login" in response.body
         assert guard_response(web, "GET", token, origin=origin).status == 303
+
+
+def test_login_in_another_thread_cannot_overtake_a_revocation() -> None:
+    with StandIn() as fake:
+        web = Web()
+        with web.verifier, closing(web.nodes), ThreadPoolExecutor(1) as pool:
+            session = open_session(web)
+            fake.revoke("ada")
+            with pytest.raises(CurfewError) as rejection:
+                pool.submit(run, session.login("ada")).result()
+        assert rejection.value.code == "request_superseded"

@@ -1,7 +1,7 @@
 //! The steps of the `/data` route.
 
 use curfew_sessions::verifier::sleep;
-use curfew_sessions::{Curfew, Error, Login, Revoke, Session};
+use curfew_sessions::{Change, Curfew, Error, Login, Revoke, Session};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -39,6 +39,20 @@ async fn run_step(curfew: &Curfew, session: &Session, step: &Value) -> Result<Va
             let id = key.parse().expect("the step has a session ID");
             curfew.client().revoke(Revoke::session(id)).await?;
         }
+        "revoke-user" => drop(curfew.client().revoke(Revoke::user(key)).await?),
+        "wait-for-end" => {
+            let id = key.parse().expect("the step has a session ID");
+            while curfew.client().get(id).await?.status == "active" {
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
+        "login-with-tag" => drop(
+            session
+                .login(Login::new(key).tags(step[2].as_str()))
+                .await?,
+        ),
+        "login-ignoring-overlap" => drop(session.login(Login::new(key).ignore_overlap()).await?),
+        "set-tag" => drop(session.change(Change::new().tags([key])).await?),
         _ => panic!("unknown step {action}"),
     }
     Ok(Value::Null)

@@ -147,11 +147,7 @@ pub(crate) async fn open(
         "/logout-everywhere" => session.logout_everywhere().await?,
         "/factor" => drop(session.add_factor("otp").await?),
         "/devices" => match parameters.end.as_deref() {
-            Some("others") => {
-                for device in &session.devices().await?[1..] {
-                    session.logout_device(&device.session_id).await?;
-                }
-            }
+            Some("others") => session.logout_others().await?,
             Some(session_id) => session.logout_device(session_id).await?,
             None => return Ok(text(&[JSON], json!(session.devices().await?))),
         },

@@ -2,7 +2,7 @@
 //! patch that removes its other keys.
 
 use super::transport::Access;
-use super::{Change, Client, SessionInfo, SessionResponse, new_request};
+use super::{Change, ChangeSessions, Changed, Client, Selector, SessionResponse, new_request};
 use crate::{Error, ErrorKind};
 use curfew_verifier::{SessionId, jitter, sleep};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ const ATTEMPTS_MAX: u32 = 16;
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
 
 impl Client {
-    /// Changes a session's claims or attributes, or adds a factor.
+    /// Changes a session's claims, attributes, or tags, or adds a factor.
     pub async fn change(&self, id: SessionId, change: Change) -> Result<SessionResponse, Error> {
         let (path, change) = (format!("/v1/sessions/{id}"), change.0.finish()?);
         let sections = SECTIONS.iter().filter_map(|name| change[name].as_object());
@@ -39,32 +39,30 @@ impl Client {
         Err(Error::new(ErrorKind::Conflict, "version_mismatch", message))
     }
 
-    /// Replaces claims in all of a user's active sessions, like [`Change::claim`] with
-    /// [`Change::apply_now`], and returns the number of sessions. If it fails, call it again.
-    ///
-    /// Update your database first. Even then, a concurrent login that has already read the old
-    /// values keeps them if its session is created after this method lists the sessions.
+    /// Changes all selected sessions.
+    pub async fn change_sessions(&self, change: ChangeSessions) -> Result<Changed, Error> {
+        self.request("POST", "/v1/sessions/change", change.0.finish()?)
+            .await
+    }
+
+    /// Replaces claims in all of a user's sessions, and returns the number of sessions. It rejects
+    /// objects, which can only be [merged](ChangeSessions::merge_claim).
     pub async fn change_claims(
         &self,
         user_id: &str,
         claims: impl IntoIterator<Item = (impl AsRef<str>, impl Into<Value>)>,
     ) -> Result<u64, Error> {
-        let mut change = Change::new().apply_now();
+        let mut change = ChangeSessions::new(Selector::user(user_id));
         for (name, value) in claims {
-            change = change.claim(name.as_ref(), value);
-        }
-        let mut changed = 0;
-        for session in self
-            .list_with::<SessionInfo>(user_id, &[("consistency", "strict")])
-            .await?
-        {
-            match self.change(session.session_id, change.clone()).await {
-                Ok(_) => changed += 1,
-                Err(error) if error.is_session_gone() => {}
-                Err(error) => return Err(error),
+            let value = value.into();
+            if value.is_object() {
+                return Err(Error::invalid_field(
+                    "change_claims cannot replace an object; use ChangeSessions::merge_claim",
+                ));
             }
+            change = change.merge_claim(name.as_ref(), value);
         }
-        Ok(changed)
+        Ok(self.change_sessions(change).await?.changed)
     }
 
     async fn read_for_change(&self, path: &str) -> Result<Value, Error> {

@@ -3,18 +3,22 @@
 mod breaker;
 mod change;
 pub(crate) mod data;
+pub(crate) mod request_scope;
 mod requests;
 mod responses;
 mod runtime;
+mod selector;
 pub(crate) mod trace;
 pub(crate) mod transport;
 
 pub(crate) use requests::BROWSER_COOKIE;
 pub use requests::{Change, Login, Revoke};
-pub use responses::{Device, Factor, Revoked, Secret, SessionInfo, SessionResponse};
+pub use responses::{Changed, Device, Factor, Revoked, Secret, SessionInfo, SessionResponse};
+pub use selector::{ChangeSessions, Selector};
 
 use crate::{Error, ErrorKind};
 use curfew_verifier::{NodeRequest, SessionId};
+use request_scope::{RequestScope, within};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -59,7 +63,8 @@ impl Client {
 
     /// Creates a session. Only this response contains its session token.
     pub async fn start(&self, login: Login) -> Result<SessionResponse, Error> {
-        self.request("POST", "/v1/sessions", login.body).await
+        let scope = RequestScope::current().filter(|_| !login.ignores_overlap);
+        within(scope, self.request("POST", "/v1/sessions", login.body)).await
     }
 
     /// Validates a session token, and returns the session with a current JWT.
@@ -86,29 +91,28 @@ impl Client {
 
     /// Returns a user's active sessions, oldest first.
     pub async fn list(&self, user_id: &str) -> Result<Vec<SessionInfo>, Error> {
-        self.list_with(user_id, &[]).await
+        self.list_matching(Selector::user(user_id)).await
     }
 
-    async fn list_with<T: DeserializeOwned>(
-        &self,
-        user_id: &str,
-        options: &[(&str, &str)],
-    ) -> Result<Vec<T>, Error> {
+    /// Returns the active sessions that match, oldest first.
+    pub async fn list_matching(&self, selector: Selector) -> Result<Vec<SessionInfo>, Error> {
         #[derive(Deserialize)]
-        struct Page<T> {
-            sessions: Vec<T>,
+        struct Page {
+            sessions: Vec<SessionInfo>,
             next_cursor: Option<String>,
         }
 
+        let selector = selector.0.finish()?;
         let mut sessions = Vec::new();
         let mut cursor: Option<String> = None;
         loop {
-            let mut query = vec![("user_id", user_id), ("limit", "1000")];
-            query.extend_from_slice(options);
+            let mut query = vec![("limit", "1000")];
+            let fields = selector.as_object().into_iter().flatten();
+            query.extend(fields.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))));
             query.extend(cursor.as_deref().map(|cursor| ("cursor", cursor)));
-            let mut request = new_request("GET", "/v1/users/sessions", Value::Null);
+            let mut request = new_request("GET", "/v1/sessions", Value::Null);
             request.query = &query;
-            let page: Page<T> = self.send(request, Access::Read).await?;
+            let page: Page = self.send(request, Access::Read).await?;
             sessions.extend(page.sessions);
             cursor = page.next_cursor;
             if cursor.is_none() {

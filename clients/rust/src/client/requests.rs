@@ -1,5 +1,6 @@
 //! Request builders. They don't implement `Debug`, because they can contain credentials.
 
+use super::Selector;
 use crate::Error;
 use curfew_verifier::SessionId;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ pub struct Login {
     pub(crate) body: Value,
     /// Whether the application chose, so that the middleware's default doesn't apply.
     pub(crate) sets_remember: bool,
+    pub(crate) ignores_overlap: bool,
 }
 
 impl Login {
@@ -23,6 +25,7 @@ impl Login {
         Self {
             body: json!({"user_id": user_id.into(), "factors": []}),
             sets_remember: false,
+            ignores_overlap: false,
         }
     }
 
@@ -56,6 +59,26 @@ impl Login {
     /// Sets the session's idle timeout, in whole seconds.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.body["idle_timeout_seconds"] = timeout.as_secs().into();
+        self
+    }
+
+    /// Sets how long the session lasts after its newest factor, in whole seconds. An extension
+    /// can't exceed it.
+    pub fn max_age(mut self, max_age: Duration) -> Self {
+        self.body["max_age_seconds"] = max_age.as_secs().into();
+        self
+    }
+
+    /// Sets the names, such as `org:acme`, by which a [`Selector`] can find the session.
+    pub fn tags(mut self, tags: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.body["tags"] = tags.into_iter().map(Into::<String>::into).collect();
+        self
+    }
+
+    /// Allows the login even if its user or a tag was revoked during the current request, for
+    /// example by a service that the handler called.
+    pub fn ignore_overlap(mut self) -> Self {
+        self.ignores_overlap = true;
         self
     }
 
@@ -99,9 +122,8 @@ impl Change {
         Self::default()
     }
 
-    /// Records a factor that you have just verified. This also replaces the session token, and it
-    /// implies [`apply_now`](Self::apply_now) so that other processes stop accepting the old token.
-    /// A change with more than one factor fails.
+    /// Records a factor that you have just verified. This also replaces the session token and
+    /// invalidates earlier JWTs. A change with more than one factor fails.
     pub fn factor(mut self, method: &str) -> Self {
         self.0
             .set_once("add_factor", json!({"method": method}), "Change::factor");
@@ -118,6 +140,24 @@ impl Change {
     /// Replaces or removes an attribute, like [`claim`](Self::claim).
     pub fn attribute(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.0.fields["attributes"][name] = value.into();
+        self
+    }
+
+    /// Replaces all of the session's tags, and invalidates its earlier JWTs.
+    pub fn tags(mut self, tags: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.0.fields["tags"] = tags.into_iter().map(Into::<String>::into).collect();
+        self
+    }
+
+    /// Lowers the idle timeout, in whole seconds, and invalidates earlier JWTs.
+    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
+        self.0.fields["idle_timeout_seconds"] = timeout.as_secs().into();
+        self
+    }
+
+    /// Lowers the [maximum age](Login::max_age), in whole seconds, and invalidates earlier JWTs.
+    pub fn max_age(mut self, max_age: Duration) -> Self {
+        self.0.fields["max_age_seconds"] = max_age.as_secs().into();
         self
     }
 
@@ -176,6 +216,11 @@ impl Revoke {
         Self::new(json!({"user_id": user_id}))
     }
 
+    /// Selects the sessions that match, such as those with a tag.
+    pub fn matching(selector: Selector) -> Self {
+        Self(selector.0)
+    }
+
     /// Keeps one of the user's sessions active. A revocation with more than one exception fails.
     pub fn except(mut self, id: SessionId) -> Self {
         self.0
@@ -216,22 +261,32 @@ impl Revoke {
         self
     }
 
+    /// Also replaces the token of the session that is kept.
+    pub(crate) fn replacing_token(mut self) -> Self {
+        self.0.fields["replace_token"] = true.into();
+        self
+    }
+
     pub(crate) fn new(fields: Value) -> Self {
-        Self(Body {
-            fields,
-            repeated_method: None,
-        })
+        Self(Body::new(fields))
     }
 }
 
 /// A request body that reports a builder's misuse before it is sent.
 #[derive(Clone, Default)]
 pub(super) struct Body {
-    fields: Value,
+    pub(super) fields: Value,
     repeated_method: Option<&'static str>,
 }
 
 impl Body {
+    pub(super) fn new(fields: Value) -> Self {
+        Self {
+            fields,
+            repeated_method: None,
+        }
+    }
+
     pub(super) fn finish(self) -> Result<Value, Error> {
         match self.repeated_method {
             Some(method) => Err(Error::invalid_field(format!(
@@ -244,7 +299,7 @@ impl Body {
         }
     }
 
-    fn set_once(&mut self, name: &str, value: Value, method: &'static str) {
+    pub(super) fn set_once(&mut self, name: &str, value: Value, method: &'static str) {
         if !std::mem::replace(&mut self.fields[name], value).is_null() {
             self.repeated_method = Some(method);
         }

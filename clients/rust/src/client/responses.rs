@@ -36,6 +36,9 @@ pub struct SessionInfo {
     pub claims: Map<String, Value>,
     /// The values that are stored with the session.
     pub attributes: Map<String, Value>,
+    /// The tags, in sorted order.
+    #[serde(default)]
+    pub tags: Vec<String>,
     /// The factors with which the user has authenticated.
     pub factors: Vec<Factor>,
     /// When the session was created, in RFC 3339 format.
@@ -65,6 +68,19 @@ pub struct Revoked {
     /// The number of sessions that were revoked.
     pub revoked: u64,
     /// After `confirm_everywhere`, the nodes and verifiers that acknowledged the revocation.
+    pub confirmed: Option<Value>,
+    pub(crate) session_token: Option<Secret>,
+}
+
+/// The result of a change to many sessions.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct Changed {
+    /// The number of sessions that were changed.
+    pub changed: u64,
+    /// The number that were revoked, because they were past a limit or their claims no longer fit.
+    pub revoked: u64,
+    /// After `confirm_everywhere`, the nodes and verifiers that acknowledged the change.
     pub confirmed: Option<Value>,
 }
 

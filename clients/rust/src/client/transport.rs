@@ -1,6 +1,7 @@
 //! Tries a call on each node in turn until one returns a result or the timeout expires.
 
 use super::breaker::Breaker;
+use super::request_scope::RequestScope;
 use super::runtime;
 use crate::{BoxFuture, Error, ErrorKind, lock};
 use curfew_verifier::clock::{Clock as _, SystemClock};
@@ -17,6 +18,9 @@ use tokio::runtime::Handle;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOGOUT_PATHS: [&str; 2] = ["/v1/sessions/revoke", "/v1/devices/end"];
+const OPERATION_PATHS: [&str; 2] = ["/v1/sessions/revoke", "/v1/sessions/change"];
+/// Limits how often a write is resent to find out whether an operation came before its request.
+const OVERLAP_RETRIES_MAX: u32 = 4;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -55,6 +59,7 @@ pub(super) struct Failover {
 struct Call<'a> {
     request: NodeRequest<'a>,
     access: Access,
+    scope: Option<RequestScope>,
     may_be_applied: bool,
     /// Whether every attempt kept the call waiting, with no refused or closed connection.
     was_slow: bool,
@@ -82,6 +87,7 @@ impl Transport for Failover {
             let mut call = Call {
                 request,
                 access,
+                scope: RequestScope::current().filter(|_| access == Access::Write),
                 may_be_applied: false,
                 was_slow: true,
                 tls_failures: 0,
@@ -127,15 +133,21 @@ impl Failover {
             Access::Write if needs_confirmation => (writes, read_probe, WRITE_TIMEOUT),
             Access::Write => (writes, read_probe, READ_TIMEOUT),
         };
-        let deadline = now() + timeout;
+        let mut deadline = now() + timeout;
+        let mut progress = None;
         let nodes = self.http.nodes();
         // Reserve time for two more nodes, in case one hangs.
-        let attempt_timeout = timeout / nodes.len().min(3) as u32;
+        let mut attempt_timeout = timeout / nodes.len().min(3) as u32;
+        if OPERATION_PATHS.contains(&call.request.path) && selects_many(&call.request.body) {
+            // A node reports the progress of a long operation only after about 4 seconds.
+            attempt_timeout = attempt_timeout.max(WRITE_TIMEOUT / 2);
+        }
         let first = self.preferred.load(Ordering::Relaxed);
         let mut index = first;
         let mut backoff = BACKOFF_MIN;
         loop {
-            let mut error = match self.attempt(&nodes[index], call, attempt_timeout).await {
+            let result = self.attempt_in_order(&nodes[index], call, attempt_timeout);
+            let mut error = match result.await {
                 Err(error) if error.kind == ErrorKind::Unavailable => error,
                 result => {
                     breaker.record_response();
@@ -145,6 +157,12 @@ impl Failover {
                     return result;
                 }
             };
+            let handled = (error.operation.as_ref())
+                .and_then(|operation| Some(operation.in_progress.as_ref()?.sessions));
+            if handled > progress {
+                (progress, deadline) = (handled, now() + timeout);
+                continue;
+            }
             index = (index + 1) % nodes.len();
             self.preferred.store(index, Ordering::Relaxed);
             let has_tried_all = index == first;
@@ -168,15 +186,53 @@ impl Failover {
         }
     }
 
-    async fn attempt(
+    /// Resends a write that a node rejected because of an operation, unless that operation
+    /// followed the start of the request.
+    async fn attempt_in_order(
         &self,
         node: &str,
         call: &mut Call<'_>,
         timeout: Duration,
     ) -> Result<Value, Error> {
+        let Some(scope) = call.scope else {
+            return self.attempt(node, call, &[], timeout).await;
+        };
+        let mut headers = vec![("curfew-request", scope.id())];
+        let mut retries = 0;
+        loop {
+            let sent_ms = scope.age_ms();
+            let result = self.attempt(node, call, &headers, timeout).await;
+            let operation = (result.as_ref().err())
+                .and_then(|error| error.operation.as_ref()?.superseded_by.as_ref())
+                .filter(|operation| operation.age_ms > sent_ms && retries < OVERLAP_RETRIES_MAX);
+            let Some(operation) = operation else {
+                return result;
+            };
+            // The node measured the age between the two readings. If they disagree, only ask again.
+            if operation.age_ms > scope.age_ms() {
+                headers.truncate(1);
+                headers.push(("curfew-after", operation.position.clone()));
+            }
+            retries += 1;
+        }
+    }
+
+    async fn attempt(
+        &self,
+        node: &str,
+        call: &mut Call<'_>,
+        headers: &[(&'static str, String)],
+        timeout: Duration,
+    ) -> Result<Value, Error> {
+        let request = NodeRequest {
+            trace_headers: &[call.request.trace_headers, headers].concat(),
+            header: call.request.header.clone(),
+            body: call.request.body.clone(),
+            ..call.request
+        };
         let response = self
             .http
-            .send(node, &call.request, timeout)
+            .send(node, &request, timeout)
             .await
             .map_err(|failure| {
                 call.was_slow &= failure == Loss::TimedOut;
@@ -247,7 +303,12 @@ pub(crate) fn parse_problem(status: u16, problem: &Value) -> Error {
     };
     error.is_replaced = problem["replaced"].as_bool();
     error.end_reason = Option::deserialize(&problem["ended"]).unwrap_or_default();
+    error.operation = Option::deserialize(problem).unwrap_or_default();
     error
+}
+
+fn selects_many(body: &Value) -> bool {
+    body["tag"].is_string() || body["provider"].is_string()
 }
 
 fn now() -> Duration {

@@ -3,6 +3,7 @@
 use super::checker::{Checker, is_session_token};
 use super::jwt::{Jwt, Successors};
 use super::schedule::Trigger;
+use crate::client::SessionResponse;
 use crate::{EndReason, Error, ErrorKind};
 use curfew_verifier::jwt::Claims;
 use curfew_verifier::{SessionId, jitter, sleep};
@@ -67,7 +68,7 @@ impl StepUp {
         self
     }
 
-    /// Requires a factor that was verified within this time.
+    /// Requires that the user reached that level within this time. Without a level, any factor counts.
     pub fn max_age(mut self, max_age: Duration) -> Self {
         self.max_age_seconds = Some(max_age.as_secs());
         self
@@ -131,8 +132,10 @@ impl User {
     pub fn require(&self, step_up: StepUp) -> Result<(), Error> {
         let claim = |name| self.claims().get(name).unwrap_or(&Value::Null);
         // Without factors, `auth_time` is only the start of the session.
-        let verified_at = claim("auth_time")
+        let level = format!("aal{}", step_up.acr.unwrap_or(Acr::Aal1) as u8);
+        let verified_at = claim("curfew_acr_times")[&level]
             .as_u64()
+            .or(claim("auth_time").as_u64())
             .filter(|_| claim("amr")[0].is_string());
         let now = self.checker.verifier.core().now_ms() / 1000;
         let is_recent = |max_age| verified_at.is_some_and(|at| now.saturating_sub(at) < max_age);
@@ -147,16 +150,9 @@ impl User {
             "reauthentication_required",
             message,
         );
-        error.challenge.extend(
-            step_up
-                .acr
-                .map(|acr| format!(r#", acr_values="aal{}""#, acr as u8)),
-        );
-        error.challenge.extend(
-            step_up
-                .max_age_seconds
-                .map(|age| format!(r#", max_age="{age}""#)),
-        );
+        let acr = step_up.acr.map(|_| format!(r#", acr_values="{level}""#));
+        let max_age = (step_up.max_age_seconds).map(|age| format!(r#", max_age="{age}""#));
+        error.challenge = acr.into_iter().chain(max_age).collect();
         Err(error)
     }
 
@@ -220,15 +216,19 @@ impl User {
     /// Checks the session token with a quorum before a write. The cached JWT isn't enough, because
     /// another process may have replaced the token.
     pub(crate) async fn confirm(self) -> Result<Self, Error> {
-        if let Some(token) = self.session_token()
-            && let Err(error) = self.checker.read_latest(token).await
-        {
-            if error.requires_login() {
-                self.checker.forget(token);
-            }
-            return Err(error);
+        if self.session_token().is_some() {
+            self.read_latest().await?;
         }
         Ok(self)
+    }
+
+    /// Like [`confirm`](Self::confirm), but requires a session token and returns the session.
+    pub(crate) async fn read_latest(&self) -> Result<SessionResponse, Error> {
+        let result = self.checker.read_latest(&self.credential).await;
+        if result.as_ref().is_err_and(Error::requires_login) {
+            self.checker.forget(&self.credential);
+        }
+        result
     }
 }
 

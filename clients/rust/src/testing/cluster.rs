@@ -1,6 +1,7 @@
 //! The routes of the application API that the fake implements.
 
 use super::issuer::Issuer;
+use super::operations::{Operation, is_operation};
 use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Record, merge};
 use super::validation::{
     AUTHENTICATE_FIELDS, CHANGE_FIELDS, LOGIN_FIELDS, REVOKE_FIELDS, check_body, check_credential,
@@ -27,6 +28,7 @@ pub(super) struct Cluster {
     pub(super) ttl_max_seconds: u64,
     audience: String,
     pub(super) sessions: Vec<Record>,
+    pub(super) operations: Vec<Operation>,
     /// When each browser ID was retired.
     pub(super) logouts: HashMap<String, u64>,
 }
@@ -39,6 +41,7 @@ impl Cluster {
             ttl_max_seconds: SESSION_TTL_SECONDS,
             audience: audience.to_owned(),
             sessions: Vec::new(),
+            operations: Vec::new(),
             logouts: HashMap::new(),
         }
     }
@@ -58,18 +61,22 @@ impl Cluster {
                 check_body(body, AUTHENTICATE_FIELDS, self.ttl_max_seconds)?;
                 check_credential(body)?;
                 let anonymous = self.anonymous_of(body).filter(|_| !has_credential(body));
-                self.authenticate(anonymous.map_or_else(|| self.find_active(body), Ok)?, body)
+                let index = anonymous.map_or_else(|| self.find_active(body), Ok)?;
+                self.authenticate(index, body)
             }
             ("POST", ["sessions", "revoke"]) => {
                 check_field("user_id", &body["user_id"]).map_err(Error::invalid_field)?;
                 check_body(body, REVOKE_FIELDS, self.ttl_max_seconds)?;
-                if body["except_session_id"].is_string() && body["user_id"].is_null() {
-                    return Err(Error::invalid_field("except_session_id requires user_id"));
+                if body["except_session_id"].is_string() && !is_operation(body) {
+                    return Err(Error::invalid_field(
+                        "except_session_id requires a selector",
+                    ));
                 }
                 check_credential(&json!({"session_jwt": body["session_jwt"]}))
                     .map_err(Error::invalid_field)?;
-                self.revoke(&self.with_current_token(body))
+                self.revoke_selected(&self.with_current_token(body))?
             }
+            ("POST", ["sessions", "change"]) => self.change_sessions(body)?,
             ("POST", ["sessions", "explain"]) => {
                 let mut explanation = self.describe(self.find(body)?);
                 explanation["clock"] = json!({"now": self.issuer.timestamp()});
@@ -84,9 +91,8 @@ impl Cluster {
                 self.store_data(self.find_writable(id)?, body)?;
                 Value::Null
             }
-            ("GET", ["users", "sessions"]) => {
-                let user_id = request.query.iter().find(|pair| pair.0 == "user_id");
-                let selector = json!({"user_id": user_id.map(|pair| pair.1)});
+            ("GET", ["sessions"] | ["users", "sessions"]) => {
+                let selector = Value::from_iter(request.query.iter().copied());
                 let includes_ended = request.query.contains(&("status", "all"));
                 let sessions = (0..self.sessions.len())
                     .filter(|&index| self.sessions[index].matches(&selector))
@@ -111,6 +117,13 @@ impl Cluster {
 
     pub(super) fn start(&mut self, body: &Value) -> Result<Value, Error> {
         check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
+        if body["user_id"].is_string() {
+            self.check_overlap(body)?;
+        } else if body["tags"][0].is_string() || !body["max_age_seconds"].is_null() {
+            return Err(Error::invalid_field(
+                "tags and max_age_seconds require user_id",
+            ));
+        }
         let presented = json!({"session_token": body["replaces_token"]});
         let presented = self.find_active(&presented).ok();
         let (replaced, source) = self.enter_browser(body, presented.is_some())?;
@@ -139,16 +152,18 @@ impl Cluster {
             factors: Vec::new(),
             started_at: now,
             last_seen_at: now,
-            expires_at: now.saturating_add(ttl),
-            idle_timeout: body["idle_timeout_seconds"].as_u64(),
+            ttl_ends_at: now.saturating_add(ttl),
+            idle_timeout: None,
             version: 1,
             last_change: 0,
+            last_replacement: 0,
             is_deleted: false,
             data: data.map(|data| (data, 1)),
         };
         for factor in body["factors"].as_array().into_iter().flatten() {
             record.add_factor(factor, now);
         }
+        record.set_tags_and_limits(body);
         self.sessions.push(record);
         let mut response = self.authenticate(index, body);
         response["session_token"] = json!(self.sessions[index].token);
@@ -245,7 +260,7 @@ impl Cluster {
         let now = self.issuer.now_seconds();
         let record = &mut self.sessions[index];
         let extension = body["extend_seconds"].as_u64().unwrap_or(0);
-        record.expires_at = record.expires_at.max(now.saturating_add(extension));
+        record.ttl_ends_at = record.ttl_ends_at.max(now.saturating_add(extension));
         if body["touch"] != false {
             record.last_seen_at = now;
         }
@@ -271,13 +286,50 @@ impl Cluster {
     fn change(&mut self, index: usize, request: &NodeRequest<'_>) -> Result<Value, Error> {
         let (body, now) = (&request.body, self.issuer.now_seconds());
         check_body(body, CHANGE_FIELDS, self.ttl_max_seconds)?;
-        let record = &mut self.sessions[index];
+        let record = &self.sessions[index];
         if request
             .if_match
             .is_some_and(|version| version != record.version)
         {
             return Err(problem(412, "version_mismatch", "the version has changed"));
         }
+        if must_apply_now(body) && body["apply"] == "next_jwt" {
+            return Err(Error::invalid_field("tags and limits always apply now"));
+        }
+        self.check_replacement(index, &body["replaces_jwt"])?;
+        if ["claims", "tags", "add_factor"]
+            .iter()
+            .any(|name| !body[name].is_null())
+        {
+            let tags = body.get("tags").unwrap_or(&record.fields["tags"]);
+            self.check_overlap(&json!({"user_id": record.fields["user_id"], "tags": tags}))?;
+        }
+        self.update(index, body)?;
+        let new_token = body.get("add_factor").map(|factor| {
+            self.sessions[index].add_factor(factor, now);
+            self.sessions[index].last_seen_at = now;
+            self.replace_token(index)
+        });
+        let record = &self.sessions[index];
+        let old_jwt = body["replaces_jwt"].as_str();
+        let new_jwt = old_jwt
+            .and_then(|jwt| Jwt::decode_unverified(jwt, None))
+            .map(|old| {
+                let mut claims = record.jwt_claims(now);
+                for name in ["acr", "amr", "auth_time", "curfew_acr_times"] {
+                    merge(&mut claims, &json!({name: old.claims.get(name)}));
+                }
+                claims["exp"] = old.claims.expires_at.into();
+                self.issuer.sign(claims)
+            });
+        Ok(
+            json!({"session": record.describe(now), "session_token": new_token, "session_jwt": new_jwt}),
+        )
+    }
+
+    /// Fails if the new values are too large, or if the session is past a new limit.
+    pub(super) fn update(&mut self, index: usize, body: &Value) -> Result<(), Error> {
+        let record = &mut self.sessions[index];
         let mut fields = record.fields.clone();
         for name in ["claims", "attributes"] {
             if body[name].is_object() {
@@ -289,39 +341,56 @@ impl Cluster {
         let alters_claim = claims.any(|(name, value)| fields["claims"].get(name) != Some(value));
         record.fields = fields;
         record.version += 1;
-        let is_now_by_default = alters_claim || body["confirm"] == "everywhere";
-        if body["apply"] == "now" || (body["apply"].is_null() && is_now_by_default) {
-            record.last_change += 1;
-            let change = Change {
-                session_id: record.id,
-                index: record.last_change,
-                keep_ms: RETENTION_MS,
-            };
-            let core = self.issuer.verifier.core();
-            core.remember_changes(&[change], core.reading())
-                .expect("tests don't fill the verifier");
+        record.set_tags_and_limits(body);
+        if self.status(index) != "active" {
+            self.revoke_record(index, &Value::Null);
+            return Err(problem(409, "session_ended", "the session has ended"));
         }
-        let new_token = body.get("add_factor").map(|factor| {
-            record.add_factor(factor, now);
-            record.last_seen_at = now;
-            record.replaced_tokens.push(record.token.clone());
-            record.token = new_token();
-            record.token.clone()
-        });
-        let old_jwt = body["replaces_jwt"].as_str();
-        let new_jwt = old_jwt
-            .and_then(|jwt| Jwt::decode_unverified(jwt, None))
-            .map(|old| {
-                let mut claims = record.jwt_claims(now);
-                for name in ["acr", "amr", "auth_time"] {
-                    claims[name] = json!(old.claims.get(name));
-                }
-                claims["exp"] = old.claims.expires_at.into();
-                self.issuer.sign(claims)
-            });
-        Ok(
-            json!({"session": record.describe(now), "session_token": new_token, "session_jwt": new_jwt}),
-        )
+        let is_now_by_default = alters_claim || body["confirm"] == "everywhere";
+        if must_apply_now(body)
+            || body["apply"] == "now"
+            || (body["apply"].is_null() && is_now_by_default)
+        {
+            self.invalidate_jwts(index);
+        }
+        Ok(())
+    }
+
+    /// Ends all of the session's earlier credentials, and returns its new token.
+    pub(super) fn replace_token(&mut self, index: usize) -> String {
+        self.invalidate_jwts(index);
+        let record = &mut self.sessions[index];
+        record.last_replacement = record.last_change;
+        let old = std::mem::replace(&mut record.token, new_token());
+        record.replaced_tokens.push(old);
+        record.token.clone()
+    }
+
+    fn invalidate_jwts(&mut self, index: usize) {
+        let record = &mut self.sessions[index];
+        record.last_change += 1;
+        let change = Change {
+            session_id: record.id,
+            index: record.last_change,
+            keep_ms: RETENTION_MS,
+        };
+        let core = self.issuer.verifier.core();
+        core.remember_changes(&[change], core.reading())
+            .expect("tests don't fill the verifier");
+    }
+
+    /// Fails if the session's token has been replaced since `jwt` was issued.
+    fn check_replacement(&self, index: usize, jwt: &Value) -> Result<usize, Error> {
+        let jwt = jwt
+            .as_str()
+            .and_then(|jwt| Jwt::decode_unverified(jwt, None));
+        let change = jwt.and_then(|jwt| jwt.claims.get("curfew_change")?.as_u64());
+        if change.is_some_and(|change| change < self.sessions[index].last_replacement) {
+            let mut error = problem(401, "session_not_found", "the token was replaced");
+            error.is_replaced = Some(true);
+            return Err(error);
+        }
+        Ok(index)
     }
 
     /// Substitutes the session's current token for one that a step-up has replaced.
@@ -336,24 +405,14 @@ impl Cluster {
         selector
     }
 
-    fn revoke(&mut self, body: &Value) -> Value {
+    pub(super) fn revoke(&mut self, body: &Value) -> Value {
         let mut selected: Vec<_> = self.select_active(body).collect();
         if body["dry_run"] == true {
             return json!({"revoked": selected.len(), "dry_run": true});
         }
         self.log_out_browser(body, &mut selected);
-        let core = self.issuer.verifier.core();
         for &index in &selected {
-            let record = &mut self.sessions[index];
-            let at = self.issuer.timestamp();
-            record.fields["revoked"] = json!({"at": at, "reason": body["reason"]});
-            let revocation = Revocation {
-                scope: Scope::Session(record.id),
-                reason: None,
-                keep_ms: RETENTION_MS,
-            };
-            core.remember(&[revocation], core.reading())
-                .expect("tests don't fill the verifier");
+            self.revoke_record(index, &body["reason"]);
         }
         let mut response = json!({"revoked": selected.len()});
         if body["confirm"] == "everywhere" {
@@ -366,6 +425,19 @@ impl Cluster {
         response
     }
 
+    pub(super) fn revoke_record(&mut self, index: usize, reason: &Value) {
+        let record = &mut self.sessions[index];
+        record.fields["revoked"] = json!({"at": self.issuer.timestamp(), "reason": reason});
+        let revocation = Revocation {
+            scope: Scope::Session(record.id),
+            reason: None,
+            keep_ms: RETENTION_MS,
+        };
+        let core = self.issuer.verifier.core();
+        core.remember(&[revocation], core.reading())
+            .expect("tests don't fill the verifier");
+    }
+
     fn describe(&self, index: usize) -> Value {
         self.sessions[index].describe(self.issuer.now_seconds())
     }
@@ -374,7 +446,7 @@ impl Cluster {
         self.sessions[index].status(self.issuer.now_seconds())
     }
 
-    fn select_active(&self, selector: &Value) -> impl DoubleEndedIterator<Item = usize> {
+    pub(super) fn select_active(&self, selector: &Value) -> impl DoubleEndedIterator<Item = usize> {
         (0..self.sessions.len()).filter(|&index| {
             self.sessions[index].matches(selector) && self.status(index) == "active"
         })
@@ -395,7 +467,7 @@ impl Cluster {
         self.sessions[index].is_anonymous().then_some(index)
     }
 
-    fn find_writable(&self, id: &str) -> Result<usize, Error> {
+    pub(super) fn find_writable(&self, id: &str) -> Result<usize, Error> {
         match self.find(&json!({"session_id": id}))? {
             index if self.status(index) == "active" => Ok(index),
             _ => Err(problem(409, "session_ended", "the session has ended")),
@@ -403,7 +475,7 @@ impl Cluster {
     }
 
     pub(super) fn find_active(&self, selector: &Value) -> Result<usize, Error> {
-        self.select_active(selector).next().ok_or_else(|| {
+        let index = self.select_active(selector).next().ok_or_else(|| {
             let ended = self.find(selector).ok();
             let status = ended.map_or("not_found", |index| self.status(index));
             let is_replaced = match ended {
@@ -418,8 +490,15 @@ impl Cluster {
             error.is_replaced = Some(is_replaced);
             error.end_reason = ended.map(|index| Box::new(self.sessions[index].end_reason()));
             error
-        })
+        })?;
+        self.check_replacement(index, &selector["session_jwt"])
     }
+}
+
+fn must_apply_now(body: &Value) -> bool {
+    ["tags", "idle_timeout_seconds", "max_age_seconds"]
+        .iter()
+        .any(|name| !body[name].is_null())
 }
 
 /// Returns a token of the same length as a node's.

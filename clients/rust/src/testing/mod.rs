@@ -3,6 +3,7 @@
 mod browsers;
 mod cluster;
 mod issuer;
+mod operations;
 mod record;
 mod validation;
 
@@ -18,7 +19,7 @@ use tokio::runtime::Handle;
 /// A fake cluster. It signs real JWTs, so your tests run the real middleware and verifier.
 ///
 /// Its clock stands still until you call [`advance`](Self::advance). It applies the default policy,
-/// but it doesn't check ID tokens, name devices, or notify `Verifier::watch`.
+/// but it doesn't check ID tokens, select providers, name devices, or notify `Verifier::watch`.
 ///
 /// ```
 /// use actix_web::{App, test, web};

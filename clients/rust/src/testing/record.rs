@@ -1,9 +1,11 @@
 //! One of the fake's sessions. All times are Unix seconds.
 
+use super::operations::is_operation;
 use crate::EndReason;
 use crate::identity::jwt::Jwt;
 use curfew_verifier::{SessionId, nonce};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 pub(super) const EVICTION_REASON: &str = "session limit";
 pub(super) const JWT_TTL_SECONDS: u64 = 300;
@@ -12,12 +14,14 @@ const LEVELS: [(&str, &str); 2] = [
     ("aal3", "hwk+pin hwk+user pwd+hwk"),
     ("aal2", "mfa pwd+otp pwd+sms pwd+swk swk+pin swk+user"),
 ];
+/// Repeating one of these methods doesn't renew a level.
+const AGELESS_METHODS: [&str; 3] = ["pwd", "pin", "user"];
 
 pub(super) struct Record {
     pub(super) id: SessionId,
     pub(super) token: String,
     pub(super) browser_id: Option<String>,
-    /// Tokens that a step-up has replaced. They can only revoke the session.
+    /// Tokens that were replaced. They can only revoke the session.
     pub(super) replaced_tokens: Vec<String>,
     /// The fields that the API returns unchanged.
     pub(super) fields: Value,
@@ -25,10 +29,13 @@ pub(super) struct Record {
     pub(super) factors: Vec<(Value, u64)>,
     pub(super) started_at: u64,
     pub(super) last_seen_at: u64,
-    pub(super) expires_at: u64,
+    /// When the session expires, unless its maximum age ends it earlier.
+    pub(super) ttl_ends_at: u64,
     pub(super) idle_timeout: Option<u64>,
     pub(super) version: u64,
     pub(super) last_change: u64,
+    /// The change that last replaced the token.
+    pub(super) last_replacement: u64,
     /// Nodes keep no record of an anonymous session whose data a login has inherited.
     pub(super) is_deleted: bool,
     /// The data and its version.
@@ -43,7 +50,7 @@ impl Record {
     pub(super) fn status(&self, now: u64) -> &'static str {
         if self.fields["revoked"].is_object() {
             "revoked"
-        } else if self.expires_at <= now || self.idle_expires_at().is_some_and(|at| at <= now) {
+        } else if self.expires_at() <= now || self.idle_expires_at().is_some_and(|at| at <= now) {
             "expired"
         } else {
             "active"
@@ -54,12 +61,12 @@ impl Record {
     pub(super) fn end_reason(&self) -> EndReason {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let revoked = &self.fields["revoked"];
-        let idle_at = self.idle_expires_at().filter(|at| *at < self.expires_at);
+        let idle_at = self.idle_expires_at().filter(|at| *at < self.expires_at());
         let (cause, at) = match idle_at {
             _ if revoked["reason"] == EVICTION_REASON => ("limit_eviction", revoked["at"].clone()),
             _ if revoked.is_object() => ("revoked", revoked["at"].clone()),
             Some(at) => ("idle", format_time(at)),
-            None => ("absolute", format_time(self.expires_at)),
+            None => ("absolute", format_time(self.expires_at())),
         };
         EndReason {
             session_id: self.id.to_string(),
@@ -74,14 +81,31 @@ impl Record {
         self.factors.push((factor["method"].clone(), now));
     }
 
+    /// Replaces the tags and lowers the limits, where `body` specifies them.
+    pub(super) fn set_tags_and_limits(&mut self, body: &Value) {
+        if let Some(tags) = body["tags"].as_array() {
+            let tags = BTreeSet::from_iter(tags.iter().filter_map(Value::as_str));
+            self.fields["tags"] = (!tags.is_empty()).then(|| json!(tags)).into();
+        }
+        let lower = |old: Option<u64>, name: &str| old.into_iter().chain(body[name].as_u64()).min();
+        self.idle_timeout = lower(self.idle_timeout, "idle_timeout_seconds");
+        let max_age = lower(self.fields["max_age_seconds"].as_u64(), "max_age_seconds");
+        self.fields["max_age_seconds"] = max_age.into();
+    }
+
     pub(super) fn describe(&self, now: u64) -> Value {
-        let mut session = self.fields.clone();
+        let mut session = json!({});
+        for (name, value) in self.fields.as_object().into_iter().flatten() {
+            if !value.is_null() || name == "user_id" {
+                session[name] = value.clone();
+            }
+        }
         session["session_id"] = self.id.to_string().into();
         session["status"] = self.status(now).into();
         session["version"] = self.version.into();
         session["started_at"] = format_time(self.started_at);
         session["last_seen_at"] = format_time(self.last_seen_at);
-        session["expires_at"] = format_time(self.expires_at);
+        session["expires_at"] = format_time(self.expires_at());
         session["idle_expires_at"] = self.idle_expires_at().map(format_time).into();
         session["factors"] = self
             .factors
@@ -109,19 +133,18 @@ impl Record {
                 methods.push(method);
             }
         }
-        let is_met = |set: &str| {
-            set.split('+')
-                .all(|method| methods.contains(&&json!(method)))
-        };
-        let level = LEVELS.iter().find(|level| level.1.split(' ').any(is_met));
+        let times = self.level_times();
+        let (acr, auth_time) = times[0];
         let mut claims = self.fields["claims"].clone();
         let standard_claims = json!({
             "sub": self.fields["user_id"], "aud": self.fields["audience"], "client_id": "fake",
             "sid": self.id.to_string(), "jti": nonce(), "rev": 1, "curfew_change": self.last_change,
-            "iat": now, "exp": self.expires_at.min(now + ttl),
-            "amr": methods, "acr": level.map_or("aal1", |level| level.0),
-            "auth_time": self.factors.last().map_or(self.started_at, |factor| factor.1),
+            "iat": now, "exp": self.expires_at().min(now + ttl),
+            "amr": methods, "acr": acr, "auth_time": auth_time,
         });
+        for (level, at) in times.iter().filter(|(_, at)| *at > auth_time) {
+            claims["curfew_acr_times"][level] = json!(at);
+        }
         merge(&mut claims, &standard_claims);
         claims
     }
@@ -136,9 +159,7 @@ impl Record {
                 .as_str()
                 .map(|token| token == self.token),
             selector["session_jwt"].as_str().map(is_own_jwt),
-            selector["user_id"]
-                .as_str()
-                .map(|id| self.fields["user_id"] == id),
+            is_operation(selector).then(|| is_selected(selector, &self.fields)),
             selector["session_id"]
                 .as_str()
                 .map(|id| id.parse() == Ok(self.id)),
@@ -150,9 +171,46 @@ impl Record {
         !self.is_deleted && conditions.contains(&Some(true)) && !conditions.contains(&Some(false))
     }
 
+    /// Returns when each level was last reached, highest first.
+    fn level_times(&self) -> Vec<(&'static str, u64)> {
+        let set_time = |set: &str| {
+            set.split('+').try_fold(u64::MAX, |oldest, method| {
+                let at = self.factors.iter().rfind(|factor| factor.0 == method)?.1;
+                let is_ageless = AGELESS_METHODS.contains(&method);
+                Some(if is_ageless { oldest } else { oldest.min(at) })
+            })
+        };
+        let mut times = Vec::new();
+        let mut newest = None;
+        for (level, sets) in LEVELS {
+            newest = newest.max(sets.split(' ').filter_map(set_time).max());
+            times.extend(newest.map(|at| (level, at)));
+        }
+        times.push(("aal1", self.newest_factor_at()));
+        times
+    }
+
+    fn newest_factor_at(&self) -> u64 {
+        (self.factors.last()).map_or(self.started_at, |factor| factor.1)
+    }
+
+    fn expires_at(&self) -> u64 {
+        let max_age = self.fields["max_age_seconds"].as_u64().unwrap_or(u64::MAX);
+        (self.ttl_ends_at).min(self.newest_factor_at().saturating_add(max_age))
+    }
+
     fn idle_expires_at(&self) -> Option<u64> {
         Some(self.last_seen_at.saturating_add(self.idle_timeout?))
     }
+}
+
+/// Whether a session with these fields has the selector's user and tag.
+pub(super) fn is_selected(selector: &Value, session: &Value) -> bool {
+    let (user_id, tag) = (&selector["user_id"], &selector["tag"]);
+    let has_tag = (session["tags"].as_array()).is_some_and(|tags| tags.contains(tag));
+    (user_id.is_null() || *user_id == session["user_id"])
+        && (tag.is_null() || has_tag)
+        && selector["provider"].is_null()
 }
 
 /// Applies a merge patch (RFC 7396).

@@ -6,21 +6,26 @@ use serde_json::{Value, json};
 
 pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
     factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max \
-    browser_id cap_lifetimes";
+    browser_id cap_lifetimes tags max_age_seconds";
 pub(super) const AUTHENTICATE_FIELDS: &str =
     "session_token session_jwt extend_seconds with_data consistency touch browser_id";
 pub(super) const DATA_FIELDS: &str = "session_token session_jwt browser_id expect clear remove set";
-pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm replaces_jwt";
+pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm replaces_jwt \
+    tags idle_timeout_seconds max_age_seconds";
+pub(super) const CHANGE_SESSIONS_FIELDS: &str = "user_id tag provider except_session_id \
+    all_applications claims idle_timeout_seconds max_age_seconds confirm dry_run";
 pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt user_id except_session_id \
-    all_applications reason confirm dry_run browser_id";
+    all_applications reason confirm dry_run browser_id tag provider replace_token";
 /// Nodes accept these fields, but the fake ignores them.
 const IGNORED_FIELDS: &str =
     "actor rotation required_acr max_factor_age_seconds application issued_before session_token";
 const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
-    exp iat iss jti may_act nbf rev sid status sub sub_id";
+    curfew_acr_times exp iat iss jti may_act nbf rev sid status sub sub_id";
 const TEXT_MAX_BYTES: usize = 255;
 const OBJECT_MAX_BYTES: usize = 4_096;
 const DATA_MAX_BYTES: usize = 65_536;
+const TAGS_MAX: usize = 16;
+const TAG_MAX_BYTES: usize = 128;
 const FACTORS_MAX: usize = 16;
 const METHOD_MAX_BYTES: usize = 64;
 
@@ -75,9 +80,15 @@ pub(super) fn check_field(name: &str, value: &Value) -> Result<(), Error> {
             .as_str()
             .is_some_and(|text| text.len() <= TEXT_MAX_BYTES),
         "claims" | "attributes" => value.is_object() && value.to_string().len() <= OBJECT_MAX_BYTES,
-        "ttl_seconds" | "idle_timeout_seconds" | "extend_seconds" | "sessions_per_user_max" => {
-            value.as_u64() > Some(0)
-        }
+        "ttl_seconds"
+        | "idle_timeout_seconds"
+        | "max_age_seconds"
+        | "extend_seconds"
+        | "sessions_per_user_max" => value.as_u64() > Some(0),
+        "tag" => is_text(value, TAG_MAX_BYTES),
+        "tags" => value.as_array().is_some_and(|tags| {
+            tags.len() <= TAGS_MAX && tags.iter().all(|tag| is_text(tag, TAG_MAX_BYTES))
+        }),
         "add_factor" => is_factor(value),
         "factors" => value
             .as_array()

@@ -75,7 +75,9 @@ impl Session {
         } else if replaced.is_some() {
             login.body["inherit_data"] = true.into();
         }
-        let response = context.checker.client.start(login).await?;
+        let response = context
+            .in_scope(context.checker.client.start(login))
+            .await?;
         *data = DataState::superseded();
         if let Some(old) = replaced
             && let Some(id) = old.session_id
@@ -149,10 +151,9 @@ impl Session {
     pub async fn logout_everywhere(&self) -> Result<(), Error> {
         let user = self.require_user().await?.require_owner()?;
         let revoke = Revoke::user(user.confirm().await?.id());
+        let revoke = revoke.reason("logout everywhere");
         self.0
-            .checker
-            .client
-            .revoke(revoke.reason("logout everywhere"))
+            .in_scope(self.0.checker.client.revoke(revoke))
             .await?;
         let presented = self.presented_at_logout().await?;
         self.0.revoke_at_logout(&presented).await?;
@@ -160,17 +161,21 @@ impl Session {
         Ok(())
     }
 
-    /// Revokes the user's sessions on every other device, for example after a password change.
+    /// Revokes the user's sessions on every other device, for example after a password change. Like
+    /// [`add_factor`](Self::add_factor), it needs the session token and replaces it, so that copies
+    /// of this cookie stop working too.
     pub async fn logout_others(&self) -> Result<(), Error> {
-        let user = self.require_user().await?.require_owner()?;
-        let user = user.confirm().await?;
+        let checker = &self.0.checker;
+        self.require_user().await?.require_owner()?;
+        self.0.ensure_cookie_is_writable()?;
+        let user = self.require_token().await?;
+        let current = user.read_latest().await?;
         let revoke = Revoke::user(user.id()).except(user.session_id());
-        self.0
-            .checker
-            .client
-            .revoke(revoke.reason("logout everywhere"))
-            .await
-            .map(drop)
+        let revoke = revoke.replacing_token().reason("logout everywhere");
+        let result = self.0.in_scope(checker.client.revoke(revoke)).await;
+        checker.forget(&user.credential);
+        let token = result?.session_token;
+        (self.0.adopt_token(&user, token.as_ref(), &current).await).map(drop)
     }
 
     /// Records a factor that you have just verified, such as `otp`, and replaces the session token.
@@ -188,19 +193,12 @@ impl Session {
             return self.0.change_with_jwt(&user, change).await;
         }
         let user = self.require_token().await?.confirm().await?;
-        let changed = checker.client.change(user.session_id(), change).await;
+        let change = checker.client.change(user.session_id(), change);
+        let changed = self.0.in_scope(change).await;
         checker.forget(&user.credential);
         let changed = changed?;
-        let token = changed
-            .session_token
-            .as_ref()
-            .map_or(&*user.credential, Secret::expose);
-        // The old token is now invalid, so set the cookie before the next call, which can fail.
-        if user.uses_cookie && changed.session_token.is_some() {
-            self.0.set_cookie(token, &changed)?;
-        }
-        let jwt = checker.store(token, &checker.read_latest(token).await?)?;
-        Ok(self.0.replace_jwt(&user, token, jwt))
+        let token = changed.session_token.as_ref();
+        self.0.adopt_token(&user, token, &changed).await
     }
 
     /// Extends the session and its cookie so that they last at least `ttl` from now.
@@ -249,13 +247,26 @@ impl Context {
         }
     }
 
+    /// Fetches a current JWT, and switches to `new_token` if there is one.
+    async fn adopt_token(
+        &self,
+        user: &User,
+        new_token: Option<&Secret>,
+        response: &SessionResponse,
+    ) -> Result<User, Error> {
+        let token = new_token.map_or(&*user.credential, Secret::expose);
+        // The old token is now invalid, so set the cookie before the next call, which can fail.
+        if user.uses_cookie && new_token.is_some() {
+            self.set_cookie(token, response)?;
+        }
+        let latest = self.checker.read_latest(token).await?;
+        Ok(self.replace_jwt(user, token, self.checker.store(token, &latest)?))
+    }
+
     async fn change_with_jwt(&self, user: &User, change: Change) -> Result<User, Error> {
         let change = change.replacing_jwt(&user.credential);
-        let changed = self
-            .checker
-            .client
-            .change(user.session_id(), change)
-            .await?;
+        let change = self.checker.client.change(user.session_id(), change);
+        let changed = self.in_scope(change).await?;
         let jwt = self.checker.decode(&changed).ok_or_else(|| {
             let message = "the session was changed, but the JWT has expired";
             Error::new(ErrorKind::LoginRequired, "token_expired", message)

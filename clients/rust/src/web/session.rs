@@ -6,6 +6,7 @@ use super::proxies::TrustedProxies;
 use super::redirect::LoginUrl;
 use super::request::Request;
 use crate::client::data::Entries;
+use crate::client::request_scope::{RequestScope, within};
 use crate::client::trace::Trace;
 use crate::identity::checker::{CheckResult, Checker, is_session_token};
 use crate::identity::jwt::Jwt;
@@ -36,6 +37,7 @@ pub(super) struct Context {
     pub(super) request: Request,
     pub(super) initial_issued_count: u64,
     pub(super) started_ms: u64,
+    scope: RequestScope,
     pub(super) state: Mutex<State>,
     pub(super) site: Option<Arc<Site>>,
     data: OnceLock<Box<AsyncMutex<DataState>>>,
@@ -192,6 +194,7 @@ impl Session {
         Self(Arc::new(Context {
             initial_issued_count: cookies.issued_count(),
             started_ms: checker.boot_ms(),
+            scope: RequestScope::begin(),
             checker,
             cookies,
             request,
@@ -236,17 +239,25 @@ impl Session {
     ) -> impl Future<Output = F::Output> {
         let mut has_waited = false;
         let trace = Trace::from_headers(|name| self.0.request.header(name));
-        trace.scope(poll_fn(move |context| {
+        let polled = poll_fn(move |context| {
             let output = handler.as_mut().poll(context);
             if output.is_pending() && !std::mem::replace(&mut has_waited, true) {
                 lock(&self.0.state).mark_long_lived();
             }
             output
-        }))
+        });
+        trace.scope(within(Some(self.0.scope), polled))
     }
 }
 
 impl Context {
+    /// Attributes a write to this request, even if the handler has moved it to another task. After
+    /// the response, a write comes from a WebSocket or a stream, and belongs to no request.
+    pub(super) fn in_scope<F: Future>(&self, write: F) -> impl Future<Output = F::Output> {
+        let has_responded = lock(&self.state).has_responded;
+        within((!has_responded).then_some(self.scope), write)
+    }
+
     /// Serializes the request's data calls, logins, and logouts.
     pub(super) async fn lock_data(&self) -> MutexGuard<'_, DataState> {
         self.data.get_or_init(Box::default).lock().await

@@ -4,7 +4,9 @@ use actix_web::test::{TestRequest, call_service, init_service};
 use actix_web::{App, web};
 use axum::http::{HeaderMap, StatusCode};
 use curfew_sessions::verifier::{self, BuildError, Loss, SessionId, TlsFault, Verifier};
-use curfew_sessions::{Builder, Change, Client, Error, ErrorKind, Login, Revoke, Session};
+use curfew_sessions::{
+    Builder, Change, Client, Error, ErrorKind, Login, Revoke, Selector, Session,
+};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -279,4 +281,30 @@ async fn rejected_api_key_is_reloaded_and_tried_once() {
             .map(|headers| &headers["authorization"].to_str().unwrap()["Bearer ".len()..]);
         assert_eq!(Vec::from_iter(keys), expected);
     }
+}
+
+#[tokio::test]
+async fn long_operation_is_awaited_while_it_makes_progress() {
+    let received = Requests::default();
+    let requests = received.clone();
+    let respond = move |headers: HeaderMap, _body: String| async move {
+        let mut requests = requests.lock().expect("not poisoned");
+        requests.push(headers);
+        // With the usual backoff, this many attempts would exceed the timeout.
+        let status = if requests.len() < 100 { 504 } else { 200 };
+        let progress = json!({"sessions": requests.len()});
+        let body = json!({"code": "outcome_unknown", "in_progress": progress, "revoked": 100});
+        (StatusCode::from_u16(status).unwrap(), body.to_string())
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
+    let client = Client::new(&Verifier::builder().nodes([url]).api_key("cfk_secret")).unwrap();
+    let revoke = Revoke::matching(Selector::tag("org:acme"));
+    assert_eq!(client.revoke(revoke).await.unwrap().revoked, 100);
+    let requests = received.lock().unwrap();
+    assert_eq!(
+        requests[0]["idempotency-key"],
+        requests[99]["idempotency-key"]
+    );
 }

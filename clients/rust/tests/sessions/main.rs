@@ -4,5 +4,6 @@ mod client;
 mod data;
 mod middleware;
 mod requests;
+mod selectors;
 mod site;
 mod streams;

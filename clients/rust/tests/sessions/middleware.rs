@@ -219,7 +219,7 @@ async fn altering_a_claim_invalidates_jwts_unless_the_caller_waits() {
 }
 
 #[actix_web::test]
-async fn replaced_cookie_cannot_write_while_it_is_cached() {
+async fn replaced_cookie_cannot_write() {
     for path in [
         "/factor",
         "/change",
@@ -236,14 +236,14 @@ async fn replaced_cookie_cannot_write_while_it_is_cached() {
             json!({"add_factor": {"method": "otp"}}),
         );
         let changed: Value = curfew.client().request("PATCH", &url, body).await.unwrap();
-        assert_eq!(post(&curfew, "/me", &old).await.status(), 200);
-
         let response = post(&curfew, &path.replace("ID", &id.to_string()), &old).await;
         assert_eq!(response.status() == 401, path != "/login", "{path}");
         assert_eq!(post(&curfew, "/me", &old).await.status(), 401, "{path}");
         let token = changed["session_token"].as_str().unwrap();
         let new = ("authorization", format!("Bearer {token}"));
-        assert_eq!(post(&curfew, "/me", &new).await.status(), 200, "{path}");
+        // A login revokes the browser's previous session, even with a replaced cookie.
+        let status = if path == "/login" { 401 } else { 200 };
+        assert_eq!(post(&curfew, "/me", &new).await.status(), status, "{path}");
     }
 }
 

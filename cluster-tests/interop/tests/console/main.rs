@@ -10,5 +10,6 @@ mod first_application;
 mod helpers;
 mod many_sessions;
 mod navigation;
+mod tags;
 mod token_theft;
 mod tour;

@@ -1,5 +1,6 @@
 // The tables of identity providers and webhooks. Both are added and removed with the CLI.
 
+import { href } from '../frame/address.js';
 import { ask, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { h } from '../parts/dom.js';
@@ -58,7 +59,9 @@ const providerRow = (provider) => [
   provider.name,
   [nameCell(provider), provider.is_failing && badge('bad', 'Failing')],
   [named(provider.issuer), h('small', {}, named(provider.logout_url))],
-  number(provider.linked_sessions),
+  can('sessions:read')
+    ? h('a', { href: href('provider', provider.name) }, number(provider.linked_sessions))
+    : number(provider.linked_sessions),
   ...attemptCells(provider),
 ];
 

@@ -14,7 +14,7 @@ import { overview } from '../cluster/overview.js';
 import { policy } from '../cluster/policy.js';
 import { resumeWebhook, testWebhook } from '../access/providers.js';
 import { keptReceipt, receiptDialog } from '../sessions/receipt.js';
-import { ofAddress, sessions } from '../sessions/sessions.js';
+import { ofAddress, ofProvider, ofTag, sessions } from '../sessions/sessions.js';
 
 const READ = ['sessions:read'];
 
@@ -23,6 +23,8 @@ export const VIEWS = {
   overview: { view: overview, scopes: [], menu: 'overview' },
   sessions: { view: sessions, scopes: READ, menu: 'user' },
   address: { view: ofAddress, scopes: READ, under: 'sessions' },
+  tag: { view: ofTag, scopes: READ, under: 'sessions' },
+  provider: { view: ofProvider, scopes: READ, under: 'sessions' },
   session: { view: session, scopes: READ, under: 'sessions' },
   receipt: { view: keptReceipt, scopes: READ, under: 'sessions' },
   live: { view: live, scopes: [], menu: 'live' },

@@ -69,6 +69,8 @@ export const userLink = (id) =>
 /** Parts of a line, with a dot between them. */
 export const dotted = (...parts) => parts.filter(Boolean).map((part, at) => [at > 0 && ' · ', part]);
 
+export const tagLinks = (tags) => dotted(...tags.map((tag) => h('a', { href: href('tag', tag) }, named(tag))));
+
 /** A message from the node, with its commands formatted as code. */
 export const withCode = (text) =>
   sentence(text)

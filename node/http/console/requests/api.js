@@ -3,9 +3,9 @@
 
 /** An error response from the node, or a connection failure (`status` 0). */
 export class Failure extends Error {
-  constructor(status, code, detail) {
+  constructor(status, code, detail, progress) {
     super(detail);
-    Object.assign(this, { status, code });
+    Object.assign(this, { status, code, progress });
   }
 }
 
@@ -116,11 +116,11 @@ function content({ response, text }) {
 function read(answer) {
   const { response, event } = answer;
   if (event?.name === 'ended') return event.data;
-  if (event) throw new Failure(event.data.status, event.data.code, event.data.detail);
+  if (event) throw new Failure(event.data.status, event.data.code, event.data.detail, event.data.in_progress);
   const value = content(answer);
   if (response.ok) return value;
   const detail = value.detail ?? `The node returned status ${response.status}.`;
-  const failure = new Failure(response.status, value.code ?? 'unknown', detail);
+  const failure = new Failure(response.status, value.code ?? 'unknown', detail, value.in_progress);
   // The rejection of a request that was sent before the latest sign-in says nothing about the new session.
   if (response.status === 401 && ENDED.includes(failure.code) && answer.secret === storedSecret()) tell('signedout');
   throw failure;
@@ -156,13 +156,15 @@ const UNKNOWN = 'The request timed out and may or may not have been applied. Che
  */
 export async function change(method, path, body, headers = {}, each = undefined) {
   const all = { 'Idempotency-Key': crypto.randomUUID(), ...(each && { Accept: 'text/event-stream' }), ...headers };
-  for (let tries = 1; ; tries += 1) {
+  for (let [tries, handled] = [1, -1]; ; tries += 1) {
     try {
       const result = read(await request(method, path, { body, headers: all, patience: 15000, each }));
       tell('changed');
       return result;
     } catch (failure) {
       if (failure.status !== 0 && failure.status !== 504) throw failure;
+      // A revocation of very many sessions outlasts a request, so keep waiting while it makes progress.
+      if (failure.progress?.sessions > handled) [tries, handled] = [0, failure.progress.sessions];
       if (tries === 3) throw new Failure(failure.status, failure.code, UNKNOWN);
     }
     await new Promise((resolve) => setTimeout(resolve, 500 * tries));

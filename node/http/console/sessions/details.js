@@ -6,7 +6,7 @@ import { can } from '../requests/caller.js';
 import { deviceFacts, deviceName, members, moment, theftBadge } from './device.js';
 import { h } from '../parts/dom.js';
 import { ago, prose, sentence, when } from '../parts/format.js';
-import { badge, dotted, facts, heading, named, opens, section, userLink } from '../parts/parts.js';
+import { badge, dotted, facts, heading, named, opens, section, tagLinks, userLink } from '../parts/parts.js';
 import { loadReceipt, receipt } from './receipt.js';
 
 const STATES = { active: ['good', 'Active'], revoked: ['bad', 'Revoked'], expired: ['plain', 'Expired'] };
@@ -62,6 +62,7 @@ function details(whole, device) {
   return facts([
     ['Session ID', h('code', {}, whole.session_id)],
     ['Application', named(device.application)],
+    whole.tags && ['Tags', tagLinks(whole.tags)],
     actor && [
       'Impersonated by',
       h('a', { href: href('sessions', actor.user_id) }, named(actor.user_id)),

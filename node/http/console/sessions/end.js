@@ -8,21 +8,29 @@ import { deviceFacts, deviceIcon, deviceName, line } from './device.js';
 import { h } from '../parts/dom.js';
 import { ZONE, ago, exactly } from '../parts/format.js';
 import { field, named, opens, sessionCount } from '../parts/parts.js';
-import { byApplication, receipt } from './receipt.js';
+import { byApplication, narrowing, receipt } from './receipt.js';
 import { renameDialog } from '../frame/router.js';
 import { storedSessions } from './stored.js';
 
 const PATH = '/v1/sessions/revoke';
 
 /**
- * Revokes one `session`, the sessions of a `user` (optionally `except` one), or those created `before` a time. A user ID
- * is limited to one `application`, or means `all` of them.
+ * Revokes one `session`, the sessions of a `user` (optionally `except` one), `tag`, or `provider`, or those created
+ * `before` a time. The selection is limited to one `application`, or means `all` of them.
  */
 export async function end(parameters) {
-  const { session, user, except, before, application, all } = parameters;
+  const { session, user, tag, provider, except, before, application, all } = parameters;
   const selected = session
     ? { session_id: session }
-    : { user_id: user, except_session_id: except, issued_before: before, application, all_applications: Boolean(all) };
+    : {
+        user_id: user,
+        tag,
+        provider,
+        except_session_id: except,
+        issued_before: before,
+        application,
+        all_applications: Boolean(all),
+      };
   if (before && Number.isNaN(Date.parse(before)))
     throw new Failure(400, 'invalid_field', 'This link contains an invalid time.');
   const [counted, device] = await Promise.all([
@@ -36,7 +44,9 @@ export async function end(parameters) {
   const subject = {
     device,
     user_id: device ? device.user_id : (user ?? null),
-    scope: device ? 'session' : user ? 'user' : 'all',
+    scope: device ? 'session' : user ? 'user' : tag ? 'tag' : provider ? 'provider' : 'all',
+    tag,
+    provider,
   };
   const title = [
     'Revoke ',
@@ -44,8 +54,8 @@ export async function end(parameters) {
       ? ['the session for ', named(device.user_id ?? 'an anonymous visitor'), ' on ', named(deviceName(device))]
       : [
           except ? 'all other sessions' : before ? 'older sessions' : 'all sessions',
-          ' for ',
-          named(user ?? 'all users'),
+          (user || subject.scope === 'all') && [' for ', named(user ?? 'all users')],
+          narrowing(tag, provider),
           application && [' in ', named(application)],
         ],
     '?',
@@ -86,7 +96,7 @@ export async function end(parameters) {
     ],
     button: `Revoke ${sessionCount(total)}`,
     danger: true,
-    typed: subject.scope === 'all' && total,
+    typed: subject.user_id === null && !device && total,
     async act(form, draw) {
       const ended = await revoke(selected, subject, form.get('reason').trim() || undefined, draw);
       if (ended.isKept) renameDialog(parameters, 'receipt', { position: ended.position });
@@ -95,15 +105,21 @@ export async function end(parameters) {
   };
 }
 
-/** Asks which person is meant, if the user ID has sessions in applications that don't share their users. */
+/** Asks what is meant, if the user ID or tag has sessions in applications that don't share their users. */
 async function chooseApplication(parameters, selected) {
   const { revoked, applications } = await ask(PATH, { ...selected, all_applications: true, dry_run: true });
   const option = (label, sessions, choice) =>
     h('li', {}, line(null, label, [sessionCount(sessions)], opens(['Revoke in ', label, ' …'], 'end', { ...parameters, ...choice })));
   return {
-    title: ['Which ', named(parameters.user), ' do you mean?'],
+    title: ['Which ', named(parameters.user ?? parameters.tag ?? parameters.provider), ' do you mean?'],
     content: [
-      h('p', {}, "This user ID has sessions in applications that don't share their users, so it may be several people."),
+      h(
+        'p',
+        {},
+        parameters.user
+          ? "This user ID has sessions in applications that don't share their users, so it may be several people."
+          : "These sessions are in applications that don't share their users, so they may be unrelated.",
+      ),
       h(
         'ul',
         { class: 'card list' },
@@ -118,6 +134,8 @@ const effect = (scope) =>
   ({
     session: 'The user must log in again on this device. Their other devices stay logged in.',
     user: 'The user must log in again on these devices.',
+    tag: 'These users can log in again unless your application prevents it, so suspend them there first.',
+    provider: 'These users must log in again.',
     all: 'These users must log in again. Earlier console sessions are also revoked, which may include yours.',
   })[scope];
 

@@ -105,11 +105,14 @@ export function receiptLink(kept) {
 }
 
 /** What was revoked: "ann on MacBook Air · Chrome · 203.0.113.69". */
-function subject({ scope, user_id: user, device, revoked }) {
+function subject({ scope, user_id: user, tag, provider, device, revoked }) {
   if (device) return dotted([userLink(user), ' on ', named(deviceName(device))], ...deviceFacts(device));
   const whose = user !== null ? userLink(user) : { all: 'all users', application: 'an application' }[scope];
-  return [sessionCount(revoked), whose && [' for ', whose]];
+  return [sessionCount(revoked), whose && [' for ', whose], narrowing(tag, provider)];
 }
+
+/** " with the tag org:acme from okta" */
+export const narrowing = (tag, provider) => [tag && [' with the tag ', named(tag)], provider && [' from ', named(provider)]];
 
 /** "By application: 1 in forum · 2 in shop". Only the response to a revocation of a user has `applications`. */
 export function byApplication({ revoked, applications }) {

@@ -1,6 +1,6 @@
-// The Sessions page, and the lists of sessions for one user or one IP address.
+// The Sessions page, and the lists of sessions for one user, IP address, tag, or identity provider.
 
-import { href, withQuery } from '../frame/address.js';
+import { go, href, withQuery } from '../frame/address.js';
 import { SCAN, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { deviceFacts, deviceIcon, deviceName, endedBy, hasName, line, members, moment, theftBadge } from './device.js';
@@ -14,6 +14,7 @@ import {
   badge,
   empty,
   facts,
+  field,
   folded,
   heading,
   named,
@@ -22,6 +23,7 @@ import {
   pager,
   quiet,
   section,
+  tagLinks,
   userLink,
 } from '../parts/parts.js';
 import { unseenUsers } from './stored.js';
@@ -62,6 +64,50 @@ export const ofAddress = {
   ],
 };
 
+/** `#/tag/<tag>` and `#/provider/<name>` */
+export const ofTag = selection('tag', 'Tag', 'Active sessions with this tag.');
+export const ofProvider = selection('provider', 'Identity provider', 'Active logins through this identity provider.');
+
+function selection(kind, title, about) {
+  const row = ({ session_id: id, user_id: user, provisional_user_id: guessed, tags, last_seen_at: seenAt }) =>
+    h(
+      'li',
+      { 'data-key': id },
+      line(
+        h('span', { class: 'avatar' }, icon('user')),
+        userLink(user ?? guessed ?? null),
+        [h('a', { href: href('session', id) }, h('code', {}, id)), ago(seenAt), tags && tagLinks(tags)],
+        can('sessions:revoke') && opens('Revoke', 'end', { session: id }, { 'aria-label': `Revoke ${id}` }),
+      ),
+    );
+  return {
+    title,
+    everyMs: () => 5000,
+    load: ({ id, query }) => get(`/v1/sessions?${pageQuery(query, { [kind]: id, limit: PAGE })}`),
+    draw: (found, { id }) => [
+      heading(named(id), about, can('sessions:revoke') && opens('Revoke all …', 'end', { [kind]: id }, { class: 'danger' })),
+      found.sessions.length > 0
+        ? h('ul', { class: 'card list devices', 'data-key': 'devices' }, found.sessions.map(row))
+        : empty(found.next_cursor ? 'There are no matching sessions on this page.' : 'There are no active sessions.'),
+      pager(found.next_cursor),
+    ],
+  };
+}
+
+/** This is separate from the search box, because a tag goes in a URL, and that box also accepts credentials. */
+function tagSearch() {
+  const submit = (event) => {
+    event.preventDefault();
+    go(href('tag', new FormData(event.target).get('tag')));
+  };
+  return h(
+    'form',
+    { class: 'filters', onsubmit: submit, role: 'search', 'aria-label': 'Tag', 'data-key': 'tag' },
+    field('Tag', { name: 'tag', required: true, maxlength: 128, placeholder: 'org:acme' }),
+    h('button', {}, 'List sessions'),
+  );
+}
+
 const isUnknown = (found) => found.active_sessions + found.ended_sessions === 0;
 
 function start(activity) {
@@ -79,6 +125,7 @@ function start(activity) {
       ),
     ),
     newestLogins(activity),
+    section('Find an organization', { about: 'List or revoke the sessions that have a tag.' }, tagSearch()),
     can('sessions:revoke', 'admin:write') &&
       section('Respond to a leak', {
         about: 'Revoke every session created before a given time. The affected users must log in again.',
@@ -211,6 +258,7 @@ function device(session, showsUser) {
       'Details',
       facts([
         ['Session', h('a', { href: href('session', id) }, h('code', {}, id))],
+        session.tags && ['Tags', tagLinks(session.tags)],
         ['Created', moment(session.started_at)],
         ['Last seen', moment(session.last_seen_at)],
         session.ended_at && ['Ended', moment(session.ended_at)],

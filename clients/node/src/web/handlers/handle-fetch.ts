@@ -18,7 +18,7 @@ export async function handleFetch(
   try {
     session = await sessions.open(request, forwarded);
     session.beginHandler();
-    const response = await handler(session);
+    const response = await session.run(handler);
     if (!isHandshake(fromFetch(request))) return finalizeResponse(response, session);
     session.mayStayOpen();
     // Upgrade responses in Bun and Deno can't be copied.

@@ -26,7 +26,7 @@ export async function handleNode<Result>(
     attachSession(request, response, session);
     // Koa keeps its session object in the context.
     if (forwarded !== undefined && "session" in forwarded) refuseOtherLogins(response, forwarded);
-    return await next(session);
+    return await session.run(next);
   } catch (error) {
     if (!(error instanceof CurfewError) || response.headersSent) throw error;
     if (response.getHeader("access-control-allow-origin") === undefined)

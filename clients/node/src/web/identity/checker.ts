@@ -95,14 +95,20 @@ export class SessionChecker {
   }
 
   /** Checks a token with a quorum before a write by session ID or user ID, because the cache may hold a replaced token. */
-  async confirm({ kind, value }: Credential, client: Client): Promise<void> {
-    if (kind !== "token") return;
+  async confirm(credential: Credential, client: Client): Promise<void> {
+    if (credential.kind === "token") await this.readLatest(credential, client);
+  }
+
+  /** Checks a token or a JWT with a quorum, and returns its session. */
+  async readLatest({ kind, value }: Credential, client: Client): Promise<SessionShape> {
+    const credential = kind === "token" ? { session_token: value } : { session_jwt: value };
     try {
-      await this.breaker.runWrite((options) =>
-        client.authenticate({ session_token: value, consistency: "strict" }, options),
+      const { session } = await this.breaker.runWrite((options) =>
+        client.authenticate({ ...credential, consistency: "strict" }, options),
       );
+      return session;
     } catch (error) {
-      this.#recordRejection(cacheKey(value), error);
+      if (kind === "token") this.#recordRejection(cacheKey(value), error);
       throw error;
     }
   }

@@ -87,8 +87,7 @@ class StandIn:
 
     def change(self, user_id: str, *, claims: dict[str, Any]) -> None:
         """Changes claims in all sessions of a user, with ``apply="now"``."""
-        for session in self.sessions(user_id):
-            Client().change(session["session_id"], claims=claims, apply="now")
+        Client().change_claims(user_id, claims)
 
     def sessions(self, user_id: str) -> list[Session]:
         """The active sessions of a user, oldest first."""

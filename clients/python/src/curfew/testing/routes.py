@@ -14,12 +14,13 @@ from urllib.parse import parse_qsl, unquote
 from .._calls import check_id_token, error_from_response
 from .._http import Response
 from ..errors import CurfewError, Unavailable
-from ..types import AuthenticateRequest, ChangeRequest, RevokeRequest, StartRequest
+from ..types import AuthenticateRequest, ChangeRequest, ChangeSessionsRequest, RevokeRequest, StartRequest
 from ..web.cookie import is_refresh_token
 from ..web.data._entries import encode_value
 from ..web.guard import Guard
 from ..web.identity import REPLACED
 from ._browsers import Browsers
+from ._operations import Operations, matches
 from .feeds import ISSUER, encode
 from .rotation import TokenReused
 from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
@@ -32,11 +33,15 @@ if TYPE_CHECKING:
     from ..settings import Settings
 
 RESERVED_CLAIMS = re.compile(
-    "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_change|events|exp|iat|iss|jti|may_act|nbf|rev|sid|status|sub|sub_id"
+    "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|events|exp|iat|iss|jti|may_act|nbf|"
+    "rev|sid|status|sub|sub_id"
 )
-LACKING_MEMBERS = frozenset({"application", "issued_before"})
+LACKING_MEMBERS = frozenset({"application", "issued_before", "provider"})
 ACTING_SECONDS = 3600
 _OBJECTS = ("claims", "attributes")
+_LIMITS = frozenset({"idle_timeout_seconds", "max_age_seconds"})
+TAGS_MAX = 16
+TAG_MAX_BYTES = 128
 ANONYMOUS_TTL_SECONDS = 14 * 86400
 DATA_MAX_BYTES = 65_536
 OBJECT_MAX_BYTES = 4096
@@ -61,6 +66,7 @@ class Routes:
     def __init__(self) -> None:
         self.store = Store()
         self._browsers = Browsers(self.store)
+        self._operations = Operations()
 
     def answer(self, call: Call, body: bytes | None, audience: str) -> Any:
         """Returns the response body, or raises the error that a client would."""
@@ -141,6 +147,11 @@ class Routes:
                 "session_id": staff["session_id"],
                 "reason": actor["reason"],
             }
+        if "user_id" not in members and (members.get("tags") or "max_age_seconds" in members):
+            raise _problem(400, "invalid_field", "tags and max_age_seconds require user_id")
+        _set_tags(session, members)
+        if "user_id" in members:
+            self._operations.check(session)
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
         record.browser_id = browser_id
         source = self._replace_sessions(members, session)
@@ -151,6 +162,8 @@ class Routes:
         record.rev = self.store.index
         record.issue_token(members.get("session_token"))
         record.touch()
+        record.ttl_ends_at = session["expires_at"]
+        record.apply_limits(members)
         self.store.records[session["session_id"]] = record
         if limit is not None:
             active = [other for other in self.store.of_user(members["user_id"]) if other.is_active]
@@ -208,7 +221,8 @@ class Routes:
             raise _problem(401, "reauthentication_required", "the user must verify a factor")
         if fields.get("touch") is not False:
             record.touch()
-        record.session["expires_at"] = max(record.session["expires_at"], moment(fields.get("extend_seconds", 0)))
+        record.ttl_ends_at = max(record.ttl_ends_at, moment(fields.get("extend_seconds", 0)))
+        record.apply_limits({})
         response = self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
         if fields.get("with_data") and record.data_version:
             response.update(data=base64.b64encode(record.data).decode(), data_version=record.data_version)
@@ -226,31 +240,62 @@ class Routes:
         return {"session": self._find_session({"session_id": request.name}).shown()}
 
     def _list(self, request: Asked) -> Any:
-        records = [
-            record
-            for record in self.store.of_user(request.name)
-            if record.is_active or request.members.get("status") == "all"
-        ]
-        return {"sessions": [record.shown() for record in records], "next_cursor": None}
+        fields = _validate_fields(request.members, request.members)
+        records = self._select({**fields, "user_id": request.name} if request.name else fields)
+        listed = [record.shown() for record in records if record.is_active or fields.get("status") == "all"]
+        return {"sessions": listed, "next_cursor": None}
+
+    def _select(self, selector: dict[str, Any]) -> list[Record]:
+        if selector.keys().isdisjoint({"user_id", "tag"}):
+            raise _problem(400, "invalid_field", "specify user_id or tag")
+        exempt = self.store.records.get(selector.get("except_session_id", ""))
+        return [each for each in self.store.records.values() if each is not exempt and matches(selector, each.session)]
 
     def _change(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, ChangeRequest.__annotations__)
         record = self._find_updatable_session(request.name)
+        self._require_current_token(record, fields.get("replaces_jwt"))
+        if fields.keys() & {"claims", "tags", "add_factor"}:
+            self._operations.check({**record.session, **fields})
+        token = self._update(record, fields)
+        self._find_updatable_session(request.name)
+        return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.shown(), **token}
+
+    def _change_sessions(self, request: Asked) -> Any:
+        fields = _validate_fields(request.members, ChangeSessionsRequest.__annotations__)
+        if fields.keys().isdisjoint({"claims", *_LIMITS}):
+            raise _problem(400, "invalid_field", "specify claims, idle_timeout_seconds, or max_age_seconds")
+        records = [record for record in self._select(fields) if record.is_active]
+        if fields.get("dry_run"):
+            return {**self.store.end([], None), "changed": len(records), "dry_run": True}
+        self._operations.record(fields)
+        for record in records:
+            self._update(record, {**fields, "apply": "now"})
+        changed = sum(record.is_active for record in records)
+        return {**self.store.end([], None), "changed": changed, "revoked": len(records) - changed}
+
+    def _update(self, record: Record, fields: dict[str, Any]) -> dict[str, str]:
+        """Returns the response field with the new token, if there is one."""
+        must_apply_now = bool(fields.keys() & {"tags", *_LIMITS})
+        if must_apply_now and fields.get("apply") == "next_jwt":
+            raise _problem(400, "invalid_field", "tags and limits always apply now")
         session = record.session
-        rotated = {}
         previous_claims = session["claims"]
         session |= _check_objects({name: _merge_patch(session[name], fields.get(name, {})) for name in _OBJECTS})
         session["version"] += 1
+        _set_tags(session, fields)
         if "add_factor" in fields:
             session["factors"].append(_factor(fields["add_factor"]))
-            record.replace_token()
-            rotated = record.token_field()
+        record.apply_limits(fields)
         alters_claim = not previous_claims.items() <= session["claims"].items()
-        default_apply = "now" if alters_claim or fields.get("confirm") == "everywhere" else "next_jwt"
-        if fields.get("apply", default_apply) == "now":
-            self.store.publish("change", record)
-            record.change = self.store.index
-        return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.shown(), **rotated}
+        is_now = must_apply_now or alters_claim or fields.get("confirm") == "everywhere"
+        if not record.is_active:
+            self.store.revoke(record, "past the new limit")
+        elif "add_factor" in fields:
+            return self.store.replace_token(record)
+        elif fields.get("apply", "now" if is_now else "next_jwt") == "now":
+            self.store.invalidate_jwts(record)
+        return {}
 
     def _get_data(self, request: Asked) -> Any:
         record = self._find_session({"session_id": request.name})
@@ -284,9 +329,9 @@ class Routes:
 
     def _revoke(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
-        if "user_id" in fields:
-            exempt = self.store.records.get(fields.get("except_session_id", ""))
-            records = [record for record in self.store.of_user(fields["user_id"]) if record is not exempt]
+        is_operation = "user_id" in fields or "tag" in fields
+        if is_operation:
+            records = self._select(fields)
         else:
             record = self.store.find({"session_id": request.name, **fields})
             records = [record] if record else self.store.find_by_replaced_token(fields.get("session_token", ""))
@@ -294,7 +339,16 @@ class Routes:
             records = self._browsers.log_out(fields["browser_id"], records)
         if fields.get("dry_run"):
             return {**self.store.end([], None), "revoked": sum(record.is_active for record in records), "dry_run": True}
-        return self.store.end(records, fields.get("reason"))
+        token = {}
+        if fields.get("replace_token"):
+            kept = self._find_updatable_session(fields.get("except_session_id", ""))
+            if kept.session["user_id"] != fields.get("user_id"):
+                raise _problem(400, "invalid_field", "replace_token requires the user_id of the kept session")
+            self._operations.check(kept.session)
+            token = self.store.replace_token(kept)
+        if is_operation:
+            self._operations.record(fields)
+        return {**self.store.end(records, fields.get("reason")), **token}
 
     def _release_token(self, custom_token: str | None) -> None:
         """Makes an ended session's token available again."""
@@ -314,10 +368,17 @@ class Routes:
 
     def _end_devices(self, request: Asked) -> Any:
         current, others = self._current_and_other_sessions(request)
+        if request.members.get("others"):
+            fields = {
+                "user_id": current.session["user_id"],
+                "except_session_id": current.session["session_id"],
+                "replace_token": request.members.get("replace_token"),
+            }
+            return self._revoke(request._replace(members={**fields, "reason": "ended by the user"}))
         selected = [
             record for record in (current, *others) if record.session["session_id"] == request.members.get("session_id")
         ]
-        return self.store.end(others if request.members.get("others") else selected, "ended by the user")
+        return self.store.end(selected, "ended by the user")
 
     def _metadata(self, _: Asked) -> Any:
         return {"issuer": ISSUER}
@@ -356,7 +417,13 @@ class Routes:
     def _find_active_session(self, credential: dict[str, Any]) -> Record:
         if is_refresh_token(credential.get("session_token")):
             raise _problem(401, "token_invalid", "a refresh token is not a session token")
-        return _require_active(self._find_session(credential, 401))
+        record = _require_active(self._find_session(credential, 401))
+        self._require_current_token(record, credential.get("session_jwt"))
+        return record
+
+    def _require_current_token(self, record: Record, jwt: str | None) -> None:
+        if jwt and (self.store.feeds.read(jwt) or {}).get("curfew_change", 0) < record.replaced_at:
+            raise _problem(401, "session_not_found", "the session's token was replaced", replaced=True)
 
 
 _ROUTES = {
@@ -365,6 +432,8 @@ _ROUTES = {
     "POST /v1/sessions/data": Routes._change_keys,
     "POST /v1/sessions/refresh": Routes._refresh,
     "POST /v1/sessions/revoke": Routes._revoke,
+    "POST /v1/sessions/change": Routes._change_sessions,
+    "GET /v1/sessions": Routes._list,
     "POST /v1/sessions/explain": Routes._explain,
     "GET /v1/sessions/([^/]+)": Routes._get,
     "PATCH /v1/sessions/([^/]+)": Routes._change,
@@ -404,6 +473,21 @@ def _check_objects(fields: dict[str, Any]) -> dict[str, Any]:
     return fields
 
 
+def _set_tags(session: dict[str, Any], fields: dict[str, Any]) -> None:
+    if tags := fields.get("tags", session.get("tags")):
+        session["tags"] = sorted(set(tags))
+    else:
+        session.pop("tags", None)
+
+
+def _is_tag(tag: object) -> bool:
+    return (
+        isinstance(tag, str)
+        and len(tag.encode()) <= TAG_MAX_BYTES
+        and bool(re.fullmatch("[^\x00-\x1f\x7f-\x9f]+", tag))
+    )
+
+
 def _parse_entries(data: bytes) -> dict[str, str]:
     with contextlib.suppress(ValueError):
         entries = json.loads(data or b"{}")
@@ -417,6 +501,11 @@ def _validate_fields(fields: dict[str, Any], allowed: Iterable[str]) -> dict[str
         raise _problem(400, "unknown_field", f"there is no field {min(unknown)}")
     if unsupported := fields.keys() & LACKING_MEMBERS:
         raise _unsupported_error(f"the field {min(unsupported)}")
+    tags = fields.get("tags", [])
+    if not (isinstance(tags, list) and all(map(_is_tag, tags)) and len(set(tags)) <= TAGS_MAX):
+        raise _problem(400, "invalid_field", f"tags must be at most {TAGS_MAX} strings of 1 to {TAG_MAX_BYTES} bytes")
+    if any(type(fields[name]) is not int or fields[name] < 1 for name in fields.keys() & _LIMITS):
+        raise _problem(400, "invalid_field", "idle_timeout_seconds and max_age_seconds must be at least 1")
     for name in filter(RESERVED_CLAIMS.fullmatch, fields.get("claims", ())):
         raise _problem(400, "invalid_field", f"claims.{name} is reserved: Curfew sets this claim; use another name")
     return fields

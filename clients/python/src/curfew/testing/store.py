@@ -18,6 +18,8 @@ from .rotation import Rotation
 SESSION_TTL_SECONDS = 30 * 86400
 JWT_TTL_SECONDS = 300
 EVICTED = "session limit"
+AGELESS_METHODS = frozenset({"pwd", "pin", "user"})
+"""Repeating one of these methods doesn't renew a level."""
 LEVELS = {
     "aal3": ("hwk pin", "hwk user", "pwd hwk"),
     "aal2": ("mfa", "pwd otp", "pwd sms", "pwd swk", "pwd hwk", "swk pin", "swk user"),
@@ -34,10 +36,14 @@ class Record:
     """Whether an audience was specified. If not, the session is valid for any service that asks."""
     idle_timeout_seconds: int | None = None
     change: int = 0
+    replaced_at: int = 0
+    """The log index at which the token was last replaced."""
+    ttl_ends_at: str = ""
+    """When the session expires, unless its maximum age ends it earlier."""
     token: str = field(init=False)
     rotation: Rotation | None = field(init=False)
     replaced: list[Record] = field(init=False, default_factory=list, repr=False, compare=False)
-    """Copies from before each step-up. Their tokens can only revoke the session."""
+    """Copies from before each token replacement. Their tokens can only revoke the session."""
     data: bytes = field(default=b"", repr=False)
     data_version: int = 0
     """0 if the session has no data."""
@@ -48,10 +54,18 @@ class Record:
         self.rotation = Rotation(seconds_of(self.session["started_at"])) if self.session["rotation"] else None
         self.token = self.rotation.first_token if self.rotation else custom_token or new_token()
 
-    def replace_token(self) -> None:
-        """Issues a new token after a step-up, and remembers the old one."""
-        self.replaced.append(copy.copy(self))
-        self.issue_token()
+    def apply_limits(self, fields: dict[str, Any]) -> None:
+        """Lowers the limits that ``fields`` specifies, and recomputes when the session expires."""
+        session = self.session
+        if idle := fields.get("idle_timeout_seconds"):
+            self.idle_timeout_seconds = min(idle, self.idle_timeout_seconds or idle)
+            session["idle_expires_at"] = moment(self.idle_timeout_seconds, session["last_seen_at"])
+        if age := fields.get("max_age_seconds"):
+            session["max_age_seconds"] = min(age, session.get("max_age_seconds", age))
+        session["expires_at"] = self.ttl_ends_at
+        if "max_age_seconds" in session:
+            newest = max((factor["at"] for factor in session["factors"]), key=seconds_of, default=session["started_at"])
+            session["expires_at"] = min(self.ttl_ends_at, moment(session["max_age_seconds"], newest))
 
     def token_field(self) -> dict[str, str]:
         """The response field that contains a newly issued token."""
@@ -102,15 +116,18 @@ class Record:
 
     def login_claims(self) -> dict[str, Any]:
         """Returns the claims that describe the login's strength and age."""
-        factors = self.session["factors"]
-        methods = list(dict.fromkeys(factor["method"] for factor in factors))
-        levels = [
-            name
-            for name, combinations in LEVELS.items()
-            if any(set(combination.split()) <= set(methods) for combination in combinations)
-        ]
-        newest = max((seconds_of(factor["at"]) for factor in factors), default=seconds_of(self.session["started_at"]))
-        return {"acr": levels[0] if levels else "aal1", "amr": methods, "auth_time": int(newest)}
+        newest: dict[str, int] = {}
+        for factor in self.session["factors"]:
+            newest[factor["method"]] = max(newest.get(factor["method"], 0), int(seconds_of(factor["at"])))
+        times: dict[str, int] = {}
+        for level, combinations in LEVELS.items():
+            sets = [methods for text in combinations if (methods := set(text.split())) <= newest.keys()]
+            if reached := [*times.values(), *(min(newest[name] for name in each - AGELESS_METHODS) for each in sets)]:
+                times[level] = max(reached)
+        times["aal1"] = max(newest.values(), default=int(seconds_of(self.session["started_at"])))
+        acr, auth_time = next(iter(times.items()))
+        newer = {level: at for level, at in times.items() if at > auth_time}
+        return {"acr": acr, "amr": [*newest], "auth_time": auth_time, **({"curfew_acr_times": newer} if newer else {})}
 
 
 class Store:
@@ -171,19 +188,34 @@ class Store:
         """Revokes sessions and the impersonation sessions started from them. Returns the response."""
         active = [record for record in records if record.is_active]
         for record in active:
-            self.publish("session", record)
-            revoked = {"at": moment(), "by": "stand-in", "index": self.index, "reason": reason}
-            record.session.update(revoked=revoked, ended_at=revoked["at"])
-            session_id = record.session["session_id"]
-            self.end(
-                [
-                    other
-                    for other in self.records.values()
-                    if other.session.get("actor", {}).get("session_id") == session_id
-                ],
-                None,
-            )
+            self.revoke(record, reason)
         return {"revoked": len(active), "index": self.index, "position": f"00000000.{self.index}", "elapsed_ms": 0}
+
+    def revoke(self, record: Record, reason: str | None) -> None:
+        """Revokes one session, even if it has expired."""
+        self.publish("session", record)
+        revoked = {"at": moment(), "by": "stand-in", "index": self.index, "reason": reason}
+        record.session.update(revoked=revoked, ended_at=revoked["at"])
+        self._end_impersonations(record)
+
+    def invalidate_jwts(self, record: Record) -> None:
+        """Makes the verifiers reject the session's earlier JWTs."""
+        self.publish("change", record)
+        record.change = self.index
+
+    def replace_token(self, record: Record) -> dict[str, str]:
+        """Ends all of the session's earlier credentials, and returns the response field with the new token."""
+        record.replaced.append(copy.copy(record))
+        record.issue_token()
+        self.invalidate_jwts(record)
+        record.replaced_at = record.change
+        self._end_impersonations(record)
+        return record.token_field()
+
+    def _end_impersonations(self, staff: Record) -> None:
+        session_id = staff.session["session_id"]
+        records = self.records.values()
+        self.end([each for each in records if each.session.get("actor", {}).get("session_id") == session_id], None)
 
 
 def default_audience() -> str:

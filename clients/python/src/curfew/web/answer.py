@@ -21,6 +21,7 @@ CONFLICT_TITLES = {
     "session_limit_reached": "End another session first",
     "logged_out_at_provider": "Log in again",
     "browser_logged_out": "Log in again",
+    "request_superseded": "Try again",
 }
 USER_DATA_CODES = frozenset(
     {

@@ -6,7 +6,7 @@ Internal, except for :class:`Session`.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Literal, NoReturn, Protocol, TypeVar, runtime_checkable
 
 from .cut import GRACE_SECONDS, end_response
 from .data import SessionData
@@ -73,9 +73,12 @@ class Session(Visitor):
         """
         run(self.steps.logout(refresh_token=refresh_token))
 
-    def logout_everywhere(self, *, keep_this: bool = False) -> None:
-        """Revokes all of the user's sessions, except this one if ``keep_this`` is true. An impersonator gets 403."""
-        run(self.steps.logout_everywhere(keep_this=keep_this))
+    def logout_everywhere(self, *, keep_this: bool = False, confirm: Literal["everywhere"] | None = None) -> None:
+        """Revokes all of the user's sessions, or all others with ``keep_this``. An impersonator gets 403.
+
+        The kept session gets a new token, as after :meth:`add_factor`, so copies of its cookie stop working.
+        """
+        run(self.steps.logout_everywhere(keep_this=keep_this, confirm=confirm))
 
     def require(self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> None:
         """Requires a login that is strong (``aal2``) or recent enough.

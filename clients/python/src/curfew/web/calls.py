@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
 
+from .._request_scope import within
 from ..errors import CurfewError
 
 if TYPE_CHECKING:
@@ -27,7 +28,9 @@ class Noted(Generic[P, T]):
         @functools.wraps(method)
         async def call(session: _HasState, /, *arguments: P.args, **options: P.kwargs) -> T:
             try:
-                return await method(session, *arguments, **options)
+                # A thread that the handler has started doesn't inherit the scope.
+                with within(session.state.request.scope):
+                    return await method(session, *arguments, **options)
             except CurfewError as error:
                 session.state.error = error
                 raise

@@ -62,7 +62,8 @@ class Guard(NamedTuple):
             return False
         if self.max_age_seconds is None:
             return True
-        return bool(claims.get("amr")) and now() - int(claims.get("auth_time", 0)) <= self.max_age_seconds
+        reached_at = claims.get("curfew_acr_times", {}).get(self.acr or "aal1", claims.get("auth_time", 0))
+        return bool(claims.get("amr")) and now() - int(reached_at) <= self.max_age_seconds
 
 
 def decorate(protect: Callable[[Any], Any], view: object) -> Any:

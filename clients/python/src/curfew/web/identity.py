@@ -222,13 +222,18 @@ class Identifier:
 
     async def confirm(self, nodes: Nodes, identity: Identity) -> None:
         """Checks a token with a quorum before a write by ID, because the cache may hold a replaced token."""
-        if identity.token is None:
-            return
+        if identity.token is not None:
+            await self.read_latest(nodes, identity)
+
+    async def read_latest(self, nodes: Nodes, identity: Identity) -> SessionAnswer:
+        """Checks a token or a JWT with a quorum."""
+        credential: Any = {"session_token": identity.token} if identity.token else {"session_jwt": identity.jwt}
         try:
             async with self.breaker.guard_write(nodes.sleep):
-                await nodes.client.authenticate(session_token=identity.token, consistency="strict")
+                return await nodes.client.authenticate(**credential, consistency="strict")
         except LoginRequired:
-            self.memory.forget(key_of(identity.token))
+            if identity.token is not None:
+                self.memory.forget(key_of(identity.token))
             raise
 
     async def check_provisional(self, nodes: Nodes, token: str) -> None:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
+
+from .._request_scope import RequestScope
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -38,6 +40,12 @@ class WebRequest:
     """Resets the connection, if the server allows it."""
     can_cut: Callable[[], bool] | None = None
     """Returns whether the client could detect an aborted download."""
+    _scope: RequestScope = field(default_factory=RequestScope, repr=False, compare=False)
+
+    @property
+    def scope(self) -> RequestScope | None:
+        """``None`` for a WebSocket, whose messages are not part of the handshake request."""
+        return None if self.method == WEBSOCKET else self._scope
 
     @property
     def is_safe(self) -> bool:

@@ -12,6 +12,7 @@ import functools
 import re
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
+from .._request_scope import within
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
 from ..types import ChangeRequest, StartRequest
@@ -30,7 +31,7 @@ from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_toke
 from .state import LoginState, StepUpNeeded, Visitor
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterable, AsyncIterator, Coroutine, Iterable, Mapping
+    from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 
     from .._typing import Unpack
     from ..types import AcrName, FactorRequest, SessionAnswer
@@ -68,9 +69,14 @@ class LoginOptions(TypedDict, total=False):
     """
     remember: bool
     """If false, the browser deletes the cookie when it closes. The session's TTL is unaffected. Default: true."""
+    tags: list[str]
+    """Names by which you can revoke or change the session later, such as ``["org:acme"]``."""
+    ignore_overlap: bool
+    """Allows the login even if its user or a tag was revoked during this request, such as by a service it called."""
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int
+    max_age_seconds: int
     sessions_per_user_max: int
     """Lowers the policy's limit on the user's concurrent sessions for this login."""
 
@@ -162,7 +168,10 @@ class AsyncSession(Visitor):
 
     async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
         """Internal. Logs out the devices that the user has selected on the devices page."""
-        result = await self.ask("POST", "/v1/devices/end", selection, bearer=token)
+        end = functools.partial(self.ask, "POST", "/v1/devices/end", bearer=token)
+        if "others" in selection:
+            return await self._log_out_others(lambda: end({**selection, "replace_token": True}))
+        result = await end(selection)
         if selection.get("session_id") == self.session_id:
             await self.logout()
         return result
@@ -185,8 +194,9 @@ class AsyncSession(Visitor):
             fields["browser_id"] = browser_id
         elif previous_token is not None and "data" not in fields:
             fields["inherit_data"] = True
+        scope = None if fields.pop("ignore_overlap", False) else self.state.request.scope
         try:
-            with report_large_claims(fields):
+            with report_large_claims(fields), within(scope):
                 return await self._nodes.client.start(user_id, **fields)
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
@@ -242,8 +252,8 @@ class AsyncSession(Visitor):
         await self.end_login(None if refresh_token is None else read_refresh_token(refresh_token))
         self.state.on_logout()
 
-    async def end_login(self, refresh_token: str | None = None, user_id: str | None = None) -> None:
-        """Internal. Revokes all sessions of ``user_id``, if given, and then the request's sessions."""
+    async def end_login(self, refresh_token: str | None = None, revocation: Any = None) -> None:
+        """Internal. Applies ``revocation``, if given, and then revokes the request's sessions."""
         state, browser = self.state, self.web.browser_of(self.state)
         state.require_checked_credentials()
         identity = state.read()
@@ -260,8 +270,8 @@ class AsyncSession(Visitor):
         is_for_browser = is_for_browser and not is_cross_site and not kept
         # Even with an unused ID, a node finds the browser's other sessions through the presented one.
         browser_id = (browser.id or (new_browser_id() if any(cookies) else None)) if is_for_browser else None
-        if user_id is not None:
-            await self._nodes.client.revoke(user_id=user_id, reason="logout everywhere")
+        if revocation is not None:
+            await self._nodes.client.revoke(**revocation)
         selections: list[Any] = [{"session_id": identity.session.session_id}] if identity else []
         skipped = (jwt, identity and identity.token, *kept)
         tokens = [token for token in dict.fromkeys((*cookies, *bearers)) if token and token not in skipped]
@@ -298,8 +308,11 @@ class AsyncSession(Visitor):
             raise LoginRequired("the JWT is not valid; log in again", code="token_invalid", status=401) from None
 
     @Noted
-    async def logout_everywhere(self, *, keep_this: bool = False) -> None:
-        """Revokes all of the user's sessions, except this one if ``keep_this`` is true. An impersonator gets 403."""
+    async def logout_everywhere(self, *, keep_this: bool = False, confirm: Literal["everywhere"] | None = None) -> None:
+        """Revokes all of the user's sessions, or all others with ``keep_this``. An impersonator gets 403.
+
+        The kept session gets a new token, as after :meth:`add_factor`, so copies of its cookie stop working.
+        """
         if self.state.provisional_token is not None:  # This user may not have entered a password yet.
             if not keep_this:
                 await self.logout()
@@ -309,14 +322,23 @@ class AsyncSession(Visitor):
             raise RequestRefused(
                 "an impersonation session cannot log out the user's devices", code="insufficient_scope", status=403
             )
-        await self.web.identifier.confirm(self._nodes, identity)
-        user_id = identity.session.user_id
-        session_id = identity.session.session_id
+        revocation: Any = {"user_id": identity.session.user_id, "reason": "logout everywhere", "confirm": confirm}
         if keep_this:
-            await self._nodes.client.revoke(user_id=user_id, except_session_id=session_id, reason="logout everywhere")
+            revocation |= {"except_session_id": identity.session.session_id, "replace_token": True}
+            await self._log_out_others(lambda: self._nodes.client.revoke(**revocation))
         else:
-            await self.end_login(user_id=user_id)
+            await self.web.identifier.confirm(self._nodes, identity)
+            await self.end_login(revocation=revocation)
             self.state.on_logout()
+
+    async def _log_out_others(self, revoke: Callable[[], Awaitable[Any]]) -> Any:
+        """Runs a revocation that replaces this session's token, and returns its result without the token."""
+        self._require_unsent_headers()
+        identity = self.state.logged_in()
+        session = (await self.web.identifier.read_latest(self._nodes, identity))["session"]
+        result = await revoke()
+        await self._adopt(identity, {**result, "session": session}, needs_jwt=False)
+        return {name: value for name, value in result.items() if name not in ("session_token", "refresh_token")}
 
     def require(
         self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
@@ -366,24 +388,26 @@ class AsyncSession(Visitor):
 
     @Noted
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
-        """Merges changes into ``claims`` or ``attributes``. To remove a key at any depth, set it to ``None``.
+        """Merges changes into ``claims`` or ``attributes``, or replaces ``tags``. To remove a key, set it to ``None``.
 
         Changing or removing a claim invalidates the session's earlier JWTs, unless you pass ``apply="next_jwt"``.
         """
         reject_unknown("change", changes, ChangeRequest.__annotations__)
         identity = self.state.logged_in()
-        if identity.token is None and "claims" in changes and not changes.get("add_factor"):
+        alters_jwt = not changes.keys().isdisjoint({"claims", "tags", "idle_timeout_seconds", "max_age_seconds"})
+        if identity.token is None and alters_jwt and not changes.get("add_factor"):
             changes["replaces_jwt"] = identity.jwt
         if changes.get("add_factor"):
             self._require_unsent_headers()
-            if identity.token is not None:
-                # Other processes accept a replaced token for as long as its cached JWT is valid.
-                changes["apply"] = "now"
         await self.web.identifier.confirm(self._nodes, identity)
         with report_large_claims(changes):
             response = await self._nodes.client.change(identity.session.session_id, **changes)
+        await self._adopt(identity, response, needs_jwt=alters_jwt)
+
+    async def _adopt(self, identity: Identity, response: Any, *, needs_jwt: bool) -> None:
+        """Switches to the credentials in the response to a write."""
         if "refresh_token" in response:
-            await self._finish_step_up(response)
+            await self._adopt_refresh_token(response)
             return
         if "session_jwt" in response:
             self.state.identity = self.web.identifier.fresh(None, response)
@@ -393,12 +417,9 @@ class AsyncSession(Visitor):
             self.state.identity = dataclasses.replace(identity, token=response["session_token"])
             if self.state.by_cookie:
                 self._set_cookie(response)
-        elif "session_token" in response:
-            # With only a JWT, it wasn't known until now that the session has a token to replace.
-            await self._nodes.client.change(identity.session.session_id, apply="now")
-        await self._reload_jwt(response.get("session_token") or identity.token, is_required="claims" in changes)
+        await self._reload_jwt(response.get("session_token") or identity.token, is_required=needs_jwt)
 
-    async def _finish_step_up(self, changed: SessionAnswer) -> None:
+    async def _adopt_refresh_token(self, changed: SessionAnswer) -> None:
         """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
         self._refresh_tokens.deliver(changed["refresh_token"], changed["session"])
         with contextlib.suppress(Unavailable):

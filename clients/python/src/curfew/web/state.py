@@ -136,6 +136,8 @@ class LoginState:
         if any(map(_has_not_started, self.calls)):
             self.refuse_missing_await()
         self.has_begun = True
+        if self.request.scope is not None:
+            self.request.scope.has_responded = True
 
     def has_unstarted_check(self) -> bool:
         """Whether a ``require`` call has not started. Streams may defer other calls."""

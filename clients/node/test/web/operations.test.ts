@@ -1,0 +1,46 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Client } from "../../src/index.js";
+import { Sessions } from "../../src/web/index.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
+import { FakeNode, send } from "../support/fake-node.js";
+
+const request = (headers: Record<string, string> = {}): Request => new Request("https://shop.example", { headers });
+
+test("only a running handler's writes belong to its request", async (context) => {
+  await using node = await FakeNode.start((_, response) => {
+    send(response, 200, { revoked: 0 });
+  });
+  const settings = { nodes: node.url, apiKey: "cfk_secret" };
+  const [sessions, client] = [new Sessions({ ...settings, feed: false }), new Client(settings)];
+  context.after(() => {
+    sessions.close();
+  });
+  const revoke = () => client.revoke({ user_id: "ada" });
+  let startLateCall = (): void => undefined;
+  let lateCall: Promise<unknown> | undefined;
+  await sessions.fetch(request(), async () => {
+    await Promise.all([revoke(), revoke()]);
+    lateCall = new Promise<void>((resolve) => (startLateCall = resolve)).then(revoke);
+    return new Response();
+  });
+  startLateCall();
+  await lateCall;
+  await sessions.fetch(request({ upgrade: "websocket" }), () => revoke().then(() => new Response()));
+  const [first, ...rest] = node.received
+    .filter(({ method }) => method === "POST")
+    .map(({ headers }) => headers["curfew-request"]);
+  assert.equal(typeof first, "string");
+  assert.deepEqual(rest, [first, undefined, undefined]);
+});
+
+test("an Upgrade header doesn't exempt a login from the overlap check", { skip: missingBinary }, async (context) => {
+  await using cluster = await Cluster.start();
+  const sessions = new Sessions({ ...cluster.settings, feed: false });
+  context.after(() => {
+    sessions.close();
+  });
+  const session = await sessions.open(request({ upgrade: "websocket" }));
+  await cluster.client.revoke({ user_id: "ada" });
+  await assert.rejects(session.login("ada"), { code: "request_superseded", status: 409 });
+});

@@ -1,0 +1,46 @@
+"""Tells the nodes which HTTP request a write belongs to, so that a slow login can't overtake a revocation."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import time
+import uuid
+from contextvars import ContextVar
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+class RequestScope:
+    """One request to the application."""
+
+    def __init__(self) -> None:
+        self.started_at = time.monotonic()
+        self.has_responded = False
+        """Background tasks inherit a request's context, so the scope applies only until the response begins."""
+
+    @functools.cached_property
+    def id(self) -> str:
+        return str(uuid.uuid4())
+
+    def age_ms(self) -> float:
+        return (time.monotonic() - self.started_at) * 1000
+
+
+active_scope: ContextVar[RequestScope | None] = ContextVar("active_scope", default=None)
+
+
+@contextlib.contextmanager
+def within(scope: RequestScope | None) -> Iterator[None]:
+    previous = active_scope.set(scope)
+    try:
+        yield
+    finally:
+        active_scope.reset(previous)
+
+
+def current_scope() -> RequestScope | None:
+    scope = active_scope.get()
+    return None if scope is None or scope.has_responded else scope

@@ -1,0 +1,34 @@
+"""The fake cluster's revocations and changes by selector, which a request that is in flight can't overtake."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from .._request_scope import RequestScope, current_scope
+from ..errors import RequestRefused
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+class Operations:
+    def __init__(self) -> None:
+        self._all: list[tuple[Mapping[str, Any], RequestScope | None, float]] = []
+
+    def record(self, selector: Mapping[str, Any]) -> None:
+        self._all.append((selector, current_scope(), time.monotonic()))
+
+    def check(self, session: Mapping[str, Any]) -> None:
+        """Raises if another request's operation has selected such a session since this request began."""
+        own = current_scope()
+        for selector, scope, at in self._all:
+            if own is not None and scope is not own and at > own.started_at and matches(selector, session):
+                detail = "the sessions were revoked or changed after this request began; try again"
+                raise RequestRefused(detail, code="request_superseded", status=409)
+
+
+def matches(selector: Mapping[str, Any], session: Mapping[str, Any]) -> bool:
+    """Ignores ``except_session_id``."""
+    has_tag = "tag" not in selector or selector["tag"] in session.get("tags", ())
+    return has_tag and selector.get("user_id", session["user_id"]) == session["user_id"]
