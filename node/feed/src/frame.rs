@@ -126,6 +126,8 @@ pub(crate) struct RevocationFrames {
     redacted: Mutex<Vec<(Option<UserGroup>, Frame)>>,
     /// The cached result of [`Self::expand`].
     expanded: OnceLock<Option<Vec<Self>>>,
+    /// The frames for subscribers that don't support changes, if the entry contains any.
+    without_changes: OnceLock<Option<Box<Self>>>,
 }
 
 impl RevocationFrames {
@@ -136,6 +138,7 @@ impl RevocationFrames {
             is_last: true,
             unredacted: OnceLock::new(),
             expanded: OnceLock::new(),
+            without_changes: OnceLock::new(),
             redacted: Mutex::default(),
         }
     }
@@ -147,7 +150,14 @@ impl RevocationFrames {
                 .expanded
                 .get_or_init(|| self.expand(scope, view))
                 .as_deref(),
-            None => Some(std::slice::from_ref(self)),
+            None if scopes.change => Some(std::slice::from_ref(self)),
+            None => {
+                let filtered = self.without_changes.get_or_init(|| {
+                    let entry = Arc::new(self.entry.without_changes()?);
+                    Some(Box::new(Self::new(self.cluster, &entry)))
+                });
+                Some(std::slice::from_ref(filtered.as_deref().unwrap_or(self)))
+            }
         }
     }
 

@@ -177,6 +177,10 @@ impl PageBuilder {
     }
 
     fn encode(&self, entry: &RevocationEntry) -> EncodedList {
+        let filtered = (!self.scopes.change)
+            .then(|| entry.without_changes())
+            .flatten();
+        let entry = filtered.as_ref().unwrap_or(entry);
         let redacted = self.users.map(|users| entry.redact(users));
         EncodedList::from_entry(
             redacted.as_ref().unwrap_or(entry),

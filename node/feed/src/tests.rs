@@ -193,6 +193,9 @@ fn start_command(session_id: SessionId) -> Command {
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     })
 }
 
@@ -474,6 +477,9 @@ fn backlog_advances_past_full_page_of_skipped_changes() {
             add_factor: None,
             token: None,
             revoke_old_jwts: true,
+            tags: None,
+            limits: Default::default(),
+            request: None,
         }));
     }
     let index = node.revoke_new_session();

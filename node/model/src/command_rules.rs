@@ -5,11 +5,13 @@
 //! released command (G9).
 
 use crate::command::{
-    Command, CreateApiKey, Declare, EndStoredSession, NonSessionChange, NonSessionWrite,
+    Action, Command, CreateApiKey, Declare, EndStoredSession, NonSessionChange, NonSessionWrite,
     PeriodicTask, PutCondition, Refresh, RemoveCondition, RenewStoredSession, Selector, Start,
     StoreSession, StoredWrite, WebhookChange,
 };
-use crate::domain::{ApiKeyId, AuditKind, AuditRecord, CONSOLE_CLIENT_ID, Policy, TokenHash};
+use crate::domain::{
+    ApiKeyId, AuditKind, AuditRecord, CONSOLE_CLIENT_ID, Policy, SessionLimits, TokenHash,
+};
 use crate::scope::ApiScope::{
     self, AdminKeys, AdminMembers, AdminRead, AdminWrite, RevocationsRead, SessionsRead,
     SessionsRevoke, SessionsWrite,
@@ -159,11 +161,15 @@ impl Command {
         match self {
             // Sessions. Revocation exports find the changed sessions through the stored outcomes.
             Self::Start(start) => row(start.permission(), FromArrival, GROWTH, Repeatable),
-            Self::Patch(_) => row(WRITE, FromProposal, GROWTH, AlwaysStored),
+            Self::Patch(patch) => row(patch.limits.permission(), FromProposal, GROWTH, AlwaysStored),
             Self::Extend(_) => row(WRITE, FromArrival, GROWTH, AlwaysStored),
             Self::PutData(_) => row(WRITE, Data, GROWTH, Once),
             Self::Refresh(refresh) => row(WRITE, FromArrival, DiskRule::Refresh(refresh), Once).may_skip_record(),
             Self::Revoke(revoke) => row(revoke.selector.permission(), revoke.selector.deadline(), MINIMAL, Once).urgent(),
+            Self::StartOperation(operation) => match &operation.action {
+                Action::Revoke(_) => row(RevokeSelected, FromArrival, MINIMAL, Once).urgent(),
+                Action::Change(change) => row(change.limits.permission(), FromArrival, GROWTH, Once),
+            },
             Self::Exclude(_) => row(RevokeSelected, FromProposal, MINIMAL, Repeatable).may_skip_record(),
 
             // Stored keys. Recording a read updates each tombstone at most twice. If a full disk
@@ -215,7 +221,7 @@ impl Command {
             Self::Expire(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::Expire]),
             Self::FinalizeEndings(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::FinalizeEndings]),
             Self::DeleteExpired(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::DeleteExpired, Task::RecordTime]),
-            Self::ContinueLogout => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::ContinueLogouts]),
+            Self::ContinueLogout | Self::ContinueOperation(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::ContinueLogouts]),
             Self::NoteDelivery(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::SendWebhooks]),
             Self::RetireSigningKeys(_) => row(Node, FromProposal, MINIMAL, Once).tasks(&[Task::RetireSigningKeys]),
             Self::RaiseLevel(_) => row(Node, FromProposal, MINIMAL, Repeatable).tasks(&[Task::RaiseLevel]),
@@ -285,6 +291,17 @@ impl Start {
             Permission::AllOf(&[SessionsWrite, SessionsRevoke])
         } else {
             WRITE
+        }
+    }
+}
+
+impl SessionLimits {
+    /// Returns what an update with these limits needs. A lower limit can end the session.
+    #[must_use]
+    pub fn permission(self) -> Permission<'static> {
+        match self.is_empty() {
+            true => WRITE,
+            false => Permission::AllOf(&[SessionsWrite, SessionsRevoke]),
         }
     }
 }

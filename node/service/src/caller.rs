@@ -185,14 +185,8 @@ impl Caller {
         user_matches && self.can_access(access, &session.client_id, &session.audience)
     }
 
-    /// Returns whether a user-wide revocation by this caller applies to `session`. Such revocations
-    /// span all applications in a user group.
-    pub(crate) fn can_revoke_session_by_user(&self, state: &State, session: &Session) -> bool {
-        self.can_access_session(Access::Sessions, session)
-            || self.shares_users_with(state, &session.client_id)
-    }
-
-    /// Returns whether a user-wide revocation by this caller applies to `application`.
+    /// Returns whether a user-wide revocation by this caller applies to `application`. Such
+    /// revocations span all applications in a user group.
     pub fn can_revoke_application_users(&self, state: &State, application: &str) -> bool {
         self.can_access(Access::Sessions, application, &[])
             || self.shares_users_with(state, application)

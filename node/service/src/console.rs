@@ -99,6 +99,9 @@ impl ServiceCall<'_> {
             restrictions: Default::default(),
             browser: None,
             is_provisional: false,
+            tags: Vec::new(),
+            max_age_ms: None,
+            request: None,
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

@@ -14,6 +14,7 @@ pub(crate) use crate::error::problems::{ensure_active, unknown_credential};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use crate::scope::ApiScope;
+use crate::sessions::previous_release::predates_factor;
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
     Acr, EndCause, EndReason, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionEnd, SessionId,
@@ -118,22 +119,6 @@ impl VerifiedCredential {
             Self::Jwt(verified) => Timestamp(verified.expires_at.saturating_mul(1_000)),
         }
     }
-
-    /// Returns the factors that a JWT attests, if the session has gained more since it was issued.
-    /// Returns `None` if the credential covers all factors, which is the case for session tokens,
-    /// and for any JWT unless reauthentication rotates the token (`rotates_token`).
-    pub(crate) fn attested_factor_subset(
-        &self,
-        session: &Session,
-        rotates_token: impl FnOnce() -> bool,
-    ) -> Option<Vec<Factor>> {
-        match self {
-            Self::Jwt(verified) => verified
-                .attested_factor_subset(session)
-                .filter(|_| rotates_token()),
-            Self::Token(_) => None,
-        }
-    }
 }
 
 /// Looks up the session and validates the credential against it. A JWT whose `rev` is ahead of the
@@ -236,6 +221,9 @@ fn validate_against_session(
         ensure_jwt_matches_session(verified, session)?;
     }
     ensure_active(&found.status)?;
+    if let VerifiedCredential::Jwt(verified) = credential {
+        ensure_not_replaced(verified, session, policy)?;
+    }
     if let VerifiedCredential::Jwt(verified) = credential
         && verified.expired
     {
@@ -248,14 +236,25 @@ fn validate_against_session(
         let detail = format!("the session has changed since the JWT was issued; {REFRESH_HINT}");
         return Err(Problem::new(Kind::SessionChanged, detail));
     }
-    let attested_factors =
-        credential.attested_factor_subset(session, || policy.rotate_on_reauthentication);
-    check_step_up(
-        step_up,
-        attested_factors.as_ref().unwrap_or(&session.factors),
-        policy,
-        now,
-    )
+    check_step_up(step_up, &session.factors, policy, now)
+}
+
+/// Rejects a JWT from before the session's token was replaced, in the same way as that token. Its
+/// holder may not be the user who received the new one.
+pub(crate) fn ensure_not_replaced(
+    verified: &VerifiedJwt,
+    session: &Session,
+    policy: &Policy,
+) -> Result<(), Problem> {
+    let is_replaced = match session.token_replaced_at {
+        0 if session.version == 1 => false,
+        0 => policy.rotate_on_reauthentication && predates_factor(verified, session),
+        index => change_claim(verified) < index,
+    };
+    match is_replaced {
+        true => Err(unknown_credential().with_replaced(true).mark_final()),
+        false => Ok(()),
+    }
 }
 
 /// Checks that a JWT's claims match `session`. A validly signed JWT can refer to a different
@@ -310,14 +309,18 @@ pub(crate) async fn validate_unexpired(
 
 /// Returns whether the JWT predates the last session update that revoked older JWTs.
 pub fn is_jwt_superseded(verified: &VerifiedJwt, session: &Session) -> bool {
-    let change_claim = || verified.all.get("curfew_change").and_then(Value::as_u64);
-    session.changed_at > 0 && change_claim().unwrap_or(0) < session.changed_at
+    session.changed_at > 0 && change_claim(verified) < session.changed_at
+}
+
+fn change_claim(verified: &VerifiedJwt) -> u64 {
+    let claim = verified.all.get("curfew_change");
+    claim.and_then(Value::as_u64).unwrap_or(0)
 }
 
 /// Step-up requirements: what a caller can require beyond an active session (RFC 9470).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StepUp {
-    /// The maximum age of the newest factor.
+    /// How recently the session must have reached `required_acr`.
     pub max_factor_age_seconds: Option<u64>,
     /// The minimum assurance level.
     pub required_acr: Option<Acr>,
@@ -374,11 +377,14 @@ pub(crate) fn check_step_up(
         }
     }
     if let Some(max_age) = step_up.max_factor_age_seconds {
-        let newest = factors.iter().map(|factor| factor.at).max();
-        let is_recent = newest.is_some_and(|at| now.ms_since(at) <= max_age.saturating_mul(1000));
+        let level = step_up.required_acr.unwrap_or(Acr::Aal1);
+        let is_recent = (policy.acr.reached_at(level, factors))
+            .is_some_and(|at| now.ms_since(at) <= max_age.saturating_mul(1000));
         if !is_recent {
             return Err(Problem::reauthenticate(
-                format!("no factor was verified within the last {max_age} s; verify one again"),
+                format!(
+                    "no factor for {level} was verified within the last {max_age} s; verify one again"
+                ),
                 &format_challenge_params(step_up),
             ));
         }

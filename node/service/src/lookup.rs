@@ -6,6 +6,7 @@ use super::scope::ApiScope;
 use crate::error::{Kind, Problem};
 use crate::json::sanitize_name;
 use curfew_crypto::tokens;
+use curfew_model::command::Selection;
 use curfew_model::domain::{
     LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash, UserGroup,
 };
@@ -33,8 +34,8 @@ impl SessionWithStatus {
     }
 }
 
-/// One page of a user's sessions, with the cursor for the next page.
-pub struct UserSessionPage {
+/// One page of sessions, with the cursor for the next page.
+pub struct SessionListPage {
     pub sessions: Vec<SessionWithStatus>,
     pub next_after: Option<LogIndex>,
 }
@@ -88,22 +89,43 @@ impl ServiceCall<'_> {
         Ok(SessionWithStatus::new(state, session, now))
     }
 
-    /// Returns up to `limit` of a user's sessions, oldest first.
+    /// Returns up to `limit` of the selected active sessions, oldest first.
+    ///
+    /// # Errors
+    /// Fails if the caller lacks `sessions:read`.
+    pub fn list_active_sessions(
+        self,
+        state: &State,
+        selection: &Selection,
+        (limit, after): (usize, Option<LogIndex>),
+        now: Timestamp,
+    ) -> Result<SessionListPage, Problem> {
+        self.caller.require_scope(ApiScope::SessionsRead)?;
+        let from = after.map_or(0, |rev| rev.saturating_add(1));
+        let (sessions, next) = state.select_sessions(selection, from..LogIndex::MAX, limit, now);
+        let with_status = |session| SessionWithStatus::new(state, session, now);
+        Ok(SessionListPage {
+            sessions: sessions.into_iter().map(with_status).collect(),
+            next_after: next.map(|rev| rev - 1),
+        })
+    }
+
+    /// Returns up to `limit` of a user's active and ended sessions, oldest first.
     ///
     /// # Errors
     /// Fails if the caller lacks `sessions:read`.
     pub fn list_user_sessions(
         self,
         state: &State,
-        (user_id, active_only): (&str, bool),
+        user_id: &str,
         (limit, mut after): (usize, Option<LogIndex>),
         now: Timestamp,
-    ) -> Result<UserSessionPage, Problem> {
+    ) -> Result<SessionListPage, Problem> {
         self.caller.require_scope(ApiScope::SessionsRead)?;
         let mut sessions = Vec::new();
         let batch_size = limit + 1;
         for _ in 0..SCAN_MAX.div_ceil(batch_size) {
-            let batch = state.list_user_sessions(user_id, active_only, now, after, batch_size);
+            let batch = state.list_user_sessions(user_id, false, now, after, batch_size);
             let is_last = batch.len() < batch_size;
             for session in batch {
                 if !self.caller.can_access_session(Access::Sessions, &session) {
@@ -112,20 +134,20 @@ impl ServiceCall<'_> {
                     after = Some(session.rev);
                     sessions.push(SessionWithStatus::new(state, session, now));
                 } else {
-                    return Ok(UserSessionPage {
+                    return Ok(SessionListPage {
                         sessions,
                         next_after: after,
                     });
                 }
             }
             if is_last {
-                return Ok(UserSessionPage {
+                return Ok(SessionListPage {
                     sessions,
                     next_after: None,
                 });
             }
         }
-        Ok(UserSessionPage {
+        Ok(SessionListPage {
             sessions,
             next_after: after,
         })

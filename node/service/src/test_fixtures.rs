@@ -31,5 +31,8 @@ pub(crate) fn session() -> Session {
         max_age_at: None,
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        limits: Default::default(),
+        token_replaced_at: 0,
     }
 }

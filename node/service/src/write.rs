@@ -8,11 +8,13 @@ use crate::actors::PatchError;
 use crate::error::{Kind, Problem, problems};
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
-use curfew_model::command::{Command, Outcome, ReplayedWrite, Revoke, SaveOutcome, Selector};
+use curfew_model::command::{
+    Command, Outcome, Rejection, ReplayedWrite, Revoke, SaveOutcome, Selector,
+};
 use curfew_model::command_rules::Deadline;
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Session, SessionStatus, Timestamp};
 use curfew_platform::random;
-use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
+use curfew_state::{IdempotencyMatch, OperationTotals, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
 use std::sync::{Arc, LazyLock};
 
@@ -76,7 +78,16 @@ impl ServiceCall<'_> {
             }
             _ => {}
         }
-        Ok(applied)
+        Ok(self.with_current_overlap(applied))
+    }
+
+    /// Brings the age of a superseding operation up to date. The caller compares it with the age of
+    /// its request, which includes the time that the rejection took to commit.
+    fn with_current_overlap(self, mut applied: CommittedWrite) -> CommittedWrite {
+        if let Outcome::Rejected(Rejection::Superseded(overlap)) = &mut applied.outcome {
+            overlap.checked_at = overlap.checked_at.max(self.service.cluster.leader_time());
+        }
+        applied
     }
 
     /// Like [`Self::propose`], but also treats a rejection by `apply` as an error.
@@ -106,6 +117,7 @@ impl ServiceCall<'_> {
         let idempotency = self.idempotency_with_secret(secret);
         let actors = &self.service.actors;
         let result = actors.update(session, idempotency, build_authorized).await;
+        let result = result.map(|applied| self.with_current_overlap(applied));
         result.map_err(|error| match error {
             PatchError::Aborted(problem) => problem,
             PatchError::Propose(error) => error.into(),
@@ -279,6 +291,8 @@ pub struct AppliedWrite {
     pub first_index: Option<LogIndex>,
     /// The number of revoked sessions, or the index passed to [`ServiceCall::record_for_retries`].
     pub count: Option<u64>,
+    /// Set for a revocation of a user during an upgrade, which leaves no record of an operation.
+    pub(crate) totals: Option<OperationTotals>,
     /// The start of the lifetime of any JWT in the response.
     pub now: Timestamp,
     pub is_replay: bool,
@@ -294,6 +308,7 @@ impl AppliedWrite {
             index,
             first_index: None,
             count: None,
+            totals: None,
             now: Timestamp::default(),
             is_replay: false,
             session: None,

@@ -1,9 +1,10 @@
-//! `curfew session start|show|list|authenticate|why|revoke`.
+//! `curfew session start|show|list|authenticate|why|revoke|change`.
 
 use super::Console;
 use super::admin::application_fields::report_lines;
 use super::args::{
-    CredentialArgs, ExplainArgs, ListArgs, RevokeArgs, SessionArgs, SessionCommand, StartArgs,
+    ChangeSessionsArgs, CredentialArgs, ExplainArgs, ListArgs, RevokeArgs, SessionArgs,
+    SessionCommand, StartArgs,
 };
 use super::client::http::{NodeClient, NodeResponse, encode_segment};
 use super::client::target::{SESSION_JWT, SESSION_TOKEN, read_credential};
@@ -11,11 +12,13 @@ use super::error::CliError;
 use super::terminal::render::{self, format_value};
 use super::terminal::{confirmation, prompt};
 use curfew_http::types::{
-    AuthenticateRequest, Consistency, DateTime, ExplainRequest, ExplainResponse,
-    RevocationDetailsView, RevokeRequest, RevokeResponse, SessionPage, SessionResponse,
-    StartRequest, describe_device,
+    AuthenticateRequest, ChangeSessionsRequest, Consistency, DateTime, ExplainRequest,
+    ExplainResponse, RevocationDetailsView, RevokeRequest, RevokeResponse, SessionPage,
+    SessionResponse, SessionsChanged, StartRequest, describe_device,
 };
 use curfew_model::domain::{ROOT_KEY_NAME, SessionId};
+use curfew_platform::random;
+use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::HashMap;
@@ -35,8 +38,11 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
     }
     let server = args.target.any_api()?;
     let api_key = args.target.api_key()?;
-    let needs_confirmation =
-        matches!(&args.command, SessionCommand::Revoke(args) if args.confirm.confirm.is_some());
+    let needs_confirmation = match &args.command {
+        SessionCommand::Revoke(args) => args.confirm.confirm.is_some(),
+        SessionCommand::Change(args) => args.confirm.confirm.is_some(),
+        _ => false,
+    };
     let client = if needs_confirmation {
         NodeClient::for_confirmation(server, api_key)
     } else {
@@ -61,6 +67,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
             &build_explain_request(console, args)?,
         )?,
         SessionCommand::Revoke(args) => revoke(console, &client, args)?,
+        SessionCommand::Change(args) => change(console, &client, args)?,
     };
     if args.target.json {
         return console.print(&response.text);
@@ -69,6 +76,7 @@ pub(super) fn run(console: &mut Console<'_>, args: SessionArgs) -> Result<(), Cl
         SessionCommand::List(args) => show_list(console, &response.parse()?, args),
         SessionCommand::Why(_) => show_explanation(console, &response.parse()?),
         SessionCommand::Revoke(args) => show_revoked(console, &client, &response.parse()?, args),
+        SessionCommand::Change(_) => show_changed(console, &response.parse()?),
         _ => show_session(console, &response.parse()?),
     }
 }
@@ -80,6 +88,8 @@ fn build_start_request(args: &StartArgs) -> Result<StartRequest<Box<RawValue>>, 
         user_id: Some(args.user_id.clone()),
         ttl_seconds: args.ttl_seconds,
         idle_timeout_seconds: args.idle_timeout_seconds,
+        max_age_seconds: args.max_age_seconds,
+        tags: Some(args.tag.clone()).filter(|tags| !tags.is_empty()),
         audience: Some(args.audience.clone()).filter(|names| !names.is_empty()),
         attributes: attributes
             .map(|text| parse_raw_object("--attributes", text))
@@ -100,15 +110,30 @@ fn parse_raw_object(flag: &str, text: &str) -> Result<Box<RawValue>, CliError> {
 }
 
 fn list_path(args: &ListArgs) -> String {
-    let status = if args.all { "all" } else { "active" };
-    let cursor = args
-        .cursor
-        .as_deref()
-        .map(|cursor| format!("&cursor={}", encode_segment(cursor)))
-        .unwrap_or_default();
-    let query = format!("status={status}&limit={}{cursor}", args.limit);
-    let user = encode_segment(args.user_id());
-    format!("/v1/users/sessions?user_id={user}&{query}")
+    let filters = [
+        ("tag", args.tag.as_deref()),
+        ("provider", args.provider.as_deref()),
+        ("application", args.application.as_deref()),
+    ];
+    // Only the route for one user lists ended sessions.
+    let (path, status) = match filters.iter().any(|(_, value)| value.is_some()) {
+        true => ("/v1/sessions", None),
+        false => (
+            "/v1/users/sessions",
+            Some(if args.all { "all" } else { "active" }),
+        ),
+    };
+    let limit = args.limit.to_string();
+    let common = [
+        ("user_id", args.user_id()),
+        ("status", status),
+        ("limit", Some(&*limit)),
+        ("cursor", args.cursor.as_deref()),
+    ];
+    let query: Vec<_> = (filters.into_iter().chain(common))
+        .filter_map(|(name, value)| Some(format!("{name}={}", encode_segment(value?))))
+        .collect();
+    format!("{path}?{}", query.join("&"))
 }
 
 fn build_authenticate_request(
@@ -183,6 +208,9 @@ fn revoke(
         session_token: read_credential(console, selector.token_file.as_deref(), SESSION_TOKEN)?,
         session_jwt: read_credential(console, selector.jwt_file.as_deref(), SESSION_JWT)?,
         user_id: selector.user.clone(),
+        tag: selector.tag.clone(),
+        provider: selector.provider.clone(),
+        replace_token: None,
         except_session_id: args.except.clone(),
         application: selector.application.clone(),
         all_applications: args.all_applications.then_some(true),
@@ -191,21 +219,87 @@ fn revoke(
         confirm: args.confirm.confirm,
         dry_run: args.dry_run.then_some(true),
     };
+    let is_operation = body.user_id.is_some() || body.tag.is_some() || body.provider.is_some();
     let should_prompt =
-        selector.user.is_none() && !args.yes && !args.dry_run && console.input.is_interactive();
+        !is_operation && !args.yes && !args.dry_run && console.input.is_interactive();
     if let Some(before) = selector.issued_before.filter(|_| should_prompt) {
         let dry_run = RevokeRequest {
             issued_before: body.issued_before,
             dry_run: Some(true),
             ..RevokeRequest::default()
         };
-        let session_count = format_session_count(&client.post(PATH, &dry_run)?.parse()?);
+        let session_count = format_session_count(
+            client
+                .post(PATH, &dry_run)?
+                .parse::<RevokeResponse>()?
+                .revoked,
+        );
         let prompt = format!(
             "This revokes {session_count}: all user and anonymous sessions that were created before {before}."
         );
         prompt::confirm(console, &prompt)?;
     }
-    client.post_idempotent(args.idempotency.idempotency_key.as_deref(), PATH, &body)
+    let key = args.idempotency.idempotency_key.as_deref();
+    run_to_completion(console, client, key, PATH, &body)
+}
+
+fn change(
+    console: &mut Console<'_>,
+    client: &NodeClient,
+    args: &ChangeSessionsArgs,
+) -> Result<NodeResponse, CliError> {
+    let claims = args.claims.as_deref();
+    let body = ChangeSessionsRequest {
+        user_id: args.user.clone(),
+        tag: args.tag.clone(),
+        provider: args.provider.clone(),
+        application: args.application.clone(),
+        all_applications: args.all_applications.then_some(true),
+        issued_before: None,
+        except_session_id: None,
+        claims: (claims.map(|text| parse_raw_object("--claims", text))).transpose()?,
+        idle_timeout_seconds: args.idle_timeout_seconds,
+        max_age_seconds: args.max_age_seconds,
+        confirm: args.confirm.confirm,
+        dry_run: args.dry_run.then_some(true),
+    };
+    let key = args.idempotency.idempotency_key.as_deref();
+    run_to_completion(console, client, key, "/v1/sessions/change", &body)
+}
+
+/// Sends a request again for as long as the node reports that it is handling more sessions.
+fn run_to_completion(
+    console: &mut Console<'_>,
+    client: &NodeClient,
+    key: Option<&str>,
+    path: &str,
+    body: &impl Serialize,
+) -> Result<NodeResponse, CliError> {
+    let key = key.map_or_else(random::request_id, str::to_owned);
+    let mut handled = None;
+    loop {
+        let result = client.post_idempotent(Some(&key), path, body);
+        let problem = result.as_ref().err().and_then(CliError::problem);
+        match problem.and_then(|problem| problem.in_progress) {
+            Some(progress) if Some(progress.sessions) > handled => {
+                console.eprint(&format!("{} sessions so far", progress.sessions));
+                handled = Some(progress.sessions);
+            }
+            _ => return result,
+        }
+    }
+}
+
+fn show_changed(console: &mut Console<'_>, response: &SessionsChanged) -> Result<(), CliError> {
+    let changed = format_session_count(response.changed);
+    if response.dry_run {
+        return console.print(&format!("{changed} would be changed; nothing was changed"));
+    }
+    let (revoked, position) = (response.revoked, format_value(&response.receipt.position));
+    console.print(&format!(
+        "{changed} changed and {revoked} revoked at position {position}"
+    ))?;
+    confirmation::show(console, response.receipt.confirmed.as_ref())
 }
 
 /// Prints a session and, if the response has any, its credentials.
@@ -224,6 +318,10 @@ fn show_session(console: &mut Console<'_>, response: &SessionResponse<'_>) -> Re
         ("factors", Some(format_value(&session.factors))),
         ("attributes", Some(format_value(&session.attributes))),
         ("claims", Some(format_value(&session.claims))),
+        (
+            "tags",
+            (!session.tags.is_empty()).then(|| format_value(&session.tags)),
+        ),
         ("version", Some(format_value(&session.version))),
         ("revoked", session.revoked.as_ref().map(describe_revocation)),
         (
@@ -268,7 +366,7 @@ fn show_list(
     args: &ListArgs,
 ) -> Result<(), CliError> {
     if page.sessions.is_empty() {
-        print_escape_hint(console, args.user_id());
+        print_escape_hint(console, args.user_id().unwrap_or_default());
     }
     let table = render::list(
         &page.sessions,
@@ -318,7 +416,7 @@ fn show_revoked(
         }
         console.eprint("if the user is still logged in, the session may have a different user ID or no user ID: run `curfew session why --token-file FILE` with a session token or a Redis key to find out. Also run `curfew doctor`");
     }
-    let session_count = format_session_count(response);
+    let session_count = format_session_count(response.revoked);
     if args.dry_run {
         console.print(&format!(
             "{session_count} would be revoked; nothing was changed"
@@ -370,8 +468,8 @@ fn show_applications(console: &mut Console<'_>, response: &RevokeResponse) -> Re
     warnings.try_for_each(|line| console.print(&line))
 }
 
-fn format_session_count(response: &RevokeResponse) -> String {
-    match response.revoked {
+fn format_session_count(count: u64) -> String {
+    match count {
         1 => "1 session".to_owned(),
         count => format!("{count} sessions"),
     }

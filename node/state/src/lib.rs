@@ -68,7 +68,7 @@ pub use queries::encrypted_values::{EncryptedPage, EncryptedValue};
 pub use queries::search::{EncodedSession, SessionCounts};
 pub use rows::{
     ApplicationStore, AuditChain, ClusterMetadata, CompromiseRecovery, DroppedSaves,
-    ExposedCredentials, ObservedBehavior, Reindex, SessionData,
+    ExposedCredentials, ObservedBehavior, OperationRecord, OperationTotals, Reindex, SessionData,
 };
 pub use stale_acceptance::StaleAcceptance;
 pub use table::SessionRow;

@@ -61,6 +61,13 @@ pub(crate) const PROVIDERS_MAX: usize = 1_000;
 pub(crate) const PROVIDER_LOGOUT_RETENTION_MS: u64 = ID_TOKEN_AGE_MAX_MS + 2 * PROVIDER_LEEWAY_MS;
 /// The maximum number of retained provider logouts. At the limit, a new one replaces the oldest.
 pub(crate) const PROVIDER_LOGOUTS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+/// The maximum number of retained operations. At the limit, a new one replaces the oldest finished
+/// one.
+pub(crate) const OPERATIONS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+/// The same limit while the state uses more memory than it may.
+pub(crate) const OPERATIONS_WITHOUT_MEMORY_MAX: usize = 10_000;
+/// The maximum number of unfinished operations. It doesn't apply to the revocation of a user.
+pub(crate) const UNFINISHED_OPERATIONS_MAX: usize = if cfg!(test) { 4 } else { 1_000 };
 pub(crate) const WEBHOOKS_MAX: usize = 16;
 /// How long a webhook's previous secret remains in use after a rotation.
 pub(crate) const WEBHOOK_OVERLAP_MS: u64 = 24 * 3_600_000;

@@ -1,6 +1,7 @@
 //! The rows, indexes, and queries for identity providers.
 
 use super::State;
+use super::index::operations::Label;
 use super::limits::PROVIDER_LOGOUT_RETENTION_MS;
 use super::rows::StateTables;
 use super::table::Record;
@@ -83,6 +84,12 @@ impl Record for ProviderRecord {
 pub(crate) struct LinkedSession {
     pub(crate) rev: LogIndex,
     pub(crate) link: ProviderLink,
+}
+
+impl LinkedSession {
+    pub(crate) fn label_key(&self) -> (Label, LogIndex) {
+        (Label::from_provider(self.link.client), self.rev)
+    }
 }
 
 impl Record for LinkedSession {

@@ -102,6 +102,9 @@ fn session(ended: Option<SessionEnd>) -> Session {
         max_age_at: None,
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        limits: Default::default(),
+        token_replaced_at: 0,
     }
 }
 
@@ -231,6 +234,9 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     }
 }
 
@@ -378,6 +384,9 @@ fn commands() -> Vec<Command> {
             }),
             token: Some(TokenHash([2; 32])),
             revoke_old_jwts: false,
+            tags: None,
+            limits: Default::default(),
+            request: None,
         }),
         Command::Extend(Extend {
             session_id: SessionId([1; 16]),
@@ -708,6 +717,9 @@ fn level_17_matches_golden_bytes() {
         add_factor: None,
         token: None,
         revoke_old_jwts: true,
+        tags: None,
+        limits: Default::default(),
+        request: None,
     };
     let scope = RevocationScope::Change(ChangeScope {
         session_id: SessionId([1; 16]),
@@ -782,6 +794,8 @@ fn level_20_matches_golden_bytes() {
         elapsed_ms: 13,
         confirmed: "{}".to_owned(),
         nodes: "[]".to_owned(),
+        tag: None,
+        provider: None,
     };
     let scopes = [
         ReceiptScope::Session,
@@ -1078,6 +1092,7 @@ fn stored_session_commands() -> Vec<Command> {
         user_id: Some("9".to_owned()),
         is_unreadable: false,
         attributes: "{}".to_owned(),
+        tags: None,
     };
     vec![
         Command::StoreSession(moved_session),
@@ -1259,6 +1274,7 @@ fn level_22_commands() -> Vec<Command> {
             quarantine_ms: None,
             resets_new_key_at_login: false,
             has_no_logins: None,
+            tag_fields: None,
         },
     }));
     let conversion = SessionConversion {

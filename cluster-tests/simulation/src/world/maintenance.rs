@@ -114,6 +114,7 @@ fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
             is_provisional: session.is_provisional,
             is_record: false,
             copy: None,
+            tags: None,
         })
     });
     Some(Command::Reread(Reread {

@@ -215,6 +215,9 @@ fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Comm
             add_factor: None,
             token: None,
             revoke_old_jwts: true,
+            tags: None,
+            limits: Default::default(),
+            request: None,
         }),
         Request::Revoke(scope) => build_revocation(node, &state, scope)?,
         Request::Save(key) => Command::StoreSession(build_save(&state, call, key)),
@@ -293,6 +296,9 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     }
 }
 

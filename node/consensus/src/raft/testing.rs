@@ -525,6 +525,9 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     })
 }
 

@@ -84,6 +84,9 @@ pub(super) fn session() -> Session {
         max_age_at: None,
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        limits: Default::default(),
+        token_replaced_at: 0,
     }
 }
 

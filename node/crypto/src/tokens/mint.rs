@@ -9,6 +9,7 @@ use curfew_model::domain::{Acr, Alg, Factor, LogIndex, Policy, Session, SessionI
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, JsonError};
 use serde::Serialize;
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ pub const RESERVED_CLAIMS: &[&str] = &[
     "azp",
     "client_id",
     "cnf",
+    "curfew_acr_times",
     "curfew_change",
     "events",
     "exp",
@@ -90,7 +92,7 @@ pub struct JwtContent<'a> {
     pub actor_id: Option<&'a str>,
     pub client_id: &'a str,
     pub audience: &'a [String],
-    pub authenticated_at: Timestamp,
+    pub started_at: Timestamp,
     pub factors: &'a [Factor],
     /// The custom claims, as a JSON object.
     pub claims: &'a str,
@@ -106,7 +108,7 @@ impl<'a> From<&'a Session> for JwtContent<'a> {
             actor_id: session.actor.as_ref().map(|actor| actor.user_id.as_str()),
             client_id: &session.client_id,
             audience: &session.audience,
-            authenticated_at: session.authenticated_at(),
+            started_at: session.started_at,
             factors: &session.factors,
             claims: &session.claims,
         }
@@ -262,7 +264,7 @@ fn base64_len(bytes: usize) -> usize {
 }
 
 /// An upper bound on the fixed part of a payload: claim names, numbers, and IDs.
-const PAYLOAD_OVERHEAD_BYTES: usize = 400;
+const PAYLOAD_OVERHEAD_BYTES: usize = 480;
 /// The maximum size of one byte after JSON escaping, as in `\u0000`.
 const ESCAPED_BYTES_MAX: usize = 6;
 
@@ -363,6 +365,9 @@ struct MintedClaims<'a> {
     auth_time: u64,
     acr: Acr,
     amr: Vec<&'a str>,
+    /// The lower levels that were reached after `auth_time`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    curfew_acr_times: BTreeMap<Acr, u64>,
     /// The log index of the session's last change that had to take effect immediately. Verifiers
     /// reject JWTs minted before that change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -400,6 +405,12 @@ fn encode_payload(
     iat: u64,
     exp: u64,
 ) -> Result<Vec<u8>, MintError> {
+    let reached_at = |level| policy.acr.reached_at(level, content.factors);
+    let acr = policy.acr.level(content.factors);
+    let auth_time = reached_at(acr).unwrap_or(content.started_at).unix_seconds();
+    let lower_levels = [Acr::Aal1, Acr::Aal2]
+        .into_iter()
+        .filter(|level| *level < acr);
     let claims = MintedClaims {
         iss: issuer,
         sub: content.user_id.ok_or(MintError::NoUser)?,
@@ -410,8 +421,12 @@ fn encode_payload(
         jti: URL_SAFE_NO_PAD.encode(jti),
         sid: content.session_id.to_string(),
         rev: content.rev,
-        auth_time: content.authenticated_at.unix_seconds(),
-        acr: policy.acr.level(content.factors),
+        auth_time,
+        acr,
+        curfew_acr_times: lower_levels
+            .filter_map(|level| Some((level, reached_at(level)?.unix_seconds())))
+            .filter(|(_, at)| *at > auth_time)
+            .collect(),
         amr: auth_methods(content.factors),
         curfew_change: (content.changed_at > 0).then_some(content.changed_at),
         act: content.actor_id.map(|sub| ActClaim { sub }),

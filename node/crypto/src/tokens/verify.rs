@@ -9,10 +9,9 @@ use super::SigningKeys;
 use super::mint::MintedJwt;
 use super::signing_keys::KeyStatus;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use curfew_model::domain::{Factor, LogIndex, Session, SessionId};
+use curfew_model::domain::{LogIndex, SessionId};
 use curfew_verifier::jwt::{self, CLAIMS_DEPTH_MAX, Claims, Expect, Jws, JwtError, VerifyingKey};
 use curfew_verifier::seen::Kept;
-use serde_json::Value;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -62,38 +61,6 @@ impl VerifiedJwt {
     #[must_use]
     pub fn sid(&self) -> SessionId {
         SessionId(self.session_id.0)
-    }
-
-    /// Returns the subset of the session's factors that this JWT attests to, or `None` if it covers
-    /// all of them. Factors added after the JWT was minted must not be credited to its holder, who
-    /// may not be the user who reauthenticated and received a new session token.
-    #[must_use]
-    pub fn attested_factor_subset(&self, session: &Session) -> Option<Vec<Factor>> {
-        if session.version == 1 {
-            // Most sessions are never modified, so avoid parsing the claims.
-            return None;
-        }
-        let auth_time = self
-            .all
-            .get("auth_time")
-            .and_then(Value::as_u64)
-            .unwrap_or(0);
-        let methods = self
-            .all
-            .get("amr")
-            .and_then(Value::as_array)
-            .map_or(&[][..], Vec::as_slice);
-        let is_attested = |factor: &&Factor| {
-            factor.at.unix_seconds() <= auth_time
-                && methods.iter().any(|method| *method == *factor.method)
-        };
-        let factors: Vec<Factor> = session
-            .factors
-            .iter()
-            .filter(is_attested)
-            .cloned()
-            .collect();
-        (factors.len() < session.factors.len()).then_some(factors)
     }
 }
 

@@ -155,6 +155,10 @@ impl Call {
             })
     }
 
+    pub(crate) fn pattern(&self) -> &'static str {
+        self.pattern
+    }
+
     pub(crate) fn has_path_param(&self, name: &str) -> bool {
         self.pattern
             .split('/')

@@ -45,9 +45,9 @@ use super::health::{self, Readiness};
 use super::oauth::endpoints::{IntrospectionResponse, Metadata};
 use super::revocations::{AckRequest, AckResponse, RevocationList};
 use super::sessions::{
-    self, AuthenticateRequest, ChangeRequest, DataRequest, DeviceList, EndDevicesRequest,
-    EndRequest, ExplainRequest, ExplainResponse, RefreshRequest, RevokeRequest, RevokeResponse,
-    SessionPage, SessionResponse, StartRequest,
+    self, AuthenticateRequest, ChangeRequest, ChangeSessionsRequest, DataRequest, DeviceList,
+    EndDevicesRequest, EndRequest, ExplainRequest, ExplainResponse, RefreshRequest, RevokeRequest,
+    RevokeResponse, SessionPage, SessionResponse, SessionsChanged, StartRequest,
 };
 use super::{admin, ca, console, oauth, openapi, providers};
 use super::{forward_auth, revocations};
@@ -127,7 +127,7 @@ routes! {
             takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
             or [UserIdInvalid ClaimsTooLarge AttributesTooLarge DataTooLarge AuthenticationTooOld
                 AbovePolicyCap SessionLimit TokenTaken LoggedOut BrowserLoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
-                SessionNotFound SessionRevoked SessionExpired SessionChanged];
+                SessionNotFound SessionRevoked SessionExpired SessionChanged Superseded];
 
         /// Validates a credential and returns its session and a fresh JWT.
         ///
@@ -158,7 +158,7 @@ routes! {
                 SigningKeysUnavailable ClaimsTooLarge NoLeader OutcomeUnknown];
 
         /// To log a user out, send their `session_token`. To log them out on every device, send
-        /// `user_id` instead.
+        /// `user_id` instead. To log out an organization, send the `tag` that its sessions have.
         ///
         /// An unknown or ended session is not an error, and it is not counted in `revoked`. The
         /// `consistency` parameter is allowed only in a dry run, where it defaults to `strict`.
@@ -166,7 +166,22 @@ routes! {
         /// A value in the wrong field, such as a token or a logged-in user's ID in `session_id`, fails
         /// with 400.
         "Revoke sessions (logout)": POST "/v1/sessions/revoke" BOTH Needs(SessionsRevoke), Write, ["consistency"]
-            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse, or [AmbiguousUser];
+            => write::<sessions::RevokeSessions>, takes RevokeRequest, returns 200 RevokeResponse,
+            or [AmbiguousUser UsersUnknown UnknownSession SessionEnded Superseded];
+
+        /// Merges claims into the selected sessions, or lowers their limits. Verifiers then reject
+        /// the sessions' older JWTs, and clients get new ones.
+        ///
+        /// A session that is already past a new limit, or whose claims no longer fit, is revoked.
+        "Change many sessions": POST "/v1/sessions/change" BOTH Needs(SessionsWrite), Write, []
+            => write::<sessions::ChangeSessions>, takes ChangeSessionsRequest, returns 200 SessionsChanged,
+            or [ClaimsTooLarge AmbiguousUser];
+
+        /// Lists the active sessions that meet every condition, oldest first. Send at least one of
+        /// `user_id`, `tag`, and `provider`. A page can be short although more pages follow.
+        "List sessions": GET "/v1/sessions" BOTH Needs(SessionsRead), Read,
+            ["user_id" "tag" "provider" "application" "issued_before" "except_session_id" "limit" "cursor" "consistency"]
+            => read::<sessions::ListSessions>, returns 200 SessionPage<'static>;
 
         /// Explains why a session or credential is accepted or rejected.
         "Explain a credential": POST "/v1/sessions/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
@@ -191,14 +206,14 @@ routes! {
         "Get a session": GET "/v1/sessions/{session_id}" BOTH Needs(SessionsRead), Read, ["consistency"]
             => read::<sessions::ShowSession>, returns 200 SessionResponse<'static>, or [UnknownSession];
 
-        /// Updates a session's attributes and claims, or adds a factor.
+        /// Updates a session's attributes, claims, tags, or limits, or adds a factor.
         ///
         /// If the update applies immediately, the response also includes `index`, `position`, `elapsed_ms`, and
         /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
         "Update a session": PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::UpdateSession>,
             takes ChangeRequest, returns 200 SessionResponse<'static>,
-            or [ClaimsTooLarge AttributesTooLarge DataTooLarge TokenInvalid UnknownSession SessionEnded VersionMismatch];
+            or [ClaimsTooLarge AttributesTooLarge DataTooLarge TokenInvalid SessionNotFound UnknownSession SessionEnded VersionMismatch Superseded];
 
         /// `reason`, `confirm`, and the response are the same as for `POST /v1/sessions/revoke`.
         "Revoke a session by ID (logout)": DELETE "/v1/sessions/{session_id}" API Needs(SessionsRevoke), Write, ["confirm"]
@@ -262,7 +277,7 @@ routes! {
         /// `revoked`. The revocation's reason is `ended by the user`. A session can revoke itself,
         /// in which case a retry of the request returns 401 `session_revoked`.
         "Log out devices": POST "/v1/devices/end" API User, Write, []
-            => write::<sessions::RevokeDevices>, takes EndDevicesRequest, returns 200 RevokeResponse;
+            => write::<sessions::RevokeDevices>, takes EndDevicesRequest, returns 200 RevokeResponse, or [Superseded];
     }
 
     /// To verify a JWT, a service checks its signature against the public keys and follows the

@@ -73,7 +73,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         SUSPENDED_KEYS_LEVEL,
-        "suspended API keys, typed revocation reasons, provisional sessions",
+        "suspended API keys, typed revocation reasons, provisional sessions, tags, operations",
     ),
 ];
 

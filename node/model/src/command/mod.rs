@@ -8,6 +8,7 @@ mod float;
 mod hash;
 mod lifetime;
 mod non_session;
+mod operation;
 mod stored_session;
 mod task;
 mod webhook;
@@ -17,6 +18,7 @@ pub use float::Float;
 pub use hash::*;
 pub use lifetime::*;
 pub use non_session::*;
+pub use operation::*;
 pub use stored_session::*;
 pub use task::*;
 pub use webhook::*;
@@ -27,7 +29,8 @@ use crate::domain::{
     CommandId, EncryptedKind, Factor, HashedRefreshToken, Idempotency, InvitationId, JwtTyp,
     Keyring, LogIndex, NodeId, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLink,
     ProviderLogout, Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId,
-    SigningKeyRecord, StateLimit, StoreUuid, Timestamp, TokenHash, WrappedSigningKey,
+    SessionLimits, SigningKeyRecord, StateLimit, StoreUuid, Timestamp, TokenHash,
+    WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -198,6 +201,9 @@ tagged! {
         67 => NoteClosedKey(ClosedKey) since 26,
         /// Makes an API key that a restore suspended valid again.
         68 => ResumeApiKey(ApiKeyId) since 27,
+        71 => StartOperation(Box<Operation>) since 27,
+        /// Handles the next batch of the operation at this index. The outcome is the batch's size.
+        72 => ContinueOperation(LogIndex) since 27,
     }
 }
 
@@ -329,6 +335,14 @@ pub struct Start {
     /// Whether `user_id` only makes the session revocable, and doesn't authenticate that user.
     #[serde(with = "Since::<27>")]
     pub is_provisional: bool,
+    /// Sorted, without duplicates.
+    #[serde(with = "Since::<27>")]
+    pub tags: Vec<String>,
+    /// Lowers the policy's maximum age for this login.
+    #[serde(with = "Since::<27>")]
+    pub max_age_ms: Option<u64>,
+    #[serde(with = "Since::<27>")]
+    pub request: Option<RequestGuard>,
 }
 
 /// The restrictions of the API key that requested a login.
@@ -392,6 +406,13 @@ pub struct Patch {
     /// Whether to revoke the JWTs that were issued before this update.
     #[serde(with = "Since::<17>")]
     pub revoke_old_jwts: bool,
+    /// The new tags, if they change. Requires `revoke_old_jwts`, and so do `limits`.
+    #[serde(with = "Since::<27>")]
+    pub tags: Option<Vec<String>>,
+    #[serde(with = "Since::<27>")]
+    pub limits: SessionLimits,
+    #[serde(with = "Since::<27>")]
+    pub request: Option<RequestGuard>,
 }
 
 /// Extends a session's absolute expiry. The expiry never moves earlier, unless the policy's maximum
@@ -927,6 +948,8 @@ tagged! {
         49 => BrowserLoggedOut,
         /// The browser has just logged in, so a new anonymous session would be hidden by that login.
         50 => BrowserLoggedIn,
+        /// Another request's operation selects the session that the write would produce.
+        53 => Superseded(Overlap),
     }
 }
 

@@ -130,6 +130,9 @@ pub struct WriteMetadata {
     pub moved_from: Option<MovedLogin>,
     #[serde(with = "Since::<27>")]
     pub copy: Option<DatabaseCopy>,
+    /// The tags extracted from the value. `None` leaves the session's tags unchanged.
+    #[serde(with = "Since::<27>")]
+    pub tags: Option<Vec<String>>,
 }
 
 /// A login that a request has read under one key, and now saves under another.
@@ -316,6 +319,9 @@ pub struct SetKeyRules {
     /// Whether the application's stored sessions contain no logins.
     #[serde(with = "Since::<27>")]
     pub has_no_logins: Option<bool>,
+    /// See [`crate::domain::SessionFields::tag`].
+    #[serde(with = "Since::<27>")]
+    pub tag_fields: Option<Vec<String>>,
 }
 
 /// A command that updates a batch of stored sessions after the leader has reread their data to
@@ -354,6 +360,9 @@ pub struct ReindexedSession {
     pub is_record: bool,
     #[serde(with = "Since::<27>")]
     pub copy: Option<DatabaseCopy>,
+    /// The tags extracted from the value. `None` leaves the session's tags unchanged.
+    #[serde(with = "Since::<27>")]
+    pub tags: Option<Vec<String>>,
 }
 
 /// Starts recording an application's logouts, so that an import cannot restore a revoked session.

@@ -48,9 +48,9 @@ tasks! {
     /// Old session records and revocations accumulate and count toward their limits. A lower
     /// `session_max_age_seconds` applies only to new sessions.
     DeleteExpired "delete_expired" [DeleteExpired],
-    /// **If an identity provider logout is interrupted, some of its sessions stay active** until
-    /// the next logout arrives.
-    ContinueLogouts "continue_logouts" [ContinueLogout],
+    /// **If an identity provider logout, or a revocation or change of many sessions, is interrupted,
+    /// some of its sessions stay as they were** until it is repeated.
+    ContinueLogouts "continue_logouts" [ContinueLogout ContinueOperation],
     /// If you change an application's session fields or key patterns, Curfew applies the change to
     /// an existing Redis key only when that key is next used.
     Reindex "walk" [Reread MoveKeys],

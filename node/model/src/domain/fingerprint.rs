@@ -16,10 +16,15 @@ public_id!(
 );
 
 impl Fingerprint {
-    /// Computes a fingerprint that changes with the session's token or claims.
+    /// Computes a fingerprint that changes with the session's token, claims, tags, or limits.
     #[must_use]
     pub fn from_session(session: &Session) -> Self {
-        Self::from_bytes(&[&session.token.0[..], session.claims.as_bytes()].concat())
+        let mut bytes = [&session.token.0[..], session.claims.as_bytes()].concat();
+        // Any other session keeps the fingerprint that earlier releases exported.
+        if !session.tags.is_empty() || !session.limits.is_empty() {
+            bytes.extend(crate::codec::encode(&(&session.tags, session.limits)));
+        }
+        Self::from_bytes(&bytes)
     }
 
     /// Computes a fingerprint that changes with the API key's secret.

@@ -34,9 +34,12 @@ pub use basic::ids::{
     SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, SecretHash, SessionId, StoreUuid, TokenHash,
     decode_exact,
 };
+pub use basic::json::{CLAIMS_MAX_BYTES, merge_patch, to_canonical_string};
 pub use basic::pattern::matches_pattern;
 pub use basic::timestamp::{Stamp, Timestamp};
-pub use basic::validation::{InvalidText, check_issuer, check_name, check_reason, check_user_id};
+pub use basic::validation::{
+    InvalidText, TAGS_MAX, check_issuer, check_name, check_reason, check_tag, check_user_id,
+};
 pub use client_errors::{FailedHandshakes, RejectedCommands, RejectionKind};
 pub use disk_rollback::{DiskState, DiskTracker, DiskVerdict, KnownDisk, StartHistory};
 pub use end_reason::EndReason;
@@ -82,7 +85,7 @@ pub use rules::validation::{
 };
 pub use session::{
     CONSOLE_CLIENT_ID, EndCause, EvictionDetails, ExpiryDetails, Factor, RevocationDetails,
-    Session, SessionDeadline, SessionEnd, SessionStatus,
+    Session, SessionDeadline, SessionEnd, SessionLimits, SessionStatus,
 };
 pub use state_limit::StateLimit;
 pub use stored_session::{

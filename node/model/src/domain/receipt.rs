@@ -5,6 +5,7 @@ use super::{
     ClusterId, EndCause, LogIndex, NodeId, Position, RevocationDetails, Session, SessionEnd,
     SessionId, Timestamp,
 };
+use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +17,7 @@ pub struct Receipt {
     pub cluster: ClusterId,
     /// The index of the revocation's last entry.
     pub index: LogIndex,
-    /// The index of the revocation's first entry. Only a revocation that lists its sessions can
-    /// span several entries.
+    /// The index of the revocation's first entry.
     pub first_index: LogIndex,
     /// The cluster time of the revocation.
     pub at: Timestamp,
@@ -42,6 +42,12 @@ pub struct Receipt {
     pub confirmed: String,
     /// The response's `nodes` field, as JSON.
     pub nodes: String,
+    /// Set if the revocation is limited to one tag.
+    #[serde(with = "Since::<27>")]
+    pub tag: Option<String>,
+    /// Set if the revocation is limited to one identity provider.
+    #[serde(with = "Since::<27>")]
+    pub provider: Option<String>,
 }
 
 tagged! {
@@ -52,6 +58,8 @@ tagged! {
         2 => User since 20,
         3 => All since 20,
         4 => Application since 20,
+        5 => Tag since 27,
+        6 => Provider since 27,
     }
 }
 
@@ -89,6 +97,10 @@ impl Receipt {
         let is_selected = || {
             *details == self.details
                 && (self.user_id.is_none() || self.user_id == session.user_id)
+                && self
+                    .tag
+                    .as_ref()
+                    .is_none_or(|tag| session.tags.contains(tag))
                 && self
                     .application
                     .as_ref()

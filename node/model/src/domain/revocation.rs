@@ -246,6 +246,20 @@ impl RevocationEntry {
             .sum()
     }
 
+    /// Returns the entry for subscribers that don't support changes, if it contains any.
+    #[must_use]
+    pub fn without_changes(&self) -> Option<Self> {
+        let is_change =
+            |revocation: &Revocation| matches!(revocation.scope, RevocationScope::Change(_));
+        self.revocations.iter().any(is_change).then(|| Self {
+            revocations: (self.revocations.iter())
+                .filter(|revocation| !is_change(revocation))
+                .cloned()
+                .collect(),
+            ..*self
+        })
+    }
+
     /// Returns whether the entry only revokes the outdated JWTs of sessions that stay active. Older
     /// verifiers don't support such revocations.
     #[must_use]

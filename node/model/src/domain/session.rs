@@ -75,6 +75,30 @@ pub struct Session {
     /// Whether `user_id` only makes the session revocable, and doesn't authenticate that user.
     #[serde(with = "Since::<27>")]
     pub is_provisional: bool,
+    /// The names by which operations can select the session. Sorted, without duplicates.
+    #[serde(with = "Since::<27>")]
+    pub tags: Vec<String>,
+    /// The limits that a login's `max_age_seconds` or a later change has set.
+    #[serde(with = "Since::<27>")]
+    pub limits: SessionLimits,
+    /// The log index of the last update that ended every earlier credential, or 0 if there was none.
+    #[serde(with = "Since::<27>")]
+    pub token_replaced_at: LogIndex,
+}
+
+/// Limits that can only be lowered.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct SessionLimits {
+    pub idle_timeout_ms: Option<u64>,
+    /// Measured from [`Session::authenticated_at`], like the policy's maximum age.
+    pub max_age_ms: Option<u64>,
+}
+
+impl SessionLimits {
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self == Self::default()
+    }
 }
 
 /// Describes when and why a session ended.

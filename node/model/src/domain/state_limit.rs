@@ -58,6 +58,8 @@ limits! {
     Providers = "providers_max",
     /// The number of provider logouts in progress.
     ProviderLogouts = "provider_logouts_max",
+    /// The number of unfinished operations.
+    Operations = "operations_max",
     Webhooks = "webhooks_max",
     ApiKeys = "api_keys_max",
     UsedSecrets = "used_secrets_max",

@@ -97,6 +97,9 @@ pub struct SessionFields {
     /// The `User-Agent` of the browser.
     pub browser: Vec<String>,
     pub address: Vec<String>,
+    /// Entries of the form `NAME=PATH`, each of which gives a login the tag `NAME:VALUE`.
+    #[serde(with = "Since::<27>")]
+    pub tag: Vec<String>,
 }
 
 /// Returns whether any of the paths has a condition, as in `currentUser if loginOk`.

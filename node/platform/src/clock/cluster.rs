@@ -184,6 +184,14 @@ impl ClusterClock {
         self.current_stamp().at
     }
 
+    /// Returns a time that the leader's clock has certainly reached. Unlike [`Self::now`], it ignores
+    /// this node's wall clock.
+    #[must_use]
+    pub fn leader_time(&self) -> Timestamp {
+        let (state, ClockReading { boot, .. }) = self.read();
+        state.known.extrapolate(boot)
+    }
+
     /// Returns cluster time and how often it was set back. The leader sends both to other nodes.
     #[must_use]
     pub fn current_stamp(&self) -> Stamp {

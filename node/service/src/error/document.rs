@@ -2,6 +2,8 @@
 
 use super::ended::EndedSession;
 use super::{Kind, Problem, RejectionCause};
+use curfew_model::command::Overlap;
+use curfew_model::domain::Position;
 use curfew_platform::random;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,29 @@ pub struct ProblemDocument {
     /// user. Included only if the API key has `sessions:read`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended: Option<EndedSession>,
+    /// Included with `request_superseded`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub superseded_by: Option<SupersededBy>,
+    /// Included with `outcome_unknown` if a revocation or change is still running. Retry with the
+    /// same `Idempotency-Key` to keep waiting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_progress: Option<InProgress>,
+}
+
+/// The newest revocation or change that the write may have overtaken.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SupersededBy {
+    /// Send this as `Curfew-After` if the operation is older than your request.
+    pub position: String,
+    /// The operation's age when the write was rejected.
+    pub age_ms: u64,
+}
+
+/// The progress of a revocation or change.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct InProgress {
+    /// The number of sessions that it has handled so far.
+    pub sessions: u64,
 }
 
 /// Serializes `problem` as a [`ProblemDocument`].
@@ -43,6 +68,19 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
             _ => None,
         },
         ended: problem.ended.as_deref().cloned(),
+        superseded_by: match problem.cause {
+            Some(RejectionCause::Superseded(overlap @ Overlap { cluster, index, .. })) => {
+                Some(SupersededBy {
+                    position: Position { cluster, index }.to_string(),
+                    age_ms: overlap.age_ms(),
+                })
+            }
+            _ => None,
+        },
+        in_progress: match problem.cause {
+            Some(RejectionCause::InProgress(sessions)) => Some(InProgress { sessions }),
+            _ => None,
+        },
     };
     serde_json::to_string(&document).expect("strings and numbers always serialize")
 }

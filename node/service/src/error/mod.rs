@@ -8,6 +8,7 @@ pub mod document;
 pub mod ended;
 pub mod problems;
 
+use curfew_model::command::Overlap;
 use curfew_model::domain::SecretHash;
 use ended::EndedSession;
 
@@ -103,6 +104,8 @@ kinds! {
     LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the identity provider";
     BrowserLoggedOut = 409 "browser_logged_out" "The browser has just logged out";
     BrowserLoggedIn = 409 "browser_logged_in" "The browser has just logged in";
+    /// Another request has just revoked or changed the sessions that this write would belong to.
+    Superseded = 409 "request_superseded" "Another request has revoked or changed these sessions";
     Conflict = 409 "conflict" "The current state does not allow the request";
     AmbiguousUser = 409 "user_ambiguous" "The user ID has sessions in unrelated applications";
     /// The revocation took effect, but it can't have reached the logins of an application in whose
@@ -190,6 +193,9 @@ pub enum RejectionCause {
     LateSave,
     /// The key changed between a session key and a non-session key while the command ran.
     KeyMoved,
+    Superseded(Overlap),
+    /// An operation is still running. Contains the number of sessions that it has handled.
+    InProgress(u64),
     MissingScope(&'static str),
     /// A provider's token is invalid. Contains the RFC 8935 error code.
     ProviderToken(&'static str),
@@ -275,6 +281,16 @@ impl Problem {
         Self {
             ended: ended.map(Box::new),
             ..self
+        }
+    }
+
+    pub(crate) fn in_progress(sessions: u64) -> Self {
+        let detail = format!(
+            "the operation has handled {sessions} sessions, and continues with the rest. To wait for it, retry with the same Idempotency-Key"
+        );
+        Self {
+            cause: Some(RejectionCause::InProgress(sessions)),
+            ..Self::new(Kind::OutcomeUnknown, detail)
         }
     }
 

@@ -337,6 +337,7 @@ pub fn from_rejection(rejection: Rejection) -> Problem {
     let cause = match rejection {
         Rejection::Overloaded(_) | Rejection::ShareExceeded(_) => Some(RejectionCause::Capacity),
         Rejection::AlreadyInUse => Some(RejectionCause::TokenInUse),
+        Rejection::Superseded(overlap) => Some(RejectionCause::Superseded(overlap)),
         _ => return describe_rejection(rejection),
     };
     Problem {
@@ -386,6 +387,10 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             "there is no such session, or its record has been deleted",
         ),
         Rejection::SessionEnded(session) => session_ended(session.id),
+        Rejection::Superseded(_) => Problem::new(
+            Kind::Superseded,
+            "another request has revoked or changed the sessions of this user, tag, or provider; no changes were made. If superseded_by.age_ms exceeds the age of your request, retry with its position in Curfew-After. Otherwise, the user must try again",
+        ),
         Rejection::ImportExpired(ran_at) => Problem::new(
             Kind::Conflict,
             format!(

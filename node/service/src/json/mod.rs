@@ -12,6 +12,7 @@ pub use sanitize::{contains_credential, is_jwt, sanitize_name};
 
 use crate::error::{Kind, Problem};
 use curfew_model::domain::Timestamp;
+pub use curfew_model::domain::to_canonical_string;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::{
@@ -187,14 +188,6 @@ pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> 
     } else {
         Ok(())
     }
-}
-
-/// Serializes an object with sorted keys and no whitespace.
-pub fn to_canonical_string(fields: &Map<String, Value>) -> String {
-    let mut object = Value::Object(fields.clone());
-    // Sort explicitly, because any dependency may enable `serde_json`'s `preserve_order`.
-    object.sort_all_objects();
-    object.to_string()
 }
 
 /// Returns an object's nesting depth, which is 1 for a flat object.

@@ -8,7 +8,7 @@ use crate::caller::Access;
 use crate::consistency::ReadConsistency;
 use crate::credential::{
     SessionCredential, StepUp, ValidatedSession, VerifiedCredential, ensure_active,
-    unknown_credential, validate, validate_unexpired,
+    ensure_not_replaced, unknown_credential, validate, validate_unexpired,
 };
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
@@ -69,7 +69,7 @@ impl ServiceCall<'_> {
             )
         };
         let mut validated = check().await?;
-        let checked_token = validated.session.token;
+        let checked = validated.session.clone();
         let mut extension = None;
         if let Some(ttl_ms) = params.extend_ms {
             let (session, new_extension) = self.extend(validated.session.id, ttl_ms).await?;
@@ -80,8 +80,14 @@ impl ServiceCall<'_> {
             touch_and_issue_jwt(self.service, validated, &params.credential, &verified).await;
         let result = result.and_then(|(session, jwt)| {
             // Extending or touching the session may have raced with a step-up, whose factors the
-            // replaced token must not gain.
-            if matches!(verified, VerifiedCredential::Token(_)) && session.token != checked_token {
+            // replaced credential must not gain.
+            let is_replaced = || match &verified {
+                VerifiedCredential::Token(_) => session.token != checked.token,
+                VerifiedCredential::Jwt(jwt) => {
+                    ensure_not_replaced(jwt, &session, self.state().policy()).is_err()
+                }
+            };
+            if session.version != checked.version && is_replaced() {
                 return Err(ActorError::SessionEnded);
             }
             let data = params
@@ -192,8 +198,7 @@ pub fn read_session_data(
 }
 
 /// Records that the session was used and, if it authenticates a user, returns its JWT. The JWT's
-/// lifetime is measured from the time the session was found to be active. The returned session and
-/// JWT include only the factors that the presented credential is entitled to.
+/// lifetime is measured from the time the session was found to be active.
 async fn touch_and_issue_jwt(
     service: &Service,
     validated: ValidatedSession,
@@ -208,23 +213,6 @@ async fn touch_and_issue_jwt(
         return Ok((session, None));
     }
     let existing_jwt = presented_jwt(credential, verified);
-    let rotates_token = || {
-        service
-            .cluster
-            .view()
-            .read()
-            .policy()
-            .rotate_on_reauthentication
-    };
-    let factor_subset = verified.attested_factor_subset(&session, rotates_token);
-    let has_fewer_factors = factor_subset.is_some();
-    let session = match factor_subset {
-        None => session,
-        Some(factors) => Arc::new(Session {
-            factors,
-            ..(*session).clone()
-        }),
-    };
     let issued_jwt = match existing_jwt {
         // Otherwise a stolen JWT could renew itself forever, bypassing reuse detection.
         Some(PresentedJwt { jwt, claims }) if session.rotation.is_some() => MintedJwt {
@@ -234,11 +222,6 @@ async fn touch_and_issue_jwt(
             kid: (*claims.kid).into(),
             version: session.version,
         },
-        _ if has_fewer_factors => {
-            service
-                .actors
-                .issue_uncached_jwt(&session, existing_jwt, validated.validated_at)?
-        }
         _ => {
             service
                 .actors

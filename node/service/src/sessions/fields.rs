@@ -1,14 +1,13 @@
-//! Validates and patches a session's attributes and claims.
+//! Validates a session's attributes, claims, and tags.
 
 use crate::error::{Kind, Problem};
 use crate::json;
 use curfew_crypto::tokens;
+use curfew_model::domain::{CLAIMS_MAX_BYTES, TAGS_MAX, check_tag};
 use serde_json::{Map, Value};
 
 /// Maximum size of a session's attributes as canonical JSON.
 pub(crate) const ATTRIBUTES_MAX_BYTES: usize = 4096;
-/// Maximum size of a session's claims as canonical JSON.
-pub(crate) const CLAIMS_MAX_BYTES: usize = 4096;
 /// Maximum nesting depth of attributes and claims.
 pub const OBJECT_DEPTH_MAX: usize = 16;
 pub fn policy_cap_error(field: &str, cap_ms: u64) -> Problem {
@@ -90,26 +89,15 @@ fn validate_object(
     Ok(text)
 }
 
-/// Applies a merge patch (RFC 7396): `null` removes a field, objects are merged, and other values
-/// replace the old ones.
-pub fn merge(target: &mut Map<String, Value>, patch: Map<String, Value>) {
-    for (name, change) in patch {
-        match change {
-            Value::Null => {
-                target.remove(&name);
-            }
-            Value::Object(inner) => {
-                let entry = target.entry(name).or_insert(Value::Null);
-                if !entry.is_object() {
-                    *entry = Value::Object(Map::new());
-                }
-                if let Value::Object(fields) = entry {
-                    merge(fields, inner);
-                }
-            }
-            value => {
-                target.insert(name, value);
-            }
-        }
-    }
+/// Validates tags, and returns them sorted and without duplicates.
+///
+/// # Errors
+/// If there are too many, or one is malformed.
+pub fn validate_tags(mut tags: Vec<String>) -> Result<Vec<String>, Problem> {
+    json::check_count("tags", tags.len(), TAGS_MAX)?;
+    (tags.iter().try_for_each(|tag| check_tag(tag)))
+        .map_err(|error| Problem::invalid_field(format!("tags: {error}")))?;
+    tags.sort_unstable();
+    tags.dedup();
+    Ok(tags)
 }

@@ -2,13 +2,15 @@
 
 pub mod authenticate;
 pub mod browser;
-pub mod bulk_revoke;
 mod data;
 pub mod fields;
 pub mod impersonation;
 pub mod keyed_data;
+pub mod operation;
+pub(crate) mod previous_release;
 pub mod refresh;
 pub mod revoke;
+pub mod selection;
 pub mod start;
 mod stored_logins;
 pub mod update;

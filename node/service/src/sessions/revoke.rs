@@ -1,7 +1,7 @@
-//! Revokes sessions, selected by ID, credential, user, application, or start time.
+//! Revokes sessions, selected by ID, credential, user, tag, provider, application, or start time.
 
 use super::browser::BrowserId;
-use super::bulk_revoke::{UserFilter, UserSearch};
+use super::selection::{Purpose, SessionQuery};
 use super::versions::ExpectedVersions;
 use crate::actors::AuditKind;
 use crate::audit::{describe_session, redact_credential};
@@ -13,14 +13,12 @@ use crate::error::{Kind, Problem, problems};
 use crate::jwt;
 use crate::lookup::{self, SessionWithStatus};
 use crate::scope::ApiScope;
-use crate::write::{AppliedWrite, partial_write_error};
+use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
-use curfew_model::command::{
-    BrowserLogout, LISTED_SESSIONS_MAX, Rejection, Selector, SessionVersion, UserSelector,
-};
+use curfew_model::command::{BrowserLogout, Rejection, RequestGuard, Selector, SessionVersion};
 use curfew_model::command_rules::Permission;
 use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
-use curfew_state::State;
+use curfew_state::{OperationTotals, State};
 use std::sync::Arc;
 
 /// The sessions to revoke.
@@ -31,18 +29,20 @@ pub enum RevokeTarget {
     Version(SessionId, ExpectedVersions),
     Token(TokenHash),
     Jwt(String),
-    User(UserSelector, UserFilter),
+    /// The sessions of a user, tag, or provider. See [`ServiceCall::finish_operation`].
+    Matching(SessionQuery),
     IssuedBefore(Timestamp),
     Application(String),
     /// A browser's sessions, and the single session that it presented.
     Browser(BrowserId, Option<Box<RevokeTarget>>),
 }
 
-/// How a revocation is written to the log: as a single entry, or as a search that lists the
-/// matching sessions in several entries.
-enum RevokePlan<'a> {
-    Entry(Selector),
-    Search(UserSearch<'a>),
+#[derive(Debug, Default)]
+pub struct RevokeOptions {
+    pub reason: Option<String>,
+    pub request: Option<RequestGuard>,
+    /// Whether the session that the selector keeps gets a new token.
+    pub replace_token: bool,
 }
 
 impl ServiceCall<'_> {
@@ -53,7 +53,7 @@ impl ServiceCall<'_> {
     /// [`Kind::InsufficientScope`].
     pub fn authorize_revocation(self, target: &RevokeTarget) -> Result<(), Problem> {
         self.authorize(match target {
-            RevokeTarget::Id(_) | RevokeTarget::User(..) => Permission::RevokeSelected,
+            RevokeTarget::Id(_) | RevokeTarget::Matching(_) => Permission::RevokeSelected,
             RevokeTarget::Application(name) => Permission::RevokeApplication(name),
             RevokeTarget::IssuedBefore(_) => Permission::REVOKE_EVERYONE,
             RevokeTarget::Version(..)
@@ -71,8 +71,9 @@ impl ServiceCall<'_> {
     pub async fn revoke_sessions(
         self,
         target: &RevokeTarget,
-        reason: Option<&str>,
+        options: &RevokeOptions,
     ) -> Result<AppliedWrite, Problem> {
+        let reason = options.reason.as_deref();
         self.audit.begin(AuditKind::Revocation, self.caller);
         let audit_target = || {
             self.audit
@@ -81,23 +82,10 @@ impl ServiceCall<'_> {
         audit_target();
         self.authorize_revocation(target)?;
         self.ensure_within_deadline()?;
-        let revoke = async {
-            let plan = self.plan_revocation(target).await?;
-            // A request may delete its old key before the revocation, or while it is being applied.
-            Box::pin(self.revoke_moving_logins(target)).await?;
-            let write = match plan {
-                RevokePlan::Entry(selector) => self.revoke(selector, reason).await?,
-                RevokePlan::Search(search) => search.revoke(self, reason).await?,
-            };
-            let moving = Box::pin(self.revoke_moving_logins(target)).await;
-            moving.map(|()| write).map_err(|problem| {
-                partial_write_error(
-                    "a login that is changing its ID may still be active",
-                    &problem,
-                )
-            })
+        let result = match target {
+            RevokeTarget::Matching(query) => Box::pin(self.start_revocation(query, options)).await,
+            _ => async { self.revoke(self.to_selector(target).await?, reason).await }.await,
         };
-        let result = revoke.await;
         let may_have_revoked = match &result {
             Ok(write) => write.count > Some(0),
             Err(problem) => problem.kind() == Kind::OutcomeUnknown,
@@ -123,7 +111,7 @@ impl ServiceCall<'_> {
             }
             RevokeTarget::Id(_)
             | RevokeTarget::Version(..)
-            | RevokeTarget::User(..)
+            | RevokeTarget::Matching(_)
             | RevokeTarget::IssuedBefore(_)
             | RevokeTarget::Application(_) => true,
         };
@@ -140,19 +128,24 @@ impl ServiceCall<'_> {
         self,
         target: &RevokeTarget,
         level: ReadConsistency,
-    ) -> Result<(u64, LogIndex), Problem> {
+    ) -> Result<(OperationTotals, LogIndex), Problem> {
         self.authorize_revocation(target)?;
-        let selector = match self.plan_revocation(target).await? {
-            RevokePlan::Entry(selector) => selector,
-            RevokePlan::Search(search) => return search.count(self).await,
-        };
+        if let RevokeTarget::Matching(query) = target {
+            return self.preview_operation(query, Purpose::Revoke, level).await;
+        }
+        let selector = self.to_selector(target).await?;
         let query = level.run_query(self, |state, now| match selector {
             Selector::IssuedBefore(cutoff) if cutoff > now => {
                 Err(problems::from_rejection(Rejection::InFuture(now)))
             }
             _ => Ok((state.count_revocable(&selector, now), state.last_applied())),
         });
-        query.await
+        let (revoked, index) = query.await?;
+        let totals = OperationTotals {
+            revoked,
+            ..OperationTotals::default()
+        };
+        Ok((totals, index))
     }
 
     /// Revokes the session of a credential on behalf of an OAuth client. Returns `None` if the
@@ -214,20 +207,14 @@ impl ServiceCall<'_> {
         ReadConsistency::Strict.run_query(self, find).await
     }
 
-    async fn plan_revocation(self, target: &RevokeTarget) -> Result<RevokePlan<'_>, Problem> {
-        let selector = match target {
+    /// Converts a target that a single `Revoke` command can express.
+    async fn to_selector(self, target: &RevokeTarget) -> Result<Selector, Problem> {
+        Ok(match target {
             RevokeTarget::Application(name) => {
                 self.check_application(name).await?;
                 Selector::Application(name.clone())
             }
-            RevokeTarget::User(user, filter) => {
-                let filter = Box::pin(self.resolve_user(user, filter)).await?;
-                let is_narrowed = filter.before.is_some() || filter.application.is_some();
-                if is_narrowed || self.needs_session_list(user) {
-                    return Ok(RevokePlan::Search(UserSearch { user, filter }));
-                }
-                Selector::User(user.clone())
-            }
+            RevokeTarget::Matching(_) => return Err(problems::unexpected_outcome("revoke")),
             RevokeTarget::IssuedBefore(cutoff) => Selector::IssuedBefore(*cutoff),
             RevokeTarget::Version(id, expected) => self.select_by_version(*id, expected).await?,
             RevokeTarget::Id(id) => self.select_by_id(*id).await?,
@@ -245,64 +232,7 @@ impl ServiceCall<'_> {
             RevokeTarget::Browser(id, presented) => {
                 Box::pin(self.select_browser(*id, presented.as_deref())).await?
             }
-        };
-        Ok(RevokePlan::Entry(selector))
-    }
-
-    /// Rejects an application name that nothing has. The status is 400, because a client could take
-    /// 404 to mean that the sessions are already gone.
-    async fn check_application(self, name: &str) -> Result<(), Problem> {
-        if self.require_application(name).is_err() {
-            self.catch_up().await?;
-        }
-        let result = self.require_application(name);
-        result
-            .map_err(|problem| Problem::invalid_field(format!("application: {}", problem.detail())))
-    }
-
-    /// Decides whose sessions a user ID means. The same ID in unrelated applications belongs to
-    /// different people, so a caller who can reach several of them must choose.
-    async fn resolve_user(
-        self,
-        user: &UserSelector,
-        filter: &UserFilter,
-    ) -> Result<UserFilter, Problem> {
-        let mut filter = filter.clone();
-        if let Some(name) = &filter.application {
-            self.check_application(name).await?;
-            return Ok(filter);
-        }
-        let has_choice = self.caller.can_access_all_sessions() && self.state().has_applications();
-        if !has_choice || filter.all_applications {
-            return Ok(filter);
-        }
-        self.catch_up().await?;
-        let counts = self
-            .count_by_application((user, &filter), u64::MAX, None)
-            .await;
-        let names: Vec<String> = counts.into_keys().collect();
-        let state = self.state();
-        let own = self.caller.application();
-        // An application that logs out its own user means the person who is logged in there. So
-        // does an operator's key that keeps a session that it created.
-        let kept = user.except_session_id.and_then(|id| state.session(&id));
-        let is_own_logout = kept.is_some_and(|kept| kept.client_id == own)
-            || self.caller.is_unrestricted_application(&state);
-        let is_related_to = |first: &str| {
-            names
-                .iter()
-                .all(|name| state.in_same_user_group(first, name))
-        };
-        if is_own_logout {
-            filter.application = (!is_related_to(own)).then(|| own.to_owned());
-        } else if names.first().is_some_and(|first| !is_related_to(first)) {
-            let detail = format!(
-                "nothing was revoked, because this user ID has sessions in applications that don't share their users: {}. Set application (--application) to one of them, or set all_applications to true (--all-applications)",
-                problems::list_names(&names)
-            );
-            return Err(Problem::new(Kind::AmbiguousUser, detail));
-        }
-        Ok(filter)
+        })
     }
 
     async fn select_browser(
@@ -316,26 +246,14 @@ impl ServiceCall<'_> {
             session_id: None,
         };
         if let Some(target) = presented {
-            match self.plan_revocation(target).await? {
-                RevokePlan::Entry(Selector::Token(token)) => logout.token = Some(token),
-                RevokePlan::Entry(Selector::SessionId(id)) => logout.session_id = Some(id),
+            match self.to_selector(target).await? {
+                Selector::Token(token) => logout.token = Some(token),
+                Selector::SessionId(id) => logout.session_id = Some(id),
                 // The caller may not access the session, so it counts as unknown.
                 _ => {}
             }
         }
         Ok(Selector::Browser(logout))
-    }
-
-    /// Whether a user's sessions must be listed individually instead of covered by a cutoff. A user
-    /// cutoff applies to JWTs in every application, and above [`LISTED_SESSIONS_MAX`] sessions, the
-    /// feed cannot hide the user from other applications.
-    fn needs_session_list(self, user: &UserSelector) -> bool {
-        let now = self.now();
-        let state = self.state();
-        self.caller.application_restriction().is_some()
-            || state.has_applications()
-                && state.count_revocable(&Selector::User(user.clone()), now)
-                    > LISTED_SESSIONS_MAX as u64
     }
 
     async fn select_by_id(self, id: SessionId) -> Result<Selector, Problem> {
@@ -400,7 +318,7 @@ impl RevokeTarget {
             Self::Token(hash) => state.session_to_revoke(hash),
             Self::Jwt(jwt) => state.session(&unverified_session_id(jwt)?),
             Self::Browser(_, presented) => presented.as_ref()?.session(state),
-            Self::User(..) | Self::IssuedBefore(_) | Self::Application(_) => None,
+            Self::Matching(_) | Self::IssuedBefore(_) | Self::Application(_) => None,
         }
     }
 
@@ -412,18 +330,7 @@ impl RevokeTarget {
         match self {
             Self::Id(id) | Self::Version(id, _) => format!("session_id {id}"),
             Self::Token(_) | Self::Jwt(_) => "unknown credential".to_owned(),
-            Self::User(user, filter) => {
-                let application = filter.application.as_deref().map(redact_credential);
-                let parts = [
-                    user.except_session_id.map(|id| format!(" except {id}")),
-                    filter
-                        .before
-                        .map(|cutoff| format!(" issued_before {cutoff}")),
-                    application.map(|name| format!(" application {name}")),
-                ];
-                let parts: String = parts.into_iter().flatten().collect();
-                format!("user_id {}{parts}", redact_credential(&user.user_id))
-            }
+            Self::Matching(query) => query.describe(),
             Self::Browser(_, None) => "browser".to_owned(),
             Self::Browser(_, Some(presented)) => presented.describe(state),
             Self::IssuedBefore(cutoff) => format!("issued_before {cutoff}"),

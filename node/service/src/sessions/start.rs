@@ -16,7 +16,8 @@ use crate::service::Service;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{JwtContent, MintedJwt, hash_session_secret};
 use curfew_model::command::{
-    Command, ImpersonationRequest, LoginRestrictions, Outcome, PreviousLogin, Rejection, Start,
+    Command, ImpersonationRequest, LoginRestrictions, Outcome, PreviousLogin, Rejection,
+    RequestGuard, Start,
 };
 use curfew_model::domain::{Blob, Factor, Policy, Session, SessionStatus, Timestamp, TokenHash};
 use curfew_platform::random;
@@ -57,6 +58,10 @@ pub struct NewSession {
     pub sessions_per_user_max: Option<u64>,
     pub browser: Option<BrowserId>,
     pub is_provisional: bool,
+    pub tags: Vec<String>,
+    /// Lowers the policy's maximum age for this login.
+    pub max_age_ms: Option<u64>,
+    pub request: Option<RequestGuard>,
 }
 
 impl ServiceCall<'_> {
@@ -73,12 +78,13 @@ impl ServiceCall<'_> {
     ) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
         let authenticated_at = request.factors.iter().map(|factor| factor.at).max();
-        if let Some((at, age_ms)) = authenticated_at.zip(context.policy.session_max_age_ms)
+        let max_ages = [context.policy.session_max_age_ms, request.max_age_ms];
+        if let Some((at, age_ms)) = authenticated_at.zip(max_ages.into_iter().flatten().min())
             && context.now.ms_since(at) >= age_ms
         {
             return Err(Problem::new(
                 Kind::AuthenticationTooOld,
-                "factors: the newest factor is older than session_max_age_seconds; authenticate the user again",
+                "factors: the newest factor is older than session_max_age_seconds or max_age_seconds; authenticate the user again",
             ));
         }
         let browser = request.browser.map(|id| self.browser_hash(id));
@@ -112,6 +118,7 @@ impl ServiceCall<'_> {
             link,
             restrictions,
             browser,
+            request: self.readable_guard(request.request),
             ..build_start_command(request, generated_token, context, self.caller)
         };
         let data_bytes = Session::data_bytes_of(&start.attributes, &start.claims);
@@ -124,7 +131,7 @@ impl ServiceCall<'_> {
             actor_id: actor.as_ref().map(|actor| actor.user_id.as_str()),
             client_id: &start.client_id,
             audience: &start.audience,
-            authenticated_at: authenticated_at.unwrap_or(context.now),
+            started_at: context.now,
             factors: &start.factors,
             claims: &start.claims,
         };
@@ -296,6 +303,9 @@ fn build_start_command(
         restrictions: LoginRestrictions::default(),
         browser: None,
         is_provisional: request.is_provisional,
+        tags: request.tags,
+        max_age_ms: request.max_age_ms,
+        request: None,
     }
 }
 

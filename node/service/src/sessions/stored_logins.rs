@@ -1,46 +1,38 @@
-//! The stored logins that a revocation can't simply select: those that are between two keys, and
-//! those whose user is unknown.
+//! The stored logins that a selector can't find, because their user or tags are unknown.
 
-use super::bulk_revoke::UserFilter;
 use super::revoke::RevokeTarget;
+use super::selection::{Purpose, SessionQuery};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
-use curfew_model::command::Selector;
+use curfew_model::command::Selection;
 use curfew_state::State;
 use std::collections::BTreeSet;
 
 impl ServiceCall<'_> {
-    /// Revokes the user's recent logouts again. PHP deletes a login's old key when it regenerates
-    /// the ID, and saves the new key only when the request ends.
-    pub(super) async fn revoke_moving_logins(self, target: &RevokeTarget) -> Result<(), Problem> {
-        let RevokeTarget::User(user, filter) = target else {
-            return Ok(());
-        };
-        let revs: Vec<_> = {
-            let now = self.now();
-            let state = self.state();
-            let logouts = state.just_deleted_logins(&user.user_id, now).into_iter();
-            logouts
-                .filter(|session| self.matches_user_revocation(&state, user, filter, session))
-                .map(|session| session.rev)
-                .collect()
-        };
-        if !revs.is_empty() {
-            (self
-                .without_idempotency()
-                .revoke(Selector::Listed(revs), None))
-            .await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the applications with stored data that a revocation of a user covers.
-    pub fn covered_stores<'s>(self, state: &'s State, filter: &UserFilter) -> BTreeSet<&'s str> {
+    /// Returns the applications with stored data that a revocation covers.
+    pub fn covered_stores<'s>(self, state: &'s State, query: &SessionQuery) -> BTreeSet<&'s str> {
+        let selection = self.with_reach(query, Purpose::Revoke);
         let names = (state.stored_counts().keys()).chain(state.all_non_session_counts().keys());
         (names.map(String::as_str))
-            .filter(|name| filter.allows_application(state, name))
-            .filter(|name| self.caller.can_revoke_application_users(state, name))
+            .filter(|name| state.selects_application(&selection, name))
             .collect()
+    }
+
+    /// Fails while a reindex may still find the selected tag or provider in more sessions.
+    pub(super) fn ensure_indexed(self, selection: &Selection) -> Result<(), Problem> {
+        let state = self.state();
+        let is_affected = |name: &String| {
+            let providers = state.application_providers(name).into_iter();
+            let mut providers = providers.flat_map(|providers| providers.iter());
+            state.selects_application(selection, name)
+                && (selection.tag.is_some() && has_tag_fields(&state, name)
+                    || providers.any(|found| Some(found.client_subject()) == selection.provider))
+        };
+        if state.reindex().is_some() && state.stored_counts().keys().any(is_affected) {
+            let detail = "Curfew is still reindexing the stored sessions, so it could miss some; no changes were made. Retry";
+            return Err(Problem::new(Kind::Overloaded, detail));
+        }
+        Ok(())
     }
 
     /// Checks that a revocation that ended `revoked` sessions could see all logins that it covers.
@@ -48,39 +40,68 @@ impl ServiceCall<'_> {
     /// # Errors
     /// [`Kind::UsersUnknown`], with the commands that fix it.
     pub fn ensure_users_known(self, target: &RevokeTarget, revoked: u64) -> Result<(), Problem> {
-        let hidden: Vec<String> = {
-            let state = self.state();
-            let mut names = match target {
-                RevokeTarget::User(_, filter) => self.covered_stores(&state, filter),
-                RevokeTarget::Application(name) => BTreeSet::from([name.as_str()]),
-                RevokeTarget::IssuedBefore(_) => {
-                    self.covered_stores(&state, &UserFilter::default())
-                }
-                _ => return Ok(()),
-            };
-            // Revoking all sessions needs no user, but it keeps the values that look like records.
-            let needs_user = matches!(target, RevokeTarget::User(..));
-            names.retain(|name| {
-                state.hides_its_users(name) && (needs_user || state.has_undeclared_records(name))
-            });
-            names.into_iter().map(str::to_owned).collect()
+        let covered = match target {
+            RevokeTarget::Matching(query) => return self.ensure_users_found(query, revoked),
+            RevokeTarget::Application(name) => Some(name),
+            RevokeTarget::IssuedBefore(_) => None,
+            _ => return Ok(()),
         };
-        let Some(name) = hidden.first() else {
-            return Ok(());
+        let state = self.state();
+        let mut names = match covered {
+            Some(name) => BTreeSet::from([name.as_str()]),
+            None => self.covered_stores(&state, &SessionQuery::default()),
         };
-        let command = format!("curfew applications fields {name}");
-        let remedy = match target {
-            RevokeTarget::User(..) => format!(
-                "Run `{command}` to list its fields, and `{command} --user FIELD` to name the one with the user ID, and repeat the revocation. If there is none, only `curfew session revoke --application {name}` ends its logins"
-            ),
-            _ => format!(
+        // Revoking all sessions needs no user, but it keeps the values that look like records.
+        names.retain(|name| state.hides_its_users(name) && state.has_undeclared_records(name));
+        fail_if_any(&names, revoked, |command, _| {
+            format!(
                 "Its values without a TTL were kept. If they are sessions, run `{command} --except 'PREFIX*'`, and repeat the revocation"
-            ),
-        };
-        let detail = format!(
-            "users may still be logged in, because Curfew can't find the users in what these applications store: {}. Sessions revoked: {revoked}. {remedy}. If the application has no logins, run `{command} --no-logins`",
-            problems::list_names(&hidden)
-        );
-        Err(Problem::new(Kind::UsersUnknown, detail))
+            )
+        })
     }
+
+    /// Like [`Self::ensure_users_known`], for a selector. Only a session with a user has tags.
+    pub(super) fn ensure_users_found(
+        self,
+        query: &SessionQuery,
+        revoked: u64,
+    ) -> Result<(), Problem> {
+        let state = self.state();
+        let mut names = self.covered_stores(&state, query);
+        names.retain(|name| {
+            let needs_user = match query.tag {
+                Some(_) => has_tag_fields(&state, name),
+                None => query.user_id.is_some(),
+            };
+            needs_user && state.hides_its_users(name)
+        });
+        fail_if_any(&names, revoked, |command, name| {
+            format!(
+                "Run `{command}` to list its fields, and `{command} --user FIELD` to name the one with the user ID, and repeat the revocation. If there is none, only `curfew session revoke --application {name}` ends its logins"
+            )
+        })
+    }
+}
+
+fn has_tag_fields(state: &State, application: &str) -> bool {
+    (state.application_store(application)).is_some_and(|store| !store.fields.tag.is_empty())
+}
+
+/// `remedy` receives the command that shows the first application's fields, and its name.
+fn fail_if_any(
+    hidden: &BTreeSet<&str>,
+    revoked: u64,
+    remedy: impl FnOnce(&str, &str) -> String,
+) -> Result<(), Problem> {
+    let Some(name) = hidden.first() else {
+        return Ok(());
+    };
+    let command = format!("curfew applications fields {name}");
+    let names: Vec<String> = hidden.iter().map(|name| (*name).to_owned()).collect();
+    let detail = format!(
+        "users may still be logged in, because Curfew can't find the users in what these applications store: {}. Sessions revoked: {revoked}. {}. If the application has no logins, run `{command} --no-logins`",
+        problems::list_names(&names),
+        remedy(&command, name)
+    );
+    Err(Problem::new(Kind::UsersUnknown, detail))
 }

@@ -5,15 +5,16 @@ use super::fields;
 use super::start::{REV_MAX, StartContext, check_data_size, check_jwt_size};
 use super::versions::ExpectedVersions;
 use crate::call::ServiceCall;
-use crate::credential::ensure_jwt_matches_session;
+use crate::credential::{ensure_jwt_matches_session, ensure_not_replaced};
 use crate::error::{Kind, Problem, problems};
 use crate::jwt;
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{MintedJwt, VerifiedJwt, hash_session_secret};
-use curfew_model::command::{Command, Outcome, Patch, Rejection};
+use curfew_model::command::{Command, Outcome, Patch, Rejection, RequestGuard};
 use curfew_model::domain::{
-    Factor, Policy, Session, SessionId, SessionStatus, Timestamp, TokenHash,
+    Factor, Policy, Session, SessionId, SessionLimits, SessionStatus, Timestamp, TokenHash,
+    merge_patch,
 };
 use curfew_platform::random;
 use curfew_state::FACTORS_MAX;
@@ -25,6 +26,9 @@ pub struct SessionUpdate {
     pub attributes: ObjectUpdate,
     pub claims: ObjectUpdate,
     pub add_factor: Option<Factor>,
+    pub tags: Option<Vec<String>>,
+    pub limits: SessionLimits,
+    pub request: Option<RequestGuard>,
     /// Whether verifiers must reject JWTs issued before the update. By default, they must if the
     /// update changes or removes a claim, because those JWTs may grant what it takes away.
     pub revoke_old_jwts: Option<bool>,
@@ -39,7 +43,7 @@ impl ServiceCall<'_> {
     pub async fn update_session(
         self,
         id: SessionId,
-        update: SessionUpdate,
+        mut update: SessionUpdate,
         confirm: bool,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
@@ -53,6 +57,7 @@ impl ServiceCall<'_> {
             .then(random::token_bytes);
         let token =
             secret.map(|secret| hash_session_secret(&secret, current.session.rotation.is_some()));
+        update.request = self.readable_guard(update.request);
         let is_conditional = update.expected.is_specified();
         let service = self.service.clone();
         let build_patch = move |current: &Session| -> Result<Command, Problem> {
@@ -92,13 +97,15 @@ impl ServiceCall<'_> {
         text: &str,
     ) -> Result<VerifiedJwt, Problem> {
         let verified = jwt::verify(self.service, text).await?;
-        let found = self.find_accessible_session(&self.state(), id, self.now())?;
+        let (now, state) = (self.now(), self.state());
+        let found = self.find_accessible_session(&state, id, now)?;
         ensure_jwt_matches_session(&verified, &found.session)?;
+        ensure_not_replaced(&verified, &found.session, state.policy())?;
         Ok(verified)
     }
 
-    /// Issues a JWT with the updated claims. It has the factors of `old` and expires no later, so
-    /// its holder gains nothing else. Returns `None` if `old` has expired or the session has ended.
+    /// Issues a JWT with the updated claims. It expires no later than `old`, so its holder gains
+    /// nothing else. Returns `None` if `old` has expired or been replaced, or the session has ended.
     ///
     /// # Errors
     /// If this node cannot sign the JWT.
@@ -111,11 +118,11 @@ impl ServiceCall<'_> {
         let old_expiry = Timestamp(old.expires_at.saturating_mul(1_000));
         let mut session = Session::clone(&found.session);
         session.expires_at = session.expires_at.min(old_expiry);
-        if found.status != SessionStatus::Active || session.expires_at <= now {
+        if found.status != SessionStatus::Active
+            || session.expires_at <= now
+            || ensure_not_replaced(old, &session, self.state().policy()).is_err()
+        {
             return Ok(None);
-        }
-        if let Some(factors) = old.attested_factor_subset(&session) {
-            session.factors = factors;
         }
         let jwt = self.service.actors.issue_uncached_jwt(&session, None, now);
         jwt.map(Some)
@@ -141,7 +148,7 @@ impl ObjectUpdate {
             Self::Clear => Some(Map::new()),
             Self::Patch(patch) => {
                 let mut object = serde_json::from_str(current).unwrap_or_default();
-                fields::merge(&mut object, patch.clone());
+                merge_patch(&mut object, patch.clone());
                 Some(object)
             }
         }
@@ -187,6 +194,11 @@ impl SessionUpdate {
             );
             return Err(Problem::invalid_field(detail));
         }
+        if (self.tags.is_some() || !self.limits.is_empty()) && current.user_id.is_none() {
+            return Err(Problem::invalid_field(
+                "only a session with a user can have tags, idle_timeout_seconds, or max_age_seconds changed",
+            ));
+        }
         let claims = self.claims.apply_to(&current.claims);
         let takes_away = |new: &Map<String, Value>| {
             let old: Map<String, Value> = serde_json::from_str(&current.claims).unwrap_or_default();
@@ -208,6 +220,9 @@ impl SessionUpdate {
             add_factor: self.add_factor.clone(),
             token,
             revoke_old_jwts,
+            tags: self.tags.clone(),
+            limits: self.limits,
+            request: self.request,
         })
     }
 
@@ -223,7 +238,7 @@ impl SessionUpdate {
         }
         draft.attributes = patch.attributes.clone().unwrap_or(draft.attributes);
         draft.claims = patch.claims.clone().unwrap_or(draft.claims);
-        if patch.revoke_old_jwts {
+        if patch.revoke_old_jwts || patch.add_factor.is_some() {
             draft.changed_at = REV_MAX;
         }
         draft

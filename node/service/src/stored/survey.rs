@@ -83,7 +83,9 @@ impl ServiceCall<'_> {
     pub async fn unmatched_paths(self, application: &str) -> Result<Vec<String>, Problem> {
         let store = self.state().application_store(application).cloned();
         let fields = store.map(|store| store.fields.clone()).unwrap_or_default();
-        let paths = [fields.user, fields.browser, fields.address].concat();
+        let tag_paths = fields.tag.iter().filter_map(|field| field.split_once('='));
+        let tag_paths = tag_paths.map(|(_, path)| path.to_owned()).collect();
+        let paths = [fields.user, fields.browser, fields.address, tag_paths].concat();
         let counts = self.state().application_stored_counts(application);
         let is_logged_out = counts.with_user == 0 && self.state().has_visible_users(application);
         if paths.is_empty() || counts.sessions == 0 || is_logged_out {

@@ -7,14 +7,14 @@ use curfew_consensus::propose::NotApplied;
 use curfew_model::command::ReindexedSession;
 use curfew_model::domain::{
     DatabaseCopy, LogIndex, NonSessionPatterns, Provider, ProviderLink, Session, SessionFields,
-    Timestamp, check_user_id,
+    Timestamp, check_tag, check_user_id,
 };
 use curfew_state::{ApplicationStore, SessionData, State};
 use curfew_values::{
     Guess, Inspection, ParseStatus, empty_session, extract_text, guess_user, inspect,
     inspect_quickly, is_credential_key,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -44,6 +44,8 @@ pub(super) struct ParsedValue {
     /// The user agent and IP address, as JSON attributes.
     pub(super) device: Option<String>,
     pub(super) link: Option<ProviderLink>,
+    /// `None` if the application has no tag fields, or the value is unreadable.
+    pub(super) tags: Option<Vec<String>>,
 }
 
 impl Service {
@@ -210,12 +212,24 @@ impl ValueReader {
         let device = may_have_user
             .then(|| self.extract_device(key, value))
             .flatten();
+        let is_login = inspection.user.is_some() && inspection.status == ParseStatus::Parsed;
         Ok(ParsedValue {
+            tags: is_login.then(|| self.extract_tags(key, value)).flatten(),
             inspection,
             guess,
             device,
             link,
         })
+    }
+
+    fn extract_tags(&self, key: &[u8], value: &[u8]) -> Option<Vec<String>> {
+        let fields = &self.fields().filter(|fields| !fields.tag.is_empty())?.tag;
+        let tags = fields.iter().filter_map(|field| {
+            let (name, path) = field.split_once('=')?;
+            let text = extract_text(key, value, &[path.to_owned()])?;
+            Some(format!("{name}:{text}")).filter(|tag| check_tag(tag).is_ok())
+        });
+        Some(Vec::from_iter(BTreeSet::from_iter(tags)))
     }
 
     /// Returns the user agent and IP address as canonical JSON, or `None` if the value has neither.
@@ -254,6 +268,8 @@ impl ValueReader {
                 .as_ref()
                 .is_some_and(|parsed| self.is_record(self.patterns(), key, parsed));
         let guess = parsed.as_ref().and_then(|parsed| parsed.guess.clone());
+        let tags = (parsed.as_ref().and_then(|parsed| parsed.tags.clone()))
+            .filter(|tags| *tags != session.tags);
         let (inspection, link) = parsed
             .map(|parsed| (parsed.inspection, parsed.link))
             .unzip();
@@ -299,7 +315,9 @@ impl ValueReader {
                 old.is_unreadable,
                 &session.attributes,
             );
-        (!is_same || is_record || link.is_some() || copy.is_some()).then_some(ReindexedSession {
+        let has_news = link.is_some() || copy.is_some() || tags.is_some();
+        (!is_same || is_record || has_news).then_some(ReindexedSession {
+            tags,
             link,
             rev: session.rev,
             versions: (session.version, data.version),

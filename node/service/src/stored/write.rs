@@ -418,6 +418,7 @@ impl StoredSessions<'_> {
             guess,
             device,
             link,
+            tags,
         } = reader.read(key, value, has_ttl).await?;
         let has_new_key =
             self.uses_new_key_at_login(&reader) || inspection.writer == Writer::NewKeyAtLogin;
@@ -471,6 +472,7 @@ impl StoredSessions<'_> {
                 .then(|| self.moved_login(&token, (user_id, inspection.writer), value))
                 .flatten();
             metadata.device = device;
+            metadata.tags = tags;
             let expires_at = lifetime.ms().map(|ms| self.call.now().plus_ms(ms));
             metadata.copy = expires_at.and_then(|at| reader.database_copy(key, value, at));
         } else {

@@ -23,6 +23,7 @@ pub(crate) fn run(
         user: if_specified(&args.user),
         browser: if_specified(&args.browser),
         address: if_specified(&args.address),
+        tag: if_specified(&args.tag),
         plain: (keys.clear_plain || !keys.plain.is_empty() || !keys.except.is_empty()).then(|| {
             NonSessionKeysView {
                 patterns: keys.plain.clone(),
@@ -36,9 +37,14 @@ pub(crate) fn run(
         no_logins: args.no_logins,
         dry_run: None,
     };
-    let has_changes = [&request.user, &request.browser, &request.address]
-        .iter()
-        .any(|field| field.is_some())
+    let has_changes = [
+        &request.user,
+        &request.browser,
+        &request.address,
+        &request.tag,
+    ]
+    .iter()
+    .any(|field| field.is_some())
         || request.plain.is_some()
         || request.plain_quota_bytes.is_some()
         || request.quarantine_ms.is_some()
@@ -158,6 +164,7 @@ fn format_settings(view: &FieldsView) -> String {
         ("user IDs look like", format_non_empty(&view.example_users)),
         ("browser", Some(format_value(&view.browser))),
         ("address", Some(format_value(&view.address))),
+        ("tag", format_non_empty(&view.tag)),
         ("in no session", format_non_empty(&view.unmatched)),
         ("plain keys", format_non_empty(&keys.plain.patterns)),
         ("except", format_non_empty(&keys.plain.exceptions)),

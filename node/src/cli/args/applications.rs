@@ -78,6 +78,9 @@ pub(crate) struct FieldsArgs {
     /// Path of the browser's IP address
     #[arg(long, value_name = "PATH")]
     pub(crate) address: Vec<String>,
+    /// Give each login the tag NAME:VALUE, as in org=passport.user.orgId. Can be repeated
+    #[arg(long, value_name = "NAME=PATH")]
+    pub(crate) tag: Vec<String>,
     /// Declare that the stored sessions contain no logins, so that revocations don't fail for lack
     /// of a user ID. Use =false to turn this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]

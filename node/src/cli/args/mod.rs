@@ -46,6 +46,7 @@ pub(crate) use node::{
 pub(crate) use policy::{PolicyArgs, PolicyChangeArgs, PolicyCommand};
 pub(crate) use providers::{ProvidersArgs, WebhooksArgs};
 pub(crate) use session::{
-    CredentialArgs, ExplainArgs, ListArgs, RevokeArgs, SessionArgs, SessionCommand, StartArgs,
+    ChangeSessionsArgs, CredentialArgs, ExplainArgs, ListArgs, RevokeArgs, SessionArgs,
+    SessionCommand, StartArgs,
 };
 pub(crate) use verifier::VerifierArgs;

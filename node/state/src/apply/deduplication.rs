@@ -236,6 +236,16 @@ impl State {
         self.tables.idempotent_writes.put(&row, &mut self.ledger);
     }
 
+    /// Replaces the count that a retry of the write at `index` returns.
+    pub(super) fn update_idempotent_count(&mut self, index: LogIndex, count: u64) {
+        if let Some(mut row) = self.tables.idempotent_writes.get(index)
+            && let StoredOutcome::Count(recorded) = &mut row.outcome
+        {
+            *recorded = count;
+            self.tables.idempotent_writes.put(&row, &mut self.ledger);
+        }
+    }
+
     /// Frees space to record an idempotent write, or fails if there isn't enough. Deletes any expired
     /// record with the same idempotency key.
     fn ensure_idempotency_capacity(

@@ -183,6 +183,8 @@ impl State {
                 unrecorded(self.batch_revocations(entry, |state| state.expire(entry, &expire)))
             }
             Command::Revoke(revoke) => self.revoke(entry, revoke),
+            Command::StartOperation(operation) => self.start_operation(entry, *operation),
+            Command::ContinueOperation(index) => count(self.continue_operation(entry, index)),
             Command::FinalizeEndings(finalize) => unrecorded(
                 self.batch_revocations(entry, |state| state.finalize_revocations(entry, &finalize)),
             ),

@@ -120,6 +120,7 @@ impl State {
             self.remove_link(rev);
             let row = LinkedSession { rev, link };
             self.indexes.providers.add_link(&row);
+            self.indexes.by_label.insert(row.label_key(), ());
             self.tables.links.put(&row, &mut self.ledger);
             self.cap_lifetime(rev);
         }
@@ -147,6 +148,7 @@ impl State {
     pub(super) fn remove_link(&mut self, rev: LogIndex) {
         if let Some(row) = self.tables.links.remove(rev, &mut self.ledger) {
             self.indexes.providers.remove_link(&row);
+            self.indexes.by_label.remove(row.label_key());
         }
     }
 

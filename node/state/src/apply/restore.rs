@@ -11,7 +11,7 @@ use super::sessions::termination::OPERATOR;
 use crate::index::live_sessions::UserHash;
 use crate::limits::PROVIDER_LOGOUT_RETENTION_MS;
 use crate::providers::LogoutRecord;
-use crate::rows::{ClusterMetadata, Cutoff, SessionData, UsedSecret};
+use crate::rows::{ClusterMetadata, Cutoff, OperationRecord, SessionData, UsedSecret};
 use crate::table::Record as _;
 use crate::{LoadError, State};
 use curfew_model::codec::{self, DecodeError, NEWEST_LEVEL};
@@ -213,6 +213,9 @@ impl State {
         for logout in later.tables.logouts.range(fork.saturating_add(1)..) {
             self.restore_logout_record(LogoutRecord::clone(logout));
         }
+        for record in later.tables.operations.range(fork.saturating_add(1)..) {
+            self.restart_operation(OperationRecord::clone(record));
+        }
         self.retain_api_keys(|key| {
             later
                 .api_key(key.id)
@@ -263,9 +266,21 @@ impl State {
             }
             (UsedSecret::TAG, Some(value)) => self.restore_used_secret(codec::decode(value)?),
             (LogoutRecord::TAG, Some(value)) => self.restore_provider_logout(value)?,
+            (OperationRecord::TAG, Some(value)) => self.restart_operation(codec::decode(value)?),
             _ => {}
         }
         Ok(())
+    }
+
+    /// Adds an operation that the old cluster didn't finish, so that the new one does.
+    fn restart_operation(&mut self, record: OperationRecord) {
+        if record.finished.is_none() {
+            self.put_operation(OperationRecord {
+                resume_from: 0,
+                ..record
+            });
+            self.ledger.take();
+        }
     }
 
     /// Applies a revocation that happened after the backup.
@@ -384,7 +399,7 @@ impl State {
         }
     }
 
-    /// Revokes a session if its token or claims changed after the backup.
+    /// Revokes a session if its token, claims, tags, or limits changed after the backup.
     pub fn revoke_if_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Timestamp) {
         if let Some(session) = self
             .session(id)

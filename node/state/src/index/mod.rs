@@ -4,6 +4,7 @@
 mod api_keys;
 mod cutoffs;
 pub(crate) mod live_sessions;
+pub(crate) mod operations;
 pub(crate) mod session_totals;
 
 use super::load::LoadError;
@@ -28,6 +29,7 @@ use curfew_model::domain::{
 };
 use cutoffs::{ApplicationCutoffs, CutoffSeries};
 use live_sessions::{UserHash, UserIndex};
+use operations::{Label, OperationIndex};
 use session_totals::TotalsByApplication;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -52,6 +54,9 @@ pub(crate) struct Indexes {
     pub(crate) by_replaced_token: BTreeSet<PrefixEntry>,
     /// Live sessions by their [`Session::browser`].
     pub(crate) by_browser: BTreeSet<PrefixEntry>,
+    /// Live sessions by each of their tags, and by the provider that they are linked to.
+    pub(crate) by_label: ChunkedMap<(Label, LogIndex), ()>,
+    pub(crate) operations: OperationIndex,
     /// Retired browser IDs, with the index of each logout.
     pub(crate) retired_browsers: BTreeSet<(BrowserHash, LogIndex)>,
     pub(crate) api_keys: ApiKeyIndex,
@@ -119,6 +124,11 @@ fn browser_key(session: &Session) -> Option<PrefixEntry> {
     Some((key_prefix(&browser.0), session.rev))
 }
 
+fn tag_keys(session: &Session) -> impl Iterator<Item = (Label, LogIndex)> {
+    let tags = session.tags.iter().filter(|_| session.ended.is_none());
+    tags.map(|tag| (Label::from_text(tag), session.rev))
+}
+
 impl Indexes {
     pub(crate) fn build(
         tables: &StateTables,
@@ -138,6 +148,9 @@ impl Indexes {
             }
         }
         indexes.index_sessions(tables, entries, workers)?;
+        for record in tables.operations.values() {
+            indexes.operations.put(record);
+        }
         for outcome in tables.outcomes.values() {
             indexes.index_outcome(outcome)?;
         }
@@ -213,7 +226,13 @@ impl Indexes {
             by_application,
             replaced_tokens,
             browsers,
+            mut labels,
         } = entries;
+        labels.extend(tables.links.range(..).map(|row| row.label_key()));
+        labels.sort_unstable();
+        for key in labels {
+            self.by_label.insert(key, ());
+        }
         self.by_browser = browsers.into_iter().collect();
         self.by_application = by_application;
         self.by_replaced_token = replaced_tokens.into_iter().collect();
@@ -466,6 +485,9 @@ impl Indexes {
         self.console_sessions.extend(console_key(session));
         self.by_replaced_token.extend(replaced_token_keys(session));
         self.by_browser.extend(browser_key(session));
+        for key in tag_keys(session) {
+            self.by_label.insert(key, ());
+        }
         self.stored.add(session);
     }
 
@@ -485,6 +507,9 @@ impl Indexes {
         self.stored.remove(session);
         for key in replaced_token_keys(session) {
             self.by_replaced_token.remove(&key);
+        }
+        for key in tag_keys(session) {
+            self.by_label.remove(key);
         }
         if let Some(key) = browser_key(session) {
             self.by_browser.remove(&key);
@@ -520,6 +545,7 @@ pub(crate) struct SessionIndexEntries {
     by_application: ApplicationSessions,
     replaced_tokens: Vec<PrefixEntry>,
     browsers: Vec<PrefixEntry>,
+    labels: Vec<(Label, LogIndex)>,
     records: TotalsByApplication,
 }
 
@@ -554,6 +580,7 @@ impl SessionIndexEntries {
         self.tokens.push((key_prefix(&session.token.0), rev));
         self.replaced_tokens.extend(replaced_token_keys(session));
         self.browsers.extend(browser_key(session));
+        self.labels.extend(tag_keys(session));
         self.anonymous.extend(EvictionRank::for_session(session));
         self.impersonations.extend(impersonation_key(session));
         self.console_sessions.extend(console_key(session));

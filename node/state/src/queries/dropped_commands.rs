@@ -3,8 +3,8 @@
 
 use crate::State;
 use curfew_model::command::{
-    Command, Declare, Exclude, ExclusionTarget, NonSessionChange, NonSessionWrite, Selector,
-    StoreSession, StoredWrite, UserSelector, WebhookChange,
+    Action, Command, Declare, Exclude, ExclusionTarget, NonSessionChange, NonSessionWrite,
+    Operation, Selector, StoreSession, StoredWrite, UserSelector, WebhookChange,
 };
 use curfew_model::domain::{
     ApiKeyId, CaChange, LogIndex, ProviderLogout, Session, SessionId, TokenHash,
@@ -20,6 +20,7 @@ impl State {
         let single_line = |text: String| vec![text];
         match command {
             Command::Revoke(revoke) => self.describe_selector(&revoke.selector),
+            Command::StartOperation(operation) => single_line(self.describe_operation(operation)),
             Command::Start(start) => (start.previous_login.iter())
                 .flat_map(|previous| {
                     describe_sessions(
@@ -121,6 +122,7 @@ impl State {
             Command::Expire(_)
             | Command::FinalizeEndings(_)
             | Command::ContinueLogout
+            | Command::ContinueOperation(_)
             | Command::Reread(_)
             | Command::MoveKeys(_)
             | Command::RetireSigningKeys(_) => Vec::new(),
@@ -167,6 +169,30 @@ impl State {
             | Command::NoteProvider(_)
             | Command::NoteDelivery(_) => Vec::new(),
         }
+    }
+
+    fn describe_operation(&self, operation: &Operation) -> String {
+        let selection = &operation.selection;
+        let action = match operation.action {
+            Action::Revoke(_) => "revocation",
+            Action::Change(_) => "change",
+        };
+        let provider = selection.provider.map(|subject| {
+            let mut providers = self.providers().map(|record| &record.provider);
+            let found = providers.find(|provider| provider.client_subject() == subject);
+            found.map_or("(unknown)", |provider| &provider.name)
+        });
+        let conditions = [
+            (selection.user_id.as_ref()).map(|user| format!(" of user {user}")),
+            (selection.tag.as_ref()).map(|tag| format!(" with the tag {tag}")),
+            provider.map(|name| format!(" from the provider {name}")),
+            (selection.application.as_ref()).map(|name| format!(" in application {name}")),
+            (selection.issued_before).map(|time| format!(" issued before {time}")),
+            (selection.except_session_id).map(|id| format!(", except {id}")),
+            (operation.replacement).map(|_| ", which gets a new token".to_owned()),
+        ];
+        let conditions: String = conditions.into_iter().flatten().collect();
+        format!("{action} of all sessions{conditions}")
     }
 
     fn describe_selector(&self, selector: &Selector) -> Vec<String> {

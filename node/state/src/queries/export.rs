@@ -3,7 +3,7 @@
 use crate::rows::StoredOutcome;
 use crate::{FrozenState, State};
 use curfew_model::command::COMMAND_ID_TTL_MS;
-use curfew_model::domain::{LogIndex, Session, Timestamp};
+use curfew_model::domain::{LogIndex, RevocationScope, Session, Timestamp};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ impl State {
     }
 
     /// Returns the sessions modified after the log entry at `after`. `since` is that entry's time.
-    /// Changes are found through stored command outcomes. Returns `None` if any may be gone.
+    /// Changes are found through stored command outcomes and the feed.
+    /// Returns `None` if any may be gone.
     #[must_use]
     pub fn sessions_changed_after(
         &self,
@@ -36,7 +37,7 @@ impl State {
             .tables
             .outcomes
             .range((Bound::Excluded(after), Bound::Unbounded));
-        let revs: BTreeSet<LogIndex> = outcomes
+        let mut revs: BTreeSet<LogIndex> = outcomes
             .filter_map(|record| {
                 if let StoredOutcome::Session(rev) = record.outcome {
                     Some(rev)
@@ -45,6 +46,13 @@ impl State {
                 }
             })
             .collect();
+        for entry in self.tables.revocations.range(after.saturating_add(1)..) {
+            for revocation in &entry.revocations {
+                if let RevocationScope::Change(change) = &revocation.scope {
+                    revs.extend(self.session(&change.session_id).map(|session| session.rev));
+                }
+            }
+        }
         Some(
             revs.into_iter()
                 .filter_map(|rev| self.session_by_rev(rev))

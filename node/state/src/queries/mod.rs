@@ -10,6 +10,7 @@ pub(crate) mod exclusions;
 mod export;
 pub(crate) mod late_saves;
 mod old_late_saves;
+pub(crate) mod operations;
 mod read;
 pub(crate) mod search;
 mod stored_sessions;

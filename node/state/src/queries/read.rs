@@ -622,6 +622,7 @@ impl State {
             || self.find_idle_import(now).is_some()
             || self.expired_non_session_values(now).next().is_some()
             || self.prunable_logout(now).is_some()
+            || self.prunable_operation(now).is_some()
             || self.prunable_outbox_entry(now).is_some()
             || self.tables.exclusions.len() > 0 && !self.needs_exclusions()
     }

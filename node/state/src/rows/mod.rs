@@ -16,8 +16,8 @@ pub(crate) use application_stores::{BulkRevocation, Exclusion, Import, KeyMigrat
 pub use cluster::ClusterMetadata;
 pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit, VoterMemory};
 pub(crate) use outcomes::{IdempotentWrite, OutcomeRecord, StoredOutcome};
-pub use sessions::SessionData;
 pub(crate) use sessions::{Cutoff, CutoffScope, RetiredBrowsers, UserCutoff, Watermarks};
+pub use sessions::{OperationRecord, OperationTotals, SessionData};
 
 use super::early_expiry::EarlyExpiry;
 use super::load::LoadError;
@@ -76,6 +76,7 @@ pub(crate) struct StateTables {
     pub(crate) voter_memory: Table<VoterMemory>,
     pub(crate) retired_browsers: Table<RetiredBrowsers>,
     pub(crate) owners: Table<DeclarationOwner>,
+    pub(crate) operations: Table<OperationRecord>,
 }
 
 impl StateTables {
@@ -122,6 +123,7 @@ impl StateTables {
             .chain(self.voter_memory.rows())
             .chain(self.retired_browsers.rows())
             .chain(self.owners.rows())
+            .chain(self.operations.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -192,6 +194,7 @@ impl StateTables {
             VoterMemory::TAG => self.voter_memory.load(key, value),
             RetiredBrowsers::TAG => self.retired_browsers.load(key, value),
             DeclarationOwner::TAG => self.owners.load(key, value),
+            OperationRecord::TAG => self.operations.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

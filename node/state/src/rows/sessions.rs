@@ -2,12 +2,14 @@
 
 use crate::table::Record;
 use curfew_model::codec::Since;
+use curfew_model::command::{Action, Selection};
 use curfew_model::domain::{
     ApplicationScope, Blob, BrowserHash, EndCause, EndReason, ImportOrigin, LogIndex,
     RevocationDetails, RevocationEntry, SealedSecret, Session, SessionEnd, Timestamp,
 };
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 // Key space 5: sessions and tombstones, keyed by `rev` (the log index of their creation). Updated
 // when the session changes or ends, and removed after the tombstone retention period.
@@ -227,5 +229,60 @@ mod tests {
         fn cutoffs_sort_by_log_index(a: u64, b: u64) {
             assert_key_order::<Cutoff>(a, b);
         }
+    }
+}
+
+// Key space 44: operations, keyed by log index. Updated by each batch, and removed five minutes after
+// the last one.
+
+/// An operation and its progress. It is retained so that requests in flight can't overtake it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OperationRecord {
+    pub(crate) index: LogIndex,
+    pub(crate) at: Timestamp,
+    pub(crate) selection: Selection,
+    pub(crate) action: Action,
+    pub(crate) by: String,
+    /// The request that started the operation, whose other writes it doesn't supersede.
+    pub(crate) request_id: Option<[u8; 16]>,
+    /// The `rev` at which the next batch starts.
+    pub(crate) resume_from: LogIndex,
+    /// The index and time of the last batch, or `None` until then.
+    #[serde(with = "Since::<27>")]
+    pub finished: Option<(LogIndex, Timestamp)>,
+    pub totals: OperationTotals,
+}
+
+/// The sessions that an operation has handled.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct OperationTotals {
+    pub revoked: u64,
+    pub changed: u64,
+    /// The revoked sessions by application.
+    pub applications: BTreeMap<String, u64>,
+}
+
+impl OperationTotals {
+    #[must_use]
+    pub fn sessions(&self) -> u64 {
+        self.revoked + self.changed
+    }
+
+    pub fn add_revoked(&mut self, session: &Session) {
+        let name = match session.is_console() {
+            true => "console",
+            false => &session.client_id,
+        };
+        *self.applications.entry(name.to_owned()).or_default() += 1;
+        self.revoked += 1;
+    }
+}
+
+impl Record for OperationRecord {
+    const TAG: u8 = 44;
+    type Key = LogIndex;
+
+    fn key(&self) -> LogIndex {
+        self.index
     }
 }

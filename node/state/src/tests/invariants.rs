@@ -165,6 +165,7 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
                 user_id: start.user_id,
                 is_unreadable: false,
                 attributes: "{}".to_owned(),
+                tags: None,
             }],
             next: Some(rev * u64::from(seed % 3)),
         }),

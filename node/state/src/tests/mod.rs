@@ -204,6 +204,9 @@ fn start(user: &str, n: u8) -> Start {
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     }
 }
 
@@ -231,6 +234,9 @@ fn patch(session: &Session) -> Patch {
         add_factor: None,
         token: None,
         revoke_old_jwts: false,
+        tags: None,
+        limits: Default::default(),
+        request: None,
     }
 }
 

@@ -179,6 +179,7 @@ fn reindex_applies_logout_to_login_that_predates_provider() {
             is_unreadable: false,
             attributes: "{}".to_owned(),
             link: Some(link(None, 9)),
+            tags: None,
         }],
         next: None,
     }));

@@ -26,6 +26,8 @@ fn receipt(index: LogIndex) -> Receipt {
         elapsed_ms: 13,
         confirmed: "{}".to_owned(),
         nodes: "[]".to_owned(),
+        tag: None,
+        provider: None,
     }
 }
 

@@ -105,5 +105,8 @@ fn start(number: u64) -> Command {
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     })
 }

@@ -266,6 +266,9 @@ impl Generator<'_> {
             }),
             link: self.link(&client_id),
             client_id,
+            tags: Vec::new(),
+            max_age_ms: None,
+            request: None,
         }
     }
 
@@ -297,6 +300,9 @@ impl Generator<'_> {
             token: (session.stored_key.is_none() && self.one_in(3))
                 .then(|| TokenHash(self.bytes())),
             revoke_old_jwts: self.one_in(2),
+            tags: None,
+            limits: Default::default(),
+            request: None,
         })
     }
 
@@ -476,6 +482,7 @@ impl Generator<'_> {
                 quarantine_ms: self.one_in(2).then(|| self.random_below(3) * 1_000),
                 resets_new_key_at_login: false,
                 has_no_logins: self.one_in_at_27(4).then(|| self.one_in(2)),
+                tag_fields: None,
             },
         }
     }
@@ -498,6 +505,7 @@ impl Generator<'_> {
             is_unreadable: false,
             attributes: session.attributes.clone(),
             link: self.link(&session.client_id),
+            tags: None,
         });
         let sessions: Vec<_> = sessions.collect();
         Some(Reread {
@@ -784,6 +792,8 @@ impl Generator<'_> {
             elapsed_ms: self.random_below(100),
             confirmed: "{}".to_owned(),
             nodes: "[]".to_owned(),
+            tag: None,
+            provider: None,
         })
     }
 

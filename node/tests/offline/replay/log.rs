@@ -796,6 +796,9 @@ impl LogBuilder {
             }),
             token: token.map(|byte| TokenHash([byte; 32])),
             revoke_old_jwts: factor,
+            tags: None,
+            limits: Default::default(),
+            request: None,
         }
     }
 }
@@ -880,5 +883,8 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     }
 }

@@ -500,6 +500,9 @@ impl Model {
             max_age_at: None,
             browser: None,
             is_provisional: false,
+            tags: Vec::new(),
+            limits: Default::default(),
+            token_replaced_at: 0,
         };
         self.sessions.insert(
             index,

@@ -136,6 +136,12 @@ impl Cluster {
         self.0.local.time.now()
     }
 
+    /// Returns a time that the leader's clock has certainly reached.
+    #[must_use]
+    pub fn leader_time(&self) -> Timestamp {
+        self.0.local.time.leader_time()
+    }
+
     #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.0.local.clock

@@ -8,7 +8,7 @@ use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
 use curfew_findings::logouts::linking_command;
 use curfew_model::command::{SetFields, SetKeyRules};
-use curfew_model::domain::NonSessionPatterns;
+use curfew_model::domain::{NonSessionPatterns, check_name};
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Kind, Problem};
@@ -42,6 +42,9 @@ pub struct FieldsRequest {
     pub browser: Option<Vec<String>>,
     /// The paths to the browser's IP address.
     pub address: Option<Vec<String>>,
+    /// Entries of the form `NAME=PATH`, each of which gives a login the tag `NAME:VALUE`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag: Option<Vec<String>>,
     /// The non-session keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plain: Option<NonSessionKeysView>,
@@ -140,6 +143,9 @@ pub struct FieldsView {
     pub browser: Vec<String>,
     /// The paths to the browser's IP address.
     pub address: Vec<String>,
+    /// The fields that become tags, as `NAME=PATH`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tag: Vec<String>,
     /// The `redis.user_fields` setting of the responding node.
     pub default_user: Vec<String>,
     /// A report on the application's stored sessions.
@@ -155,7 +161,7 @@ pub struct FieldsView {
     pub has_more_names: bool,
     /// The fields that appear to identify the user and the device.
     pub proposed: ProposedFields,
-    /// The paths in `user`, `browser`, and `address` that match nothing in the sampled sessions.
+    /// The paths in `user`, `browser`, `address`, and `tag` that match nothing in the sampled sessions.
     pub unmatched: Vec<String>,
     pub keys: KeysView,
     /// The ID tokens in the sampled sessions that are not linked to any provider.
@@ -214,6 +220,7 @@ impl ChangeFields {
             user,
             browser,
             address,
+            tag,
             plain,
             end_logins,
             plain_quota_bytes,
@@ -229,6 +236,7 @@ impl ChangeFields {
         ] {
             check_paths(field, paths.as_deref().unwrap_or_default())?;
         }
+        check_paths("tag", &tag_paths(tag.as_deref().unwrap_or_default())?)?;
         if plain_quota_bytes.is_some_and(|quota| quota > QUOTA_MAX_BYTES) {
             return Err(Problem::invalid_field(format!(
                 "plain_quota_bytes must be at most {QUOTA_MAX_BYTES}"
@@ -247,6 +255,7 @@ impl ChangeFields {
             quarantine_ms,
             resets_new_key_at_login: false,
             has_no_logins: no_logins,
+            tag_fields: tag,
         };
         Ok(Self {
             command: SetFields {
@@ -365,6 +374,16 @@ fn validate_patterns(
     }
 }
 
+fn tag_paths(fields: &[String]) -> Result<Vec<String>, Problem> {
+    let path = |field: &String| match field.split_once('=') {
+        Some((name, path)) if check_name("tag", name).is_ok() => Ok(path.to_owned()),
+        _ => Err(Problem::invalid_field(
+            "tag: each entry must have the form NAME=PATH, such as org=passport.user.orgId",
+        )),
+    };
+    fields.iter().map(path).collect()
+}
+
 pub(super) fn check_paths(field: &str, paths: &[String]) -> Result<(), Problem> {
     if paths.len() > PATHS_MAX {
         return Err(Problem::invalid_field(format!(
@@ -435,6 +454,7 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
         user: fields.user,
         browser: fields.browser,
         address: fields.address,
+        tag: fields.tag,
         default_user: call.shared.user_fields.to_vec(),
         stored,
         example_users: users.examples,

@@ -109,9 +109,13 @@ pub(crate) struct ReceiptView<'a> {
     reason: Option<&'a str>,
     /// The number of sessions that were revoked.
     revoked: u64,
-    /// `session`, `user`, `all` or `application`.
+    /// `session`, `user`, `tag`, `provider`, `all` or `application`.
     scope: &'static str,
     user_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tag: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider: Option<&'a str>,
     application: Option<&'a str>,
     device: Option<EndedDevice<'a>>,
     elapsed_ms: u64,
@@ -151,10 +155,14 @@ impl<'a> ReceiptView<'a> {
             scope: match receipt.scope {
                 ReceiptScope::Session => "session",
                 ReceiptScope::User => "user",
+                ReceiptScope::Tag => "tag",
+                ReceiptScope::Provider => "provider",
                 ReceiptScope::All => "all",
                 ReceiptScope::Application => "application",
             },
             user_id: receipt.user_id.as_deref(),
+            tag: receipt.tag.as_deref(),
+            provider: receipt.provider.as_deref(),
             application: receipt.application.as_deref(),
             device: receipt.device.as_ref().map(EndedDevice::from_receipt),
             elapsed_ms: receipt.elapsed_ms,

@@ -73,6 +73,21 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
                 "If `503`, the node returns 503 instead of 403. nginx does not support this.",
             ),
         ],
+        _ if route.errors.contains(&Kind::Superseded) || route.pattern == "/v1/sessions/change" => {
+            &[
+                (
+                    "Curfew-Request",
+                    "^[!-~]{1,128}$",
+                    "A random ID for the request that your application is handling. A write with this \
+                 header can't overtake a revocation or change that has a different ID.",
+                ),
+                (
+                    "Curfew-After",
+                    POSITION_PATTERN,
+                    "The position from `superseded_by`, if that operation is older than your request.",
+                ),
+            ]
+        }
         _ if route.pattern == SESSION_DATA_ROUTE && route.effect.is_write() => &[(
             "If-None-Match",
             "^\\*$",
@@ -168,6 +183,23 @@ fn describe_query_param(route: &Route, name: &str) -> (Value, &'static str) {
             json!({"type": "string", "minLength": 1}),
             "Only the sessions of this user are considered.",
         ),
+        "tag" => (
+            json!({"type": "string", "minLength": 1}),
+            "Only the sessions with this tag are considered.",
+        ),
+        "provider" => (
+            json!({"type": "string", "minLength": 1}),
+            "Only the sessions that are linked to this identity provider are considered.",
+        ),
+        "application" if route.pattern == "/v1/sessions" => (
+            json!({"type": "string", "minLength": 1}),
+            "Only this application and those that share its users are considered.",
+        ),
+        "issued_before" => (
+            json!({"type": "string", "format": "date-time"}),
+            "Only the sessions created before this time are considered.",
+        ),
+        "except_session_id" => (json!({"type": "string"}), "A session to leave out."),
         "ip_address" => (
             json!({"type": "string", "minLength": 1}),
             "List the sessions from this IP address.",

@@ -145,13 +145,7 @@ async fn check_without_touch(call: &Call, body: AuthenticateRequest) -> HandlerR
         .service()
         .check_user_session(Access::Sessions, level, &credential)
         .await?;
-    let mut session = validated.session;
-    // A JWT that predates a step-up must not appear to have the new factor.
-    if let VerifiedCredential::Jwt(claims) = &verified
-        && let Some(factors) = claims.attested_factor_subset(&session)
-    {
-        Arc::make_mut(&mut session).factors = factors;
-    }
+    let session = validated.session;
     let jwt = match verified {
         _ if session.is_provisional => None,
         VerifiedCredential::Token(_) => {

@@ -32,7 +32,7 @@ impl ChangeReceipt {
     ///
     /// # Errors
     /// See [`ConfirmLevel::wait`].
-    pub(super) async fn wait(
+    pub(crate) async fn wait(
         call: &Call,
         written: &mut AppliedWrite,
         confirm: ConfirmLevel,

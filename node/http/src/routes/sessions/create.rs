@@ -4,6 +4,7 @@
 //! contains the session token and the first JWT, and is rebuilt for a retry with the same
 //! `Idempotency-Key`.
 
+use super::operations::request_guard;
 use super::response::{SessionResponse, with_session_token};
 use super::validation::{StartRequest, validate_create_request};
 use crate::format::etag;
@@ -36,7 +37,8 @@ impl WriteRequest for CreateSession {
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let rules = StartContext::current(&call.shared)?;
-        let session = validate_create_request(self.0.clone(), &rules.policy, rules.now)?;
+        let mut session = validate_create_request(self.0.clone(), &rules.policy, rules.now)?;
+        session.request = request_guard(call)?.filter(|_| session.user_id.is_some());
         let actor = self
             .0
             .actor()

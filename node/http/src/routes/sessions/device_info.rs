@@ -132,6 +132,9 @@ pub(crate) struct SessionDevice<'a> {
     #[serde(flatten)]
     device: DeviceInfo,
     application: &'a str,
+    /// Omitted if the session has no tags.
+    #[serde(default, skip_serializing_if = "<[String]>::is_empty")]
+    tags: &'a [String],
     #[serde(serialize_with = "display")]
     #[schemars(with = "String")]
     started_at: Timestamp,
@@ -165,6 +168,7 @@ impl<'a> SessionDevice<'a> {
             status: status_name(status),
             device: DeviceInfo::from_session(session),
             application: &session.client_id,
+            tags: &session.tags,
             started_at: session.started_at,
             last_seen_at: session.last_seen_at,
             ended_at: ended_at(status),

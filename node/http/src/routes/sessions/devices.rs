@@ -5,8 +5,9 @@
 //! API key with `own_sessions` access any additional sessions.
 
 use super::device_info::{Attributes, DeviceActor};
-use super::revoke::log_subject;
+use super::operations::request_guard;
 use super::revoke::wrong_field::{SuspectValue, to_problem};
+use super::revoke::{finish_revocation, log_subject};
 use super::revoke_response::{RevocationSummary, confirm_and_respond};
 use super::user_agent::device_name;
 use crate::format::cursor::CursorKind;
@@ -16,12 +17,11 @@ use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
-use curfew_model::command::UserSelector;
 use curfew_model::domain::{Session, SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::lookup;
-use curfew_service::sessions::bulk_revoke::UserFilter;
-use curfew_service::sessions::revoke::RevokeTarget;
+use curfew_service::sessions::revoke::{RevokeOptions, RevokeTarget};
+use curfew_service::sessions::selection::SessionQuery;
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
 use schemars::JsonSchema;
@@ -123,6 +123,7 @@ impl ReadRequest for ListDevices {
 /// `POST /v1/devices/end`
 pub(crate) struct RevokeDevices {
     target: RevokeTarget,
+    options: RevokeOptions,
 }
 
 /// The devices to log out. Send `session_id` for one device, or `others` for all other devices.
@@ -133,11 +134,24 @@ pub(crate) struct EndDevicesRequest {
     session_id: Option<String>,
     /// If `true`, logs out every device except the caller's.
     others: Option<bool>,
+    /// With `others`, also replaces the caller's token, so that no copy of it survives. Store the
+    /// new token from the response. Not allowed for a stored session.
+    replace_token: Option<bool>,
 }
 
 impl WriteRequest for RevokeDevices {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let EndDevicesRequest { session_id, others } = call.body().await?.deserialize()?;
+        let EndDevicesRequest {
+            session_id,
+            others,
+            replace_token,
+        } = call.body().await?.deserialize()?;
+        let replace_token = replace_token == Some(true);
+        if replace_token && others != Some(true) {
+            return Err(Problem::invalid_field(
+                "replace_token is allowed only with others",
+            ));
+        }
         let target = match (session_id, others) {
             (Some(id), None | Some(false)) if !id.is_empty() => {
                 if let Some(SuspectValue::Recognized(_)) = SuspectValue::find("session_id", &id) {
@@ -149,11 +163,11 @@ impl WriteRequest for RevokeDevices {
                 let service = call.service();
                 let now = call.shared.cluster.now();
                 let current = service.calling_session(&service.state(), now)?;
-                let selector = UserSelector {
-                    user_id: current.user().to_owned(),
+                RevokeTarget::Matching(SessionQuery {
+                    user_id: Some(current.user().to_owned()),
                     except_session_id: Some(current.id),
-                };
-                RevokeTarget::User(selector, UserFilter::default())
+                    ..SessionQuery::default()
+                })
             }
             _ => {
                 return Err(Problem::invalid_field(
@@ -163,19 +177,25 @@ impl WriteRequest for RevokeDevices {
         };
         let description = target.describe(&call.service().state());
         call.set_audit_target(Some(description), None);
-        Ok(Self { target })
+        let options = RevokeOptions {
+            reason: Some(REVOCATION_REASON.to_owned()),
+            request: request_guard(call)?,
+            replace_token,
+        };
+        Ok(Self { target, options })
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         Ok(call
             .service()
-            .revoke_sessions(&self.target, Some(REVOCATION_REASON))
+            .revoke_sessions(&self.target, &self.options)
             .await?)
     }
 
-    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
+        let totals = finish_revocation(call, &self.target, &mut written).await?;
         let summary = RevocationSummary {
-            revoked: written.count.unwrap_or(0),
+            revoked: totals.revoked,
             ..RevocationSummary::default()
         };
         confirm_and_respond(

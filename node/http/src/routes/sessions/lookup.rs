@@ -1,8 +1,8 @@
-//! Routes to get a session or list a user's sessions.
+//! Routes to get a session or list sessions.
 
+use super::operations::{log_subject, parse_exception, validate_query};
 use super::response::{SessionResponse, SessionView};
 use super::store_report::StoreReport;
-use super::validation;
 use crate::format::cursor::{self, CursorKind};
 use crate::format::etag;
 use crate::format::pagination::parse_page_params;
@@ -10,9 +10,11 @@ use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
+use curfew_model::command::Selection;
 use curfew_model::domain::{LogIndex, SessionId, Timestamp};
 use curfew_service::error::Problem;
-use curfew_service::lookup::{self, SessionWithStatus, UserSessionPage};
+use curfew_service::lookup::{self, SessionListPage, SessionWithStatus};
+use curfew_service::sessions::selection::{Purpose, SessionQuery};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,9 +48,10 @@ impl ReadRequest for ShowSession {
     }
 }
 
-/// `GET /v1/users/{user_id}/sessions`, and `GET /v1/users/sessions?user_id=`
+/// `GET /v1/sessions`, `GET /v1/users/{user_id}/sessions`, and `GET /v1/users/sessions?user_id=`
 pub(crate) struct ListSessions {
-    user_id: String,
+    query: SessionQuery,
+    selection: Selection,
     active_only: bool,
     limit: usize,
     after: Option<LogIndex>,
@@ -66,14 +69,29 @@ pub struct SessionPage<'a> {
 }
 
 impl ReadRequest for ListSessions {
-    type Output = UserSessionPage;
+    type Output = SessionListPage;
 
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let user_id = validation::validate_user_id(match call.query.get("user_id") {
-            Some(user_id) => user_id.to_owned(),
-            None if call.has_path_param("user_id") => call.path_param("user_id")?,
-            None => return Err(Problem::invalid_field("the parameter user_id is missing")),
-        })?;
+        let text = |name| call.query.get(name).map(str::to_owned);
+        let user_id = match call.has_path_param("user_id") {
+            true => Some(call.path_param("user_id")?),
+            false => text("user_id"),
+        };
+        let issued_before = (call.query.get("issued_before").map(str::parse).transpose())
+            .map_err(|error| Problem::invalid_field(format!("issued_before: {error}")))?;
+        let query = SessionQuery {
+            user_id,
+            tag: text("tag"),
+            provider: text("provider"),
+            application: text("application"),
+            all_applications: false,
+            issued_before,
+            except_session_id: parse_exception(call.query.get("except_session_id"))?,
+        };
+        if query.user_id.is_none() && call.pattern().starts_with("/v1/users/") {
+            return Err(Problem::invalid_field("the parameter user_id is missing"));
+        }
+        let query = validate_query(query)?;
         let active_only = match call.query.get("status") {
             None | Some("active") => true,
             Some("all") => false,
@@ -81,7 +99,8 @@ impl ReadRequest for ListSessions {
         };
         let (limit, after) = parse_page_params(&call.query, CursorKind::Sessions)?;
         Ok(Self {
-            user_id,
+            selection: call.service().select(&query, Purpose::List).await?,
+            query,
             active_only,
             limit,
             after,
@@ -93,15 +112,18 @@ impl ReadRequest for ListSessions {
         call: &Call,
         state: &State,
         now: Timestamp,
-    ) -> Result<UserSessionPage, Problem> {
-        let filter = (&*self.user_id, self.active_only);
-        let page = (self.limit, self.after);
-        call.service().list_user_sessions(state, filter, page, now)
+    ) -> Result<SessionListPage, Problem> {
+        let (service, page) = (call.service(), (self.limit, self.after));
+        match self.query.user_id.as_deref().filter(|_| !self.active_only) {
+            Some(user) => service.list_user_sessions(state, user, page, now),
+            None => service.list_active_sessions(state, &self.selection, page, now),
+        }
     }
 
-    fn respond(&self, call: &Call, page: UserSessionPage) -> HandlerResult {
+    fn respond(&self, call: &Call, page: SessionListPage) -> HandlerResult {
         let mut stored_sessions = Vec::new();
-        if page.sessions.is_empty() && self.after.or(page.next_after).is_none() {
+        let is_empty = page.sessions.is_empty() && self.after.or(page.next_after).is_none();
+        if is_empty && self.query.user_id.is_some() {
             let state = call.service().state();
             let applications = (state.stored_counts().keys()).filter(|application| {
                 call.caller
@@ -123,7 +145,7 @@ impl ReadRequest for ListSessions {
             next_cursor,
             stored_sessions,
         });
-        set_log_subject(&mut response, self.user_id.as_bytes());
+        set_log_subject(&mut response, log_subject(&self.query));
         Ok(response)
     }
 }

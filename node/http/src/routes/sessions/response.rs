@@ -204,6 +204,12 @@ pub struct SessionView<'a> {
     /// The custom claims that are copied into the session's JWTs.
     #[schemars(with = "Map<String, Value>")]
     pub claims: Cow<'a, RawValue>,
+    /// The names by which the session can be selected. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "<[String]>::is_empty")]
+    pub tags: Cow<'a, [String]>,
+    /// The session's own maximum age. Omitted if only the policy's applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_age_seconds: Option<u64>,
     /// The `aud` claim of the session's JWTs.
     pub audience: Cow<'a, [String]>,
     /// The staff member who is impersonating the user in this session.
@@ -237,6 +243,8 @@ impl<'a> SessionView<'a> {
             attributes: Cow::Borrowed(raw_json(&session.attributes)?),
             factors: session.factors.iter().map(FactorView::new).collect(),
             claims: Cow::Borrowed(raw_json(&session.claims)?),
+            tags: Cow::Borrowed(&session.tags),
+            max_age_seconds: session.limits.max_age_ms.map(|ms| ms / 1000),
             audience: Cow::Borrowed(&session.audience),
             actor: session.actor.as_ref().map(ActorView::new),
             rotation: session.rotation.is_some(),

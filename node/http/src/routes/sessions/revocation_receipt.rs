@@ -12,6 +12,7 @@ use curfew_model::domain::{
 };
 use curfew_platform::clock::BootTime;
 use curfew_service::confirmation::store_receipt;
+use curfew_service::sessions::selection::SessionQuery;
 use curfew_service::write::AppliedWrite;
 use curfew_state::{RECEIPT_MAX_BYTES, State};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(super) struct ReceiptSubject {
 pub(super) enum ReceiptTarget {
     Id(SessionId),
     Token(TokenHash),
-    User(String),
+    Matching(SessionQuery),
     Application(String),
     All,
 }
@@ -100,6 +101,7 @@ impl ReceiptDraft {
     /// Builds the receipt, leaving the confirmation fields empty.
     fn into_receipt(self, state: &State, Position { cluster, index }: Position) -> Receipt {
         let ReceiptSubject { target, reason } = self.subject;
+        let (mut tag, mut provider) = (None, None);
         let (scope, session, user_id, application) = match target {
             ReceiptTarget::Id(id) => (ReceiptScope::Session, state.session(&id), None, None),
             ReceiptTarget::Token(token) => {
@@ -110,12 +112,15 @@ impl ReceiptDraft {
                     .find(|session| session.rev < index);
                 (ReceiptScope::Session, session, None, None)
             }
-            ReceiptTarget::User(id) => (
-                ReceiptScope::User,
-                None,
-                Some(id),
-                self.application_restriction,
-            ),
+            ReceiptTarget::Matching(query) => {
+                let scope = match (&query.user_id, &query.tag) {
+                    (Some(_), _) => ReceiptScope::User,
+                    (None, Some(_)) => ReceiptScope::Tag,
+                    (None, None) => ReceiptScope::Provider,
+                };
+                (tag, provider) = (query.tag, query.provider);
+                (scope, None, query.user_id, self.application_restriction)
+            }
             ReceiptTarget::Application(name) => (ReceiptScope::Application, None, None, Some(name)),
             ReceiptTarget::All => (ReceiptScope::All, None, None, None),
         };
@@ -141,6 +146,8 @@ impl ReceiptDraft {
             elapsed_ms: self.shared.clock.boot().ms_since(self.started),
             confirmed: String::new(),
             nodes: String::new(),
+            tag,
+            provider,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The response to a revocation: either a JSON object or an event stream that reports the progress
 //! of the confirmation.
 
+use super::response::SessionResponse;
 use super::revocation_receipt::{ReceiptDraft, ReceiptSubject};
 use super::store_report::StoreReport;
 use crate::request::call::{Call, HandlerResult, set_log_subject};
@@ -33,15 +34,21 @@ use tokio::sync::watch;
 pub struct RevokeResponse {
     /// The number of sessions that were revoked or, in a dry run, would be revoked.
     pub revoked: u64,
-    /// The number of revoked sessions per application, included only when revoking a user's
-    /// sessions. The sum is less than `revoked` if the node has not applied the revocation yet or
-    /// if the user has more than 100,000 session records.
+    /// The number of revoked sessions per application, included only with `user_id`, `tag`, or
+    /// `provider`. The sum can be less than `revoked` if a user had more than 10,000 sessions, or if
+    /// you repeat the request after five minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applications: Option<BTreeMap<String, u64>>,
     /// The applications whose stored sessions may include logins by this user that Curfew cannot
     /// identify.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored_sessions: Vec<StoreReport>,
+    /// With `replace_token`, the kept session's new token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<String>,
+    /// Takes the place of `session_token` in a session with rotation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refresh_token: Option<String>,
     /// The log index that `position` refers to.
     pub index: LogIndex,
     /// The log position. Send it as `Curfew-Position` to read data that is at least this recent.
@@ -92,6 +99,8 @@ pub(super) struct RevocationSummary {
     pub(super) revoked: u64,
     pub(super) applications: Option<BTreeMap<String, u64>>,
     pub(super) stored_sessions: Vec<StoreReport>,
+    pub(super) session_token: Option<String>,
+    pub(super) refresh_token: Option<String>,
 }
 
 /// The result of a confirmation and the position of its receipt, if one will be stored.
@@ -103,6 +112,8 @@ impl RevokeResponse {
             revoked: summary.revoked,
             applications: summary.applications,
             stored_sessions: summary.stored_sessions,
+            session_token: summary.session_token,
+            refresh_token: summary.refresh_token,
             index: position.index,
             position: position.to_string(),
             confirmed: None,
@@ -134,11 +145,16 @@ impl RevokeResponse {
 pub(super) async fn confirm_and_respond(
     call: &Call,
     mut written: AppliedWrite,
-    summary: RevocationSummary,
+    mut summary: RevocationSummary,
     confirm: ConfirmLevel,
     log_subject: &[u8],
     subject: Option<ReceiptSubject>,
 ) -> HandlerResult {
+    if let Some((kept, secret)) = written.session.as_ref().zip(written.secret) {
+        let tokens = SessionResponse::new(&kept.session, &kept.status)?.with_secret(secret);
+        (summary.session_token, summary.refresh_token) =
+            (tokens.session_token, tokens.refresh_token);
+    }
     let index = written.index;
     let mut response = match confirm.begin(call, &mut written).await? {
         Some(pending) => {

@@ -2,6 +2,7 @@
 //! adding a factor. A change that applies immediately also invalidates the session's older JWTs.
 
 use super::change_receipt::ChangeReceipt;
+use super::operations::{request_guard, validate_limits};
 use super::response::SessionResponse;
 use super::validation::{self, FactorRequest};
 use crate::format::etag;
@@ -11,9 +12,10 @@ use crate::request::handler::{EarlyReturn, WriteRequest};
 use actix_web::HttpResponse;
 use actix_web::http::header::ETAG;
 use curfew_crypto::tokens::{VerifiedJwt, hash_session_secret};
-use curfew_model::domain::{SessionId, Timestamp};
+use curfew_model::domain::{SessionId, TAGS_MAX, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::lookup::{self, SessionWithStatus};
+use curfew_service::sessions::fields::validate_tags;
 use curfew_service::sessions::update::{ObjectUpdate, SessionUpdate};
 use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
@@ -49,7 +51,8 @@ impl WriteRequest for UpdateSession {
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let now = call.shared.cluster.now();
-        let change = validate_change(self.request.clone(), self.expected.clone(), now)?;
+        let mut change = validate_change(self.request.clone(), self.expected.clone(), now)?;
+        change.request = request_guard(call)?;
         if let Some(jwt) = &self.request.replaces_jwt {
             self.replaced_jwt = Some(call.service().verify_replaced_jwt(self.id, jwt).await?);
         }
@@ -128,14 +131,25 @@ pub(crate) struct ChangeRequest {
     #[serde(default, deserialize_with = "deserialize_merge")]
     #[schemars(with = "Option<Map<String, Value>>")]
     claims: ObjectUpdate,
-    /// Adding a factor also replaces the session token, so store the new token in the cookie. The
-    /// policy's `rotate_on_reauthentication` setting can disable this.
+    /// Replaces all of the session's tags. Like the next two fields, it applies immediately.
+    #[schemars(length(max = TAGS_MAX))]
+    tags: Option<Vec<String>>,
+    /// Lowers the idle timeout. If the session is already past it, the session is revoked, and the
+    /// node returns 409 `session_ended`. Requires the additional scope `sessions:revoke`.
+    #[schemars(range(min = 1))]
+    idle_timeout_seconds: Option<u64>,
+    /// Lowers the maximum age, in the same way as `idle_timeout_seconds`.
+    #[schemars(range(min = 1))]
+    max_age_seconds: Option<u64>,
+    /// Adding a factor also replaces the session token, so store the new token in the cookie. Earlier
+    /// JWTs are then rejected and can't be exchanged. The policy's `rotate_on_reauthentication`
+    /// setting can disable both.
     ///
     /// A session stored through the Redis-compatible endpoint keeps its key. An anonymous session
     /// cannot have factors.
     add_factor: Option<FactorRequest>,
     /// A JWT of this session. Unless it has expired, the response contains a JWT with the new
-    /// claims, the same factors, and no later expiry. Not allowed with `add_factor`.
+    /// claims and no later expiry. Not allowed with `add_factor`.
     replaces_jwt: Option<String>,
     /// When the change takes effect for JWTs. The default is `now` if the update changes or removes
     /// a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`.
@@ -160,6 +174,9 @@ fn validate_change(
     let ChangeRequest {
         attributes,
         claims,
+        tags,
+        idle_timeout_seconds,
+        max_age_seconds,
         add_factor,
         replaces_jwt,
         apply,
@@ -170,7 +187,14 @@ fn validate_change(
             "replaces_jwt is not allowed with add_factor; use the new token to get a JWT",
         ));
     }
-    let apply = apply.or(confirm.is_everywhere().then_some(Apply::Now));
+    let limits = validate_limits(idle_timeout_seconds, max_age_seconds)?;
+    let must_apply_now = tags.is_some() || !limits.is_empty();
+    if must_apply_now && apply == Some(Apply::NextJwt) {
+        return Err(Problem::invalid_field(
+            "tags, idle_timeout_seconds, and max_age_seconds always apply now; omit apply",
+        ));
+    }
+    let apply = apply.or((must_apply_now || confirm.is_everywhere()).then_some(Apply::Now));
     if apply == Some(Apply::NextJwt) && confirm.is_everywhere() {
         return Err(Problem::invalid_field(
             "confirm is allowed only with \"apply\": \"now\"; other changes reach a service with the next JWT",
@@ -184,6 +208,9 @@ fn validate_change(
         attributes,
         claims,
         add_factor,
+        tags: tags.map(validate_tags).transpose()?,
+        limits,
+        request: None,
         revoke_old_jwts: apply.map(|apply| apply == Apply::Now),
     })
 }

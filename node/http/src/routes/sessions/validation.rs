@@ -4,7 +4,8 @@ use super::data_encoding;
 use super::impersonation::ActorRequest;
 use curfew_crypto::tokens::RefreshToken;
 use curfew_model::domain::{
-    Acr, Factor, METHOD_MAX_CHARS, Policy, Timestamp, TokenHash, check_user_id, is_valid_method,
+    Acr, Factor, METHOD_MAX_CHARS, Policy, TAGS_MAX, Timestamp, TokenHash, check_user_id,
+    is_valid_method,
 };
 use curfew_service::credential::SessionCredential;
 use curfew_service::custom_token::{
@@ -13,7 +14,9 @@ use curfew_service::custom_token::{
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{self, DateTime, JsonObject};
 use curfew_service::sessions::browser::BrowserId;
-use curfew_service::sessions::fields::{policy_cap_error, validate_attributes, validate_claims};
+use curfew_service::sessions::fields::{
+    policy_cap_error, validate_attributes, validate_claims, validate_tags,
+};
 use curfew_service::sessions::start::NewSession;
 use curfew_state::FACTORS_MAX;
 use schemars::JsonSchema;
@@ -79,7 +82,16 @@ pub(crate) fn validate_create_request(
             "sessions_per_user_max must be at least 1, and applies only to a login; send it with user_id and without actor",
         ));
     }
+    let tags = validate_tags(request.tags.unwrap_or_default())?;
+    if request.user_id.is_none() && (!tags.is_empty() || request.max_age_seconds.is_some()) {
+        return Err(Problem::invalid_field(
+            "tags and max_age_seconds apply only to a login; send them with user_id",
+        ));
+    }
     let session = NewSession {
+        tags,
+        max_age_ms: validate_lifetime("max_age_seconds", request.max_age_seconds, None)?,
+        request: None,
         sessions_per_user_max: request.sessions_per_user_max,
         browser: BrowserId::parse(request.browser_id.as_deref())?,
         inherit_data: request.inherit_data == Some(true),
@@ -230,6 +242,14 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// The idle timeout. The policy sets the default and the maximum.
     #[schemars(range(min = 1))]
     pub idle_timeout_seconds: Option<u64>,
+    /// Lowers the policy's maximum age for this login. The session ends this long after its newest
+    /// factor, or after it was created if it has none, even if you extend it.
+    #[schemars(range(min = 1))]
+    pub max_age_seconds: Option<u64>,
+    /// Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has
+    /// up to 128 bytes. Tags are not included in JWTs.
+    #[schemars(length(max = TAGS_MAX))]
+    pub tags: Option<Vec<String>>,
     /// If `true`, `ttl_seconds` and `idle_timeout_seconds` are lowered to the policy's maximums
     /// instead of being rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]

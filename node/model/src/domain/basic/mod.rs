@@ -2,6 +2,7 @@
 
 pub(crate) mod blob;
 pub(crate) mod ids;
+pub(crate) mod json;
 pub(crate) mod pattern;
 mod tagged_enum;
 pub(crate) mod timestamp;

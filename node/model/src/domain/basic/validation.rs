@@ -16,6 +16,15 @@ pub fn check_user_id(text: &str) -> Result<(), InvalidText> {
     check("user_id", text, USER_ID_MAX_BYTES)
 }
 
+/// The maximum number of tags per session.
+pub const TAGS_MAX: usize = 16;
+const TAG_MAX_BYTES: usize = 128;
+
+/// Checks that a tag is 1 to 128 bytes long and has no control characters.
+pub fn check_tag(text: &str) -> Result<(), InvalidText> {
+    check("a tag", text, TAG_MAX_BYTES)
+}
+
 /// Checks that a revocation reason is 1 to 255 bytes long and has no control characters.
 pub fn check_reason(text: &str) -> Result<(), InvalidText> {
     check("reason", text, REASON_MAX_BYTES)

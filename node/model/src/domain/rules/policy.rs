@@ -1,6 +1,7 @@
 //! The replicated settings: lifetimes, limits, and which JWTs may be exchanged.
 
 use crate::codec::{Since, SinceOr};
+use crate::domain::Timestamp;
 use crate::domain::{Alg, Factor};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -242,20 +243,36 @@ impl AcrTable {
     /// Returns the highest level that the factors satisfy.
     #[must_use]
     pub fn level(&self, factors: &[Factor]) -> Acr {
-        let is_satisfied = |set: &Vec<String>| {
-            !set.is_empty()
-                && set
-                    .iter()
-                    .all(|method| factors.iter().any(|factor| factor.method == *method))
+        let mut levels = [Acr::Aal3, Acr::Aal2].into_iter();
+        let highest = levels.find(|level| self.reached_at(*level, factors).is_some());
+        highest.unwrap_or(Acr::Aal1)
+    }
+
+    /// Returns when the factors last satisfied this level or a higher one, or `None` if they don't.
+    #[must_use]
+    pub fn reached_at(&self, level: Acr, factors: &[Factor]) -> Option<Timestamp> {
+        let newest = |sets: &[Vec<String>]| {
+            let times = sets.iter().filter_map(|set| satisfied_at(set, factors));
+            times.max()
         };
-        if self.aal3.iter().any(is_satisfied) {
-            Acr::Aal3
-        } else if self.aal2.iter().any(is_satisfied) {
-            Acr::Aal2
-        } else {
-            Acr::Aal1
+        match level {
+            Acr::Aal1 => factors.iter().map(|factor| factor.at).max(),
+            Acr::Aal2 => newest(&self.aal2).max(newest(&self.aal3)),
+            Acr::Aal3 => newest(&self.aal3),
         }
     }
+}
+
+/// A set is as old as its oldest method. A step-up doesn't ask for the password or PIN again, so
+/// those count only in a set that has nothing else.
+fn satisfied_at(set: &[String], factors: &[Factor]) -> Option<Timestamp> {
+    let verified_at = |method: &String| {
+        let same = factors.iter().filter(|factor| factor.method == *method);
+        same.map(|factor| factor.at).max()
+    };
+    let oldest = set.iter().map(verified_at).min()??;
+    let repeated = (set.iter()).filter(|method| !matches!(method.as_str(), "pwd" | "pin" | "user"));
+    repeated.filter_map(verified_at).min().or(Some(oldest))
 }
 
 impl Default for AcrTable {
@@ -283,7 +300,6 @@ impl Default for AcrTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Timestamp;
 
     #[test]
     fn acr_level_requires_all_methods_in_a_set() {

@@ -23,7 +23,12 @@ const COMMANDS_PER_ROUND_MAX: usize = 20;
 type CommandBuilder = fn(&dyn Proposer, u64) -> Option<Command>;
 
 /// The tasks in execution order, each with the urgency of its leftover work.
-const TASKS: [(PeriodicTask, CommandBuilder, Backlog); 6] = [
+const TASKS: [(PeriodicTask, CommandBuilder, Backlog); 7] = [
+    (
+        PeriodicTask::ContinueLogouts,
+        continue_operation,
+        Backlog::CanWait,
+    ),
     (
         PeriodicTask::ContinueLogouts,
         continue_logout,
@@ -170,6 +175,13 @@ async fn rotate_signing_key(
         Outcome::Rejected(rejection) => Err(LeaderTaskError::Rejected(rejection)),
         Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) => Ok(()),
     }
+}
+
+/// Continues an operation, whose caller may have stopped waiting.
+fn continue_operation(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
+    let now = proposer.now();
+    let index = proposer.view().read().operation_to_continue(now);
+    index.map(Command::ContinueOperation)
 }
 
 /// Resumes a provider logout, in case the receiving node failed before revoking all its sessions.

@@ -282,6 +282,9 @@ fn start_command(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
+        tags: Vec::new(),
+        max_age_ms: None,
+        request: None,
     }
 }
 
@@ -297,6 +300,9 @@ fn append_to_claim(current: &Session) -> Result<Patch, String> {
         add_factor: None,
         token: None,
         revoke_old_jwts: false,
+        tags: None,
+        limits: Default::default(),
+        request: None,
     })
 }
 

@@ -26,6 +26,7 @@ impl State {
             return Ok(None);
         };
         let actor_session = self.require_active_session(entry, &requested.session_id)?;
+        self.check_overlap(start.request, self.candidate(&actor_session), entry.at)?;
         let user_id = actor_session
             .user_id
             .clone()

@@ -7,18 +7,19 @@ use crate::State;
 use crate::apply::Entry;
 use crate::rows::Watermarks;
 use curfew_model::command::{ClosedKey, Event, Outcome, SetPolicy, StoreSession};
-use curfew_model::domain::{LogIndex, Policy, Preset, Session, SessionStatus, Timestamp};
+use curfew_model::domain::{
+    LogIndex, Policy, Preset, Session, SessionLimits, SessionStatus, Timestamp,
+};
 
 /// Keeps a new session active long enough to issue its first JWT.
 const LIFETIME_MIN_MS: u64 = 1_000;
 
 impl State {
-    /// Returns the deadline that the session's last authentication has under the current policy.
+    /// Returns the deadline that the session's last authentication has under its own limit and the
+    /// current policy.
     pub(super) fn max_age_deadline(&self, entry: Entry, session: &Session) -> Option<Timestamp> {
-        let age_ms = self
-            .policy()
-            .session_max_age_ms
-            .filter(|_| session.user_id.is_some())?;
+        let ages = [self.policy().session_max_age_ms, session.limits.max_age_ms];
+        let age_ms = (ages.into_iter().flatten().min()).filter(|_| session.user_id.is_some())?;
         let deadline = session.authenticated_at().min(entry.at).plus_ms(age_ms);
         Some(deadline.max(entry.at.plus_ms(LIFETIME_MIN_MS)))
     }
@@ -35,6 +36,30 @@ impl State {
         if session.expires_at == old && session.stored_key.is_none() {
             let renewed = entry.at.plus_ms(self.policy().session_ttl_ms);
             session.expires_at = renewed.min(self.latest_expiry(session)).max(old);
+        }
+    }
+
+    /// Lowers a session's idle timeout and maximum age. The session may be past them afterward, and
+    /// the caller must invalidate its JWTs.
+    pub(super) fn lower_limits(&self, entry: Entry, session: &mut Session, limits: SessionLimits) {
+        let if_lower =
+            |new: Option<u64>, old: Option<u64>| new.filter(|new| old.is_none_or(|old| *new < old));
+        if let Some(idle_ms) = if_lower(limits.idle_timeout_ms, session.idle_timeout_ms) {
+            // Since its last recorded use, the session may have been used within the touch interval,
+            // and then for as long as a JWT lasts. This must not postpone its deadline.
+            let jwt_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
+            let lag_ms = session.touch_interval_ms().saturating_add(jwt_ms);
+            let slack_ms = session.idle_timeout_ms.map_or(lag_ms, |old| old - idle_ms);
+            let possibly_seen_at = session.last_seen_at.plus_ms(lag_ms.min(slack_ms));
+            session.last_seen_at = session.last_seen_at.max(possibly_seen_at.min(entry.at));
+            session.idle_timeout_ms = Some(idle_ms);
+            session.limits.idle_timeout_ms = Some(idle_ms);
+        }
+        if let Some(age_ms) = if_lower(limits.max_age_ms, session.limits.max_age_ms) {
+            let deadline = session.authenticated_at().min(entry.at).plus_ms(age_ms);
+            session.max_age_at = Some(session.max_age_at.map_or(deadline, |old| old.min(deadline)));
+            session.expires_at = session.expires_at.min(deadline);
+            session.limits.max_age_ms = Some(age_ms);
         }
     }
 

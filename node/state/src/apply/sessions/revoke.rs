@@ -53,7 +53,11 @@ impl State {
             Selector::Token(token) => {
                 self.revoke_one(entry, self.session_to_revoke(&token), revoked)
             }
-            Selector::User(user) => self.revoke_user(entry, user, revoked),
+            Selector::User(user) => {
+                // Store a count of 0 too, because a retry must not revoke newer sessions.
+                let count = self.revoke_user(entry, user, revoked)?;
+                Ok(CommandResult::applied(StoredOutcome::Count(count)))
+            }
             Selector::IssuedBefore(issued_before) => {
                 self.revoke_issued_before(entry, issued_before, revoked)
             }
@@ -76,21 +80,27 @@ impl State {
             return Ok(CommandResult::no_op());
         };
         self.check_revocation_share(&session.client_id, Share::Logout)?;
-        self.publish_revocations(
-            entry,
-            session_revocation(&session, revoked.reason_text())
-                .into_iter()
-                .collect(),
-        );
+        self.revoke_active(entry, &session, revoked);
+        Ok(CommandResult::applied(StoredOutcome::Count(1)))
+    }
+
+    /// Revokes an active session. The caller must check revocation capacity first.
+    pub(super) fn revoke_active(
+        &mut self,
+        entry: Entry,
+        session: &Session,
+        revoked: RevocationDetails,
+    ) {
+        let revocation = session_revocation(session, revoked.reason_text());
+        self.publish_revocations(entry, revocation.into_iter().collect());
         self.mark_ended(
-            &session,
+            session,
             SessionEnd {
                 at: entry.at,
                 index: entry.index,
                 cause: EndCause::Revoked(revoked),
             },
         );
-        Ok(CommandResult::applied(StoredOutcome::Count(1)))
     }
 
     pub(super) fn revoke_listed(
@@ -100,16 +110,14 @@ impl State {
         revoked: RevocationDetails,
     ) -> Result<CommandResult, Rejection> {
         let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_SESSIONS_MAX).copied().collect();
-        let (active, ended): (Vec<_>, Vec<_>) = (listed.into_iter())
+        let active: Vec<_> = (listed.into_iter())
             .filter_map(|rev| self.session_by_rev(rev))
-            .partition(|session| self.session_status(session, entry.at) == SessionStatus::Active);
+            .filter(|session| self.session_status(session, entry.at) == SessionStatus::Active)
+            .collect();
         if let Some(first) = active.first() {
             let headroom = (active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION;
             self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
             self.check_revocation_share(&first.client_id, Share::Logout)?;
-        }
-        for session in &ended {
-            self.revoke_again(entry, session);
         }
         if active.is_empty() {
             return Ok(CommandResult::no_op());
@@ -138,12 +146,12 @@ impl State {
 
     /// Revokes a user's sessions by writing a single `Cutoff` row, without iterating over them. A
     /// periodic task marks each session as ended later.
-    fn revoke_user(
+    pub(super) fn revoke_user(
         &mut self,
         entry: Entry,
         user: UserSelector,
         revoked: RevocationDetails,
-    ) -> Result<CommandResult, Rejection> {
+    ) -> Result<u64, Rejection> {
         let exempt = user
             .except_session_id
             .and_then(|id| self.resolve_exempt_session(entry, &user.user_id, &id));
@@ -157,9 +165,7 @@ impl State {
             entry.index,
         );
         if count == 0 {
-            // Store this outcome too, because a retry must not revoke sessions created in the
-            // meantime.
-            return Ok(CommandResult::applied(StoredOutcome::Count(0)));
+            return Ok(0);
         }
         let (except, except_session_id) = exempt.unzip();
         let scope = RevocationScope::User(UserScope {
@@ -174,7 +180,7 @@ impl State {
         });
         self.add_cutoff(entry, scope, revoked, count);
         self.revoke_orphaned_impersonations(entry);
-        Ok(CommandResult::applied(StoredOutcome::Count(count)))
+        Ok(count)
     }
 
     /// Revokes all sessions created before a timestamp by writing a single `Cutoff` row. Log

@@ -3,17 +3,19 @@
 
 use super::browser::may_inherit;
 use super::eviction::AddedData;
+use super::operation::REASON_PAST_LIMIT;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
+use crate::queries::operations::Candidate;
 use crate::rows::StoredOutcome;
 use crate::{FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
 use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
 use curfew_model::domain::{
     Blob, ChangeScope, EndCause, EndReason, EvictionDetails, LogIndex, Revocation,
-    RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionScope, StateLimit,
-    StoredSessionKey, Timestamp,
+    RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionLimits, SessionScope,
+    SessionStatus, StateLimit, StoredSessionKey, Timestamp, TokenHash,
 };
 use std::sync::Arc;
 
@@ -30,6 +32,14 @@ impl State {
         if link.is_some_and(|link| self.find_logout(&link).is_some()) {
             return Err(Rejection::LoggedOut);
         }
+        let candidate = Candidate {
+            user_id: start.user_id.as_deref(),
+            tags: &start.tags,
+            provider: link.map(|link| link.client),
+            application: &start.client_id,
+            started_at: entry.at,
+        };
+        self.check_overlap(start.request, candidate, entry.at)?;
         let anonymous = self.find_replaced_anonymous_session(entry, &start)?;
         self.check_lifetimes(&start)?;
         let ends_both = self.ends_both_replaced_sessions();
@@ -244,6 +254,12 @@ impl State {
             // An impersonation ends with the staff member's own session, so it needs no browser.
             browser: start.browser.filter(|_| start.actor.is_none()),
             is_provisional: start.is_provisional,
+            tags: start.tags,
+            limits: SessionLimits {
+                idle_timeout_ms: None,
+                max_age_ms: start.max_age_ms,
+            },
+            token_replaced_at: 0,
         }
     }
 
@@ -381,7 +397,7 @@ fn resolve_duplicate_start(
 
 impl State {
     pub(crate) fn patch(&mut self, entry: Entry, patch: Patch) -> Result<CommandResult, Rejection> {
-        let old = self.require_active_session(entry, &patch.session_id)?;
+        let old = self.require_current_session(entry, &patch.session_id)?;
         if old.version != patch.expected_version {
             return Err(Rejection::VersionConflict(old.version));
         }
@@ -398,47 +414,103 @@ impl State {
         {
             return Err(Rejection::AlreadyInUse);
         }
+        // A stored session keeps its key at a step-up, but its earlier JWTs still end.
+        let is_step_up = patch.add_factor.is_some() && self.policy().rotate_on_reauthentication;
+        let ends_credentials = (patch.token.is_some() || is_step_up) && self.has_operations();
+        if ends_credentials || patch.claims.is_some() || patch.tags.is_some() {
+            let tags = patch.tags.as_ref().unwrap_or(&old.tags);
+            let result = Candidate {
+                tags,
+                ..self.candidate(&old)
+            };
+            self.check_overlap(patch.request, result, entry.at)?;
+        }
         // Anonymous sessions have no JWTs.
-        let revokes_jwts = patch.revoke_old_jwts && old.user_id.is_some();
+        let revokes_jwts = (patch.revoke_old_jwts || ends_credentials) && old.user_id.is_some();
         if revokes_jwts {
             self.check_revocation_share(&old.client_id, Share::Normal)?;
         }
-        // Adding a factor counts as activity.
-        let last_seen_at = if patch.add_factor.is_some() {
-            entry.at
-        } else {
-            old.last_seen_at
-        };
-        let changed_at = if revokes_jwts {
-            entry.index
-        } else {
-            old.changed_at
-        };
         let mut new = Session {
-            last_seen_at,
+            version: old.version.saturating_add(1),
+            attributes: patch.attributes.unwrap_or_else(|| old.attributes.clone()),
+            claims: patch.claims.unwrap_or_else(|| old.claims.clone()),
+            tags: patch.tags.unwrap_or_else(|| old.tags.clone()),
             factors,
-            changed_at,
-            ..apply_patch(&old, patch)
+            ..Session::clone(&old)
         };
+        if patch.add_factor.is_some() {
+            // Adding a factor counts as activity.
+            new.last_seen_at = entry.at;
+        }
         if new.factors != old.factors {
             self.restart_max_age(entry, &mut new);
         }
-        if new.token != old.token && self.remembers_replaced_tokens() {
-            new.replaced_tokens.insert(0, old.token);
-            new.replaced_tokens.truncate(REPLACED_TOKENS_MAX);
+        if let Some(token) = patch.token {
+            new = self.with_new_token(new, token);
         }
-        let bytes = patchable_bytes(&new).saturating_sub(patchable_bytes(&old));
+        self.lower_limits(entry, &mut new, patch.limits);
+        if new.status_from_record(entry.at) != SessionStatus::Active {
+            let details = RevocationDetails {
+                by: old.client_id.clone(),
+                reason: Some(REASON_PAST_LIMIT.into()),
+            };
+            self.revoke_active(entry, &old, details);
+            let ended = self.session_by_rev(old.rev).unwrap_or(old);
+            return Err(Rejection::SessionEnded(ended));
+        }
+        self.ensure_room_to_grow(entry, &old, &new)?;
+        match (revokes_jwts, ends_credentials) {
+            (true, true) => self.end_earlier_credentials(entry, &old, new),
+            (true, false) => self.update_and_revoke_jwts(entry, &old, new),
+            (false, _) => self.update_and_notify(&old, new),
+        }
+        Ok(CommandResult::applied(StoredOutcome::Session(old.rev)))
+    }
+
+    pub(super) fn ensure_room_to_grow(
+        &mut self,
+        entry: Entry,
+        old: &Session,
+        new: &Session,
+    ) -> Result<(), Rejection> {
+        let bytes = patchable_bytes(new).saturating_sub(patchable_bytes(old));
         if bytes > 0 {
             self.ensure_share(entry, &old.client_id, Resource::SessionBytes, 1)?;
             self.check_session_byte_limits(&old.client_id)?;
             let owner = Some(old.rev);
             self.ensure_memory(entry, &old.client_id, AddedData { bytes, owner })?;
         }
-        if revokes_jwts {
-            self.publish_revocations(entry, vec![change_revocation(&new)]);
+        Ok(())
+    }
+
+    pub(super) fn with_new_token(&self, mut session: Session, token: TokenHash) -> Session {
+        if token != session.token && self.remembers_replaced_tokens() {
+            session.replaced_tokens.insert(0, session.token);
+            session.replaced_tokens.truncate(REPLACED_TOKENS_MAX);
         }
-        self.update_and_notify(&old, new);
-        Ok(CommandResult::applied(StoredOutcome::Session(old.rev)))
+        session.token = token;
+        // A new secret starts a new chain of refresh tokens.
+        session.rotation = session.rotation.and(Some(Rotation::default()));
+        session
+    }
+
+    /// Updates a session so that its earlier JWTs can't even be exchanged, and revokes the
+    /// impersonations that they or its earlier token have started.
+    pub(super) fn end_earlier_credentials(
+        &mut self,
+        entry: Entry,
+        old: &Session,
+        mut new: Session,
+    ) {
+        new.token_replaced_at = entry.index;
+        self.update_and_revoke_jwts(entry, old, new);
+        self.revoke_impersonations_by_actor(entry, old.rev);
+    }
+
+    pub(crate) fn update_and_revoke_jwts(&mut self, entry: Entry, old: &Session, mut new: Session) {
+        new.changed_at = entry.index;
+        self.publish_revocations(entry, vec![change_revocation(&new)]);
+        self.update_and_notify(old, new);
     }
 
     pub(crate) fn extend(
@@ -485,7 +557,7 @@ impl State {
             .min(limit)
     }
 
-    fn update_and_notify(&mut self, old: &Session, new: Session) {
+    pub(crate) fn update_and_notify(&mut self, old: &Session, new: Session) {
         self.update_session(old, new);
         self.ledger.emit(Event::Changed(old.rev));
     }
@@ -534,22 +606,10 @@ pub(crate) fn cap_idle_timeout(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>
 fn patchable_bytes(session: &Session) -> usize {
     session.attributes.len()
         + session.claims.len()
+        + session.tags.iter().map(String::len).sum::<usize>()
         + session
             .factors
             .iter()
             .map(|factor| factor.method.len())
             .sum::<usize>()
-}
-
-fn apply_patch(old: &Session, patch: Patch) -> Session {
-    let mut new = old.clone();
-    new.version = old.version.saturating_add(1);
-    new.attributes = patch.attributes.unwrap_or(new.attributes);
-    new.claims = patch.claims.unwrap_or(new.claims);
-    if let Some(token) = patch.token {
-        new.token = token;
-        // A new secret starts a new chain of refresh tokens.
-        new.rotation = old.rotation.and(Some(Rotation::default()));
-    }
-    new
 }

@@ -85,6 +85,7 @@ impl State {
                 + self.prune_exclusions(entry.at, max)
                 + self.prune_non_session_values(entry.at, max)
                 + self.prune_logouts(entry.at, max)
+                + self.prune_operations(entry.at, max)
                 + self.prune_retired_browsers(entry.at, max)
                 + self.prune_outbox(entry.at, max)
                 + self.prune_revocations(entry.at, max),

@@ -39,6 +39,19 @@ impl State {
         }
     }
 
+    /// Like [`Self::require_active_session`], after applying the operations that select the session.
+    pub(crate) fn require_current_session(
+        &mut self,
+        entry: Entry,
+        id: &SessionId,
+    ) -> Result<Arc<Session>, Rejection> {
+        let session = self.require_active_session(entry, id)?;
+        match self.settle_session(entry, &session)? {
+            true => self.require_active_session(entry, id),
+            false => Ok(session),
+        }
+    }
+
     /// Returns how the session ended, even if that is not recorded yet, or `None` if it is active
     /// at the entry's time.
     pub(crate) fn resolve_session_end(

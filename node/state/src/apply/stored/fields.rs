@@ -55,6 +55,7 @@ impl State {
                 user: set.user.unwrap_or(old.user),
                 browser: set.browser.unwrap_or(old.browser),
                 address: set.address.unwrap_or(old.address),
+                tag: set.keys.tag_fields.clone().unwrap_or(old.tag),
             };
             store.fields_version = entry.index;
             let keys = set.keys;
@@ -191,6 +192,7 @@ impl State {
         let data_version = self.session_data(old.rev).map_or(0, |data| data.version);
         if (old.version, data_version) != parsed.versions
             || self.check_revocation_capacity().is_err()
+            || self.settle_session(entry, &old) != Ok(false)
         {
             return false;
         }
@@ -212,11 +214,34 @@ impl State {
         if parsed.user_id != new.user_id {
             self.assign_user(entry, &new, parsed.user_id);
         }
+        self.retag(entry, old.rev, parsed.tags);
         if let Some(link) = parsed.link {
             self.link_session(entry, old.rev, link);
         }
         self.ledger.emit(Event::Changed(old.rev));
         true
+    }
+
+    /// Gives a stored login the tags that its value now has. No JWT outlives a tag that it loses.
+    pub(super) fn retag(&mut self, entry: Entry, rev: LogIndex, tags: Option<Vec<String>>) {
+        if let Some(tags) = tags
+            && let Some(old) = self.session_by_rev(rev)
+            && old.user_id.is_some()
+            && old.ended.is_none()
+            && old.tags != tags
+        {
+            let loses_tag = old.tags.iter().any(|tag| !tags.contains(tag));
+            let new = Session {
+                tags,
+                version: old.version.saturating_add(1),
+                ..Session::clone(&old)
+            };
+            // A reindex that also changes the user has already revoked the JWTs.
+            match loses_tag && old.changed_at != entry.index {
+                true => self.update_and_revoke_jwts(entry, &old, new),
+                false => self.update_and_notify(&old, new),
+            }
+        }
     }
 
     /// Changes an active session's user without evicting other sessions. Revokes the session if

@@ -86,7 +86,13 @@ impl State {
     ) -> Result<SaveOutcome, Rejection> {
         self.check_fields_version(&put.client_id, put.metadata.fields_version)?;
         self.check_database(&put.token, &put.client_id, put.metadata.database)?;
-        let existing = self.find_active_or_finalize(entry, &put.token);
+        let mut existing = self.find_active_or_finalize(entry, &put.token);
+        if let (Some(session), Some(tags)) = (&existing, &put.metadata.tags)
+            && session.tags != *tags
+            && self.settle_session(entry, session)?
+        {
+            existing = self.find_active_or_finalize(entry, &put.token);
+        }
         if existing
             .as_ref()
             .is_some_and(|existing| existing.client_id != put.client_id)
@@ -383,6 +389,7 @@ impl State {
                 .cluster()
                 .map(|cluster| cluster.default_audience.clone()),
         };
+        let tags = put.metadata.tags.filter(|_| put.user_id.is_some());
         let start = Start {
             session_id: put.session_id,
             token: put.token,
@@ -405,6 +412,9 @@ impl State {
             restrictions: Default::default(),
             browser: None,
             is_provisional: put.metadata.is_provisional,
+            tags: tags.unwrap_or_default(),
+            max_age_ms: None,
+            request: None,
         };
         let key = StoredSessionKey {
             writer: put.writer,
@@ -505,6 +515,10 @@ impl State {
             bytes: put.data.0.len().saturating_sub(old_bytes),
             owner: Some(existing.rev),
         };
+        let tags = (put.metadata.tags).filter(|tags| *tags != existing.tags);
+        if tags.is_some() {
+            self.check_revocation_capacity()?;
+        }
         self.ensure_data_capacity(entry, &existing.client_id, added)?;
         // Keep `origin`, so that a logout in the store we imported from still ends this session.
         let origin = put
@@ -558,6 +572,7 @@ impl State {
                 origin,
             },
         );
+        self.retag(entry, existing.rev, tags);
         Ok(version.saturating_add(1))
     }
 

@@ -58,6 +58,7 @@ impl TestEnv {
                 user_id: Some((*user).to_owned()),
                 is_unreadable: false,
                 attributes: "{}".to_owned(),
+                tags: None,
             }
         });
         Command::Reread(Reread {

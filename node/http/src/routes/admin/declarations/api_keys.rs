@@ -97,6 +97,7 @@ async fn add_fields(
         || differs(new.user.as_ref(), Some(&old.fields.user))
         || differs(new.browser.as_ref(), Some(&old.fields.browser))
         || differs(new.address.as_ref(), Some(&old.fields.address))
+        || differs(new.keys.tag_fields.as_ref(), Some(&old.fields.tag))
         || differs(
             new.keys.non_session.as_ref(),
             Some(&old.non_session_patterns),

@@ -161,12 +161,13 @@ impl Description {
     }
 }
 
-fn store_fields(store: &ApplicationStore, quota_bytes: u64) -> [(&'static str, Value); 8] {
+fn store_fields(store: &ApplicationStore, quota_bytes: u64) -> [(&'static str, Value); 9] {
     let plain = &store.non_session_patterns;
     [
         ("user", json!(store.fields.user)),
         ("browser", json!(store.fields.browser)),
         ("address", json!(store.fields.address)),
+        ("tag", json!(store.fields.tag)),
         (
             "plain",
             json!({"patterns": plain.patterns, "exceptions": plain.exceptions}),

@@ -1,19 +1,19 @@
-//! Revokes sessions, selected by ID, credential, user, application, or creation time.
+//! Revokes sessions, selected by ID, credential, user, tag, provider, application, or creation
+//! time.
 
 pub(super) mod wrong_field;
 
+use super::operations::{self, parse_exception, request_guard, validate_query};
 use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
 use super::revoke_response::{
     RevocationSummary, confirm_and_respond, confirm_silently, respond_without_confirmation,
 };
 use super::store_report::StoreReport;
-use super::validation;
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use curfew_crypto::tokens::{RefreshToken, hash_presented_token, unverified_session_id};
-use curfew_model::command::UserSelector;
 use curfew_model::domain::{SESSION_TOKEN_PREFIX, check_reason};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::credential::{JWT_IN_TOKEN_FIELD, TOKEN_IN_JWT_FIELD};
@@ -21,9 +21,10 @@ use curfew_service::error::Problem;
 use curfew_service::json::{DateTime, JsonObject, is_jwt};
 use curfew_service::lookup;
 use curfew_service::sessions::browser::BrowserId;
-use curfew_service::sessions::bulk_revoke::UserFilter;
-use curfew_service::sessions::revoke::RevokeTarget;
+use curfew_service::sessions::revoke::{RevokeOptions, RevokeTarget};
+use curfew_service::sessions::selection::{Purpose, SessionQuery};
 use curfew_service::write::AppliedWrite;
+use curfew_state::OperationTotals;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use wrong_field::SuspectValue;
@@ -33,10 +34,11 @@ pub(crate) struct RevokeSessions(RevokeParams);
 
 impl WriteRequest for RevokeSessions {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let request = RevokeParams::parse(call.body().await?)?;
+        let mut request = RevokeParams::parse(call.body().await?)?;
+        request.options.request = request_guard(call)?;
         let target = request.target.describe(&call.service().state());
         let suffix = if request.dry_run { " (dry run)" } else { "" };
-        call.set_audit_target(Some(target + suffix), request.reason.as_ref());
+        call.set_audit_target(Some(target + suffix), request.options.reason.as_ref());
         if request.dry_run {
             call.mark_read_only();
             call.service().omit_from_audit_if_unknown(&request.target);
@@ -92,7 +94,10 @@ impl WriteRequest for DeleteSession {
         call.set_audit_target(None, reason.as_ref());
         Ok(Self(RevokeParams {
             target,
-            reason,
+            options: RevokeOptions {
+                reason,
+                ..RevokeOptions::default()
+            },
             confirm: body_confirm.or(query_confirm).unwrap_or_default(),
             dry_run: false,
             suspect,
@@ -114,32 +119,27 @@ impl RevokeParams {
         if let Some(suspect) = &self.suspect {
             suspect.check(service, &self.target).await?;
         }
-        let reason = self.reason.as_deref();
         if !self.dry_run {
-            return Ok(service.revoke_sessions(&self.target, reason).await?);
+            return Ok(service.revoke_sessions(&self.target, &self.options).await?);
         }
         call.wait_for_position().await?;
         let consistency =
             ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Strict)?;
-        let (revoked, index) = service.count_revocable(&self.target, consistency).await?;
-        Err(respond_without_confirmation(
-            call,
-            self.summarize(call, revoked, None).await,
-            index,
-            true,
-        )?
-        .into())
+        let (totals, index) = service.count_revocable(&self.target, consistency).await?;
+        Err(respond_without_confirmation(call, self.summarize(call, totals), index, true)?.into())
     }
 
-    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
+    async fn respond(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
         let subject = receipt_target(&self.target).map(|target| ReceiptSubject {
             target,
-            reason: self.reason.clone(),
+            reason: self.options.reason.clone(),
         });
-        let summary = self
-            .summarize(call, written.count.unwrap_or(0), Some(&written))
-            .await;
-        if let Err(problem) = (call.service()).ensure_users_known(&self.target, summary.revoked) {
+        let totals = finish_revocation(call, &self.target, &mut written).await?;
+        let summary = self.summarize(call, totals);
+        // The users were known when the token was replaced, and the caller must receive that token.
+        if written.secret.is_none()
+            && let Err(problem) = (call.service()).ensure_users_known(&self.target, summary.revoked)
+        {
             confirm_silently(call, written, self.confirm).await?;
             return Err(problem);
         }
@@ -154,24 +154,18 @@ impl RevokeParams {
         .await
     }
 
-    async fn summarize(
-        &self,
-        call: &Call,
-        revoked: u64,
-        written: Option<&AppliedWrite>,
-    ) -> RevocationSummary {
-        let RevokeTarget::User(user, filter) = &self.target else {
+    fn summarize(&self, call: &Call, totals: OperationTotals) -> RevocationSummary {
+        let revoked = totals.revoked;
+        let RevokeTarget::Matching(query) = &self.target else {
             return RevocationSummary {
                 revoked,
                 ..RevocationSummary::default()
             };
         };
         let service = call.service();
-        let applications = service
-            .count_by_application((user, filter), revoked, written)
-            .await;
         let state = service.state();
-        let affected_apps = service.covered_stores(&state, filter).into_iter();
+        let covered = service.covered_stores(&state, query).into_iter();
+        let affected_apps = covered.filter(|_| query.user_id.is_some());
         let may_have_missed_sessions = |report: &StoreReport| {
             state.hides_its_users(&report.application)
                 || report.reading_again
@@ -182,8 +176,28 @@ impl RevokeParams {
         RevocationSummary {
             revoked,
             stored_sessions: reports.filter(may_have_missed_sessions).collect(),
-            applications: Some(applications),
+            applications: Some(totals.applications),
+            ..RevocationSummary::default()
         }
+    }
+}
+
+/// Waits until the revocation has reached all of its sessions.
+pub(super) async fn finish_revocation(
+    call: &Call,
+    target: &RevokeTarget,
+    written: &mut AppliedWrite,
+) -> Result<OperationTotals, Problem> {
+    match target {
+        RevokeTarget::Matching(_) => {
+            call.service()
+                .finish_operation(written, Purpose::Revoke)
+                .await
+        }
+        _ => Ok(OperationTotals {
+            revoked: written.count.unwrap_or(0),
+            ..OperationTotals::default()
+        }),
     }
 }
 
@@ -196,7 +210,7 @@ pub(super) fn log_subject(target: &RevokeTarget) -> Vec<u8> {
         RevokeTarget::Jwt(jwt) => unverified_session_id(jwt)
             .map(|id| id.0.to_vec())
             .unwrap_or_default(),
-        RevokeTarget::User(user, _) => user.user_id.as_bytes().to_vec(),
+        RevokeTarget::Matching(query) => operations::log_subject(query).to_vec(),
         RevokeTarget::IssuedBefore(timestamp) => timestamp.0.to_be_bytes().to_vec(),
         RevokeTarget::Application(application) => application.as_bytes().to_vec(),
         RevokeTarget::Browser(_, presented) => {
@@ -210,7 +224,7 @@ fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
         RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => ReceiptTarget::Id(*id),
         RevokeTarget::Token(hash) => ReceiptTarget::Token(*hash),
         RevokeTarget::Jwt(jwt) => ReceiptTarget::Id(unverified_session_id(jwt)?),
-        RevokeTarget::User(user, _) => ReceiptTarget::User(user.user_id.clone()),
+        RevokeTarget::Matching(query) => ReceiptTarget::Matching(query.clone()),
         RevokeTarget::IssuedBefore(_) => ReceiptTarget::All,
         RevokeTarget::Application(application) => ReceiptTarget::Application(application.clone()),
         RevokeTarget::Browser(_, presented) => receipt_target(presented.as_deref()?)?,
@@ -232,8 +246,8 @@ pub(crate) struct EndRequest {
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
     /// Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`,
-    /// `user_id`, `application`, and `issued_before`. As an exception, `user_id` can be combined
-    /// with the last two.
+    /// `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`,
+    /// which you can narrow with the last two. A session must then meet every condition.
     pub session_id: Option<String>,
     /// Revokes the session that this token belongs to.
     pub session_token: Option<String>,
@@ -248,21 +262,29 @@ pub struct RevokeRequest {
     /// share their users, and the ID has sessions in more than one of them, also send `application`
     /// or `all_applications`. Otherwise, the node returns 409 `user_ambiguous`.
     pub user_id: Option<String>,
-    /// With `user_id`, a session to keep active.
+    /// Revokes the sessions with this tag. As for `user_id`, the selection must be unambiguous.
+    pub tag: Option<String>,
+    /// Revokes the sessions that are linked to the identity provider with this name.
+    pub provider: Option<String>,
+    /// With `user_id`, `tag`, or `provider`, a session to keep active.
     pub except_session_id: Option<String>,
+    /// If `true`, the same write replaces the token of the session in `except_session_id`, so that no
+    /// copy of its token or JWTs survives. Store the new token from the response. Requires `user_id`
+    /// and the additional scope `sessions:write`, and is not allowed for a stored session.
+    pub replace_token: Option<bool>,
     /// Revokes all sessions created by this application's API keys. Use it after a key has leaked,
     /// and revoke the key first. To revoke the sessions of a different application, the API key
     /// also needs `admin:write`.
     ///
-    /// When combined with `user_id`, the user's sessions are revoked in that application and in the
+    /// When combined with `user_id`, `tag`, or `provider`, those sessions are revoked in that application and in the
     /// applications that share its users. If no application, API key, or session has this name, the
     /// node returns 400.
     pub application: Option<String>,
-    /// With `user_id`, revokes that ID in every application that your API key reaches.
+    /// With `user_id` or `tag`, revokes that name in every application that your API key reaches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub all_applications: Option<bool>,
     /// Revokes all sessions created before this time, which also requires `admin:write`. When
-    /// combined with `user_id`, it revokes only that user's sessions and does not require
+    /// combined with `user_id`, `tag`, or `provider`, it only narrows them and does not require
     /// `admin:write`.
     pub issued_before: Option<DateTime>,
     /// The reason for the revocation, which verifiers receive in the revocation feed.
@@ -290,7 +312,7 @@ pub struct RevokeRequest {
 #[derive(Debug)]
 pub(crate) struct RevokeParams {
     target: RevokeTarget,
-    reason: Option<String>,
+    options: RevokeOptions,
     confirm: ConfirmLevel,
     dry_run: bool,
     suspect: Option<SuspectValue>,
@@ -307,6 +329,13 @@ impl RevokeParams {
                 "confirm=everywhere is not allowed with dry_run, because a dry run revokes nothing",
             ));
         }
+        let replace_token = body.replace_token == Some(true);
+        if replace_token && (dry_run || body.user_id.is_none() || body.except_session_id.is_none())
+        {
+            return Err(Problem::invalid_field(
+                "send replace_token with user_id and except_session_id, and without dry_run",
+            ));
+        }
         let fields = [
             ("session_id", &body.session_id),
             ("session_token", &body.session_token),
@@ -318,7 +347,11 @@ impl RevokeParams {
         Ok(Self {
             suspect,
             target: parse_with_browser(body)?,
-            reason,
+            options: RevokeOptions {
+                reason,
+                request: None,
+                replace_token,
+            },
             confirm,
             dry_run,
         })
@@ -336,17 +369,16 @@ fn validate_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
 }
 
 fn parse_with_browser(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
-    if body.all_applications == Some(true) && (body.user_id.is_none() || body.application.is_some())
-    {
+    let is_query = body.user_id.is_some() || body.tag.is_some() || body.provider.is_some();
+    if !is_query && (body.all_applications == Some(true) || body.except_session_id.is_some()) {
         return Err(Problem::invalid_field(
-            "all_applications is allowed only with user_id, and not with application",
+            "all_applications and except_session_id are allowed only with user_id, tag, or provider",
         ));
     }
     let Some(browser) = BrowserId::parse(body.browser_id.as_deref())? else {
         return parse_target(body);
     };
-    let others = [&body.user_id, &body.except_session_id, &body.application];
-    if body.issued_before.is_some() || others.into_iter().any(Option::is_some) {
+    if is_query || body.issued_before.is_some() || body.application.is_some() {
         return Err(Problem::invalid_field(
             "browser_id can be combined only with session_id, session_token, or session_jwt",
         ));
@@ -358,68 +390,49 @@ fn parse_with_browser(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
 }
 
 fn parse_target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
-    let RevokeRequest {
-        session_id,
-        session_token,
-        session_jwt,
-        user_id,
-        except_session_id,
-        application,
-        all_applications,
-        issued_before,
-        ..
-    } = body;
-    if except_session_id.is_some() && user_id.is_none() {
-        return Err(Problem::invalid_field(
-            "except_session_id is allowed only with user_id",
-        ));
-    }
+    let query = SessionQuery {
+        user_id: body.user_id,
+        tag: body.tag,
+        provider: body.provider,
+        application: body.application,
+        all_applications: body.all_applications == Some(true),
+        issued_before: body.issued_before.map(|DateTime(at)| at),
+        except_session_id: parse_exception(body.except_session_id.as_deref())?,
+    };
+    let is_query = query.user_id.is_some() || query.tag.is_some() || query.provider.is_some();
+    let session = (body.session_id, body.session_token, body.session_jwt);
     match (
-        session_id,
-        session_token,
-        session_jwt,
-        user_id,
-        application,
-        issued_before,
+        session,
+        is_query,
+        query.application.clone(),
+        query.issued_before,
     ) {
-        (Some(id), None, None, None, None, None) => require_non_empty("session_id", id)
+        ((Some(id), None, None), false, None, None) => require_non_empty("session_id", id)
             .map(|id| RevokeTarget::Id(lookup::parse_id_or_placeholder(&id))),
-        (None, Some(token), None, None, None, None) if is_jwt(&token) => {
+        ((None, Some(token), None), false, None, None) if is_jwt(&token) => {
             Err(Problem::invalid_field(JWT_IN_TOKEN_FIELD))
         }
-        (None, None, Some(jwt), None, None, None) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
+        ((None, None, Some(jwt)), false, None, None) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
             Err(Problem::invalid_field(TOKEN_IN_JWT_FIELD))
         }
-        (None, Some(token), None, None, None, None) => require_non_empty("session_token", token)
-            .map(|token| {
-                RevokeTarget::Token(
-                    RefreshToken::session_hash(&token)
-                        .unwrap_or_else(|| hash_presented_token(&token)),
-                )
-            }),
-        (None, None, Some(jwt), None, None, None) => Ok(RevokeTarget::Jwt(jwt)),
-        (None, None, None, Some(user_id), application, before) => {
-            let user = user_selector(user_id, except_session_id.as_deref())?;
-            let application = application.map(|name| require_non_empty("application", name));
-            let filter = UserFilter {
-                before: before.map(|DateTime(timestamp)| timestamp),
-                application: application.transpose()?,
-                all_applications: all_applications.unwrap_or(false),
-            };
-            Ok(RevokeTarget::User(user, filter))
+        ((None, Some(token), None), false, None, None) => {
+            let token = require_non_empty("session_token", token)?;
+            let hash = RefreshToken::session_hash(&token);
+            Ok(RevokeTarget::Token(
+                hash.unwrap_or_else(|| hash_presented_token(&token)),
+            ))
         }
-        (None, None, None, None, Some(application), None) => {
+        ((None, None, Some(jwt)), false, None, None) => Ok(RevokeTarget::Jwt(jwt)),
+        ((None, None, None), true, ..) => validate_query(query).map(RevokeTarget::Matching),
+        ((None, None, None), false, Some(application), None) => {
             require_non_empty("application", application).map(RevokeTarget::Application)
         }
-        (None, None, None, None, None, Some(DateTime(timestamp))) => {
-            Ok(RevokeTarget::IssuedBefore(timestamp))
-        }
-        _ => {
-            let detail = "send exactly one of session_id, session_token, session_jwt, user_id, \
-                          application and issued_before; user_id can also be combined with \
-                          application and issued_before";
-            Err(Problem::invalid_field(detail))
-        }
+        ((None, None, None), false, None, Some(before)) => Ok(RevokeTarget::IssuedBefore(before)),
+        _ => Err(Problem::invalid_field(
+            "send exactly one of session_id, session_token, session_jwt, user_id, tag, provider, \
+             application and issued_before; user_id, tag and provider can also be combined with \
+             each other and with the last two",
+        )),
     }
 }
 
@@ -431,17 +444,6 @@ fn require_non_empty(field: &str, text: String) -> Result<String, Problem> {
     } else {
         Ok(text)
     }
-}
-
-fn user_selector(user_id: String, except: Option<&str>) -> Result<UserSelector, Problem> {
-    let except_session_id = except
-        .map(str::parse)
-        .transpose()
-        .map_err(|error| Problem::invalid_field(format!("except_session_id: {error}")))?;
-    Ok(UserSelector {
-        user_id: validation::validate_user_id(user_id)?,
-        except_session_id,
-    })
 }
 
 #[cfg(test)]
@@ -528,7 +530,7 @@ mod tests {
             parse(&json!({"user_id": "u", "except_session_id": id, "reason": "logout", "confirm": "quorum", "dry_run": true})).expect("valid request");
         assert!(request.dry_run && request.reason.as_deref() == Some("logout"));
         assert!(
-            matches!(request.target, RevokeTarget::User(user, _) if user.except_session_id == Some(SessionId([1; 16])))
+            matches!(request.target, RevokeTarget::Matching(user) if user.except_session_id == Some(SessionId([1; 16])))
         );
         assert!(
             parse_err(&json!({"session_id": id, "except_session_id": id}))

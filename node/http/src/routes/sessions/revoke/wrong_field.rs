@@ -2,14 +2,13 @@
 //! messages omit the value, which may be a credential.
 
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, hash_presented_token};
-use curfew_model::command::UserSelector;
 use curfew_model::domain::{ApiKeyId, SessionId};
 use curfew_service::call::ServiceCall;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use curfew_service::json::is_jwt;
-use curfew_service::sessions::bulk_revoke::UserFilter;
 use curfew_service::sessions::revoke::RevokeTarget;
+use curfew_service::sessions::selection::SessionQuery;
 
 /// A selector that may belong in another field.
 #[derive(Debug)]
@@ -44,21 +43,18 @@ impl SuspectValue {
     ) -> Result<(), Problem> {
         let matches = async |target: &RevokeTarget| {
             let count = Box::pin(service.count_revocable(target, ReadConsistency::Strict));
-            count.await.map(|(count, _)| count > 0)
+            count.await.map(|(totals, _)| totals.revoked > 0)
         };
         match self {
             Self::Recognized(remedy) if !matches(target).await? => Err(to_problem(remedy)),
             Self::Recognized(_) => Ok(()),
             Self::NotSessionId(value) => {
-                let user = UserSelector {
-                    user_id: value.clone(),
-                    except_session_id: None,
-                };
-                let everywhere = UserFilter {
+                let user = SessionQuery {
+                    user_id: Some(value.clone()),
                     all_applications: true,
-                    ..UserFilter::default()
+                    ..SessionQuery::default()
                 };
-                if matches(&RevokeTarget::User(user, everywhere)).await? {
+                if matches(&RevokeTarget::Matching(user)).await? {
                     return Err(to_problem("send a user ID as user_id"));
                 }
                 match matches(&RevokeTarget::Token(hash_presented_token(value))).await? {

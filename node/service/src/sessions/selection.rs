@@ -1,0 +1,177 @@
+//! Selects sessions by user, tag, or identity provider. Lists, dry runs, revocations, and changes
+//! all use the same selector.
+
+use crate::audit::redact_credential;
+use crate::call::ServiceCall;
+use crate::error::{Kind, Problem, problems};
+use crate::json::sanitize_name;
+use curfew_model::command::{LISTED_SESSIONS_MAX, Reach, Rejection, Selection};
+use curfew_model::domain::{SessionId, Subject, Timestamp};
+use curfew_state::OperationTotals;
+
+/// A selector as the caller sent it. At least one of `user_id`, `tag`, and `provider` is set.
+#[derive(Clone, Debug, Default)]
+pub struct SessionQuery {
+    pub user_id: Option<String>,
+    pub tag: Option<String>,
+    /// The name of an identity provider.
+    pub provider: Option<String>,
+    /// Matches this application and those that share its users.
+    pub application: Option<String>,
+    /// Whether the caller means every application, even unrelated ones.
+    pub all_applications: bool,
+    pub issued_before: Option<Timestamp>,
+    pub except_session_id: Option<SessionId>,
+}
+
+impl SessionQuery {
+    /// Describes the selector for the audit log.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let text = |name, value: &Option<String>| {
+            (value.as_deref()).map(|value| format!("{name} {}", redact_credential(value)))
+        };
+        let parts = [
+            text("user_id", &self.user_id),
+            text("tag", &self.tag),
+            text("provider", &self.provider),
+            self.except_session_id.map(|id| format!("except {id}")),
+            self.issued_before.map(|at| format!("issued_before {at}")),
+            text("application", &self.application),
+        ];
+        Vec::from_iter(parts.into_iter().flatten()).join(" ")
+    }
+}
+
+/// What the caller does with the selected sessions, which determines the applications it can reach.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    List,
+    Change,
+    Revoke,
+}
+
+impl ServiceCall<'_> {
+    /// Resolves the names in a selector, and limits it to the sessions that the caller may act on.
+    ///
+    /// # Errors
+    /// If a name is unknown, or the selector is ambiguous.
+    pub async fn select(
+        self,
+        query: &SessionQuery,
+        purpose: Purpose,
+    ) -> Result<Selection, Problem> {
+        let mut selection = self.with_reach(query, purpose);
+        if let Some(name) = &query.provider {
+            selection.provider = Some(self.find_provider(name).await?);
+        }
+        let has_choice = selection.reach == Reach::All && self.state().has_applications();
+        if let Some(name) = &query.application {
+            self.check_application(name).await?;
+        } else if has_choice && !query.all_applications && purpose != Purpose::List {
+            selection.application = Box::pin(self.choose_application(&selection)).await?;
+        }
+        Ok(selection)
+    }
+
+    /// Converts a selector, except for its provider. A revocation also reaches the applications that
+    /// share the caller's users.
+    pub(super) fn with_reach(self, query: &SessionQuery, purpose: Purpose) -> Selection {
+        let own = || self.caller.application().to_owned();
+        Selection {
+            user_id: query.user_id.clone(),
+            tag: query.tag.clone(),
+            provider: None,
+            application: query.application.clone(),
+            issued_before: query.issued_before,
+            except_session_id: query.except_session_id,
+            reach: match self.caller.scoped_application() {
+                _ if self.caller.can_access_all_sessions() => Reach::All,
+                Some(_) if purpose == Purpose::Revoke => Reach::UserGroup(own()),
+                _ => Reach::Application(own()),
+            },
+        }
+    }
+
+    /// Counts the selected sessions as a revocation would, in the state that this node has.
+    ///
+    /// # Errors
+    /// If `issued_before` is in the future.
+    pub(super) async fn count_selected(
+        self,
+        selection: &Selection,
+    ) -> Result<OperationTotals, Problem> {
+        let now = self.now();
+        if selection.issued_before > Some(now) {
+            return Err(problems::from_rejection(Rejection::InFuture(now)));
+        }
+        let mut totals = OperationTotals::default();
+        let mut revs = 0..self.state().last_applied() + 1;
+        loop {
+            let (sessions, next) =
+                (self.state()).select_sessions(selection, revs.clone(), LISTED_SESSIONS_MAX, now);
+            (sessions.iter()).for_each(|session| totals.add_revoked(session));
+            let Some(next) = next else { return Ok(totals) };
+            revs.start = next;
+            // Let other requests on this thread run.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Rejects an application name that nothing has. The status is 400, because a client could take
+    /// 404 to mean that the sessions are already gone.
+    pub(super) async fn check_application(self, name: &str) -> Result<(), Problem> {
+        if self.require_application(name).is_err() {
+            self.catch_up().await?;
+        }
+        let result = self.require_application(name);
+        result
+            .map_err(|problem| Problem::invalid_field(format!("application: {}", problem.detail())))
+    }
+
+    async fn find_provider(self, name: &str) -> Result<Subject, Problem> {
+        // The name may have been given to a different provider just now.
+        self.catch_up().await?;
+        let state = self.state();
+        (state.provider(name).map(|record| &record.provider))
+            .filter(|found| (self.caller).can_revoke_application_users(&state, &found.application))
+            .map(|found| found.client_subject())
+            .ok_or_else(|| {
+                Problem::invalid_field(format!(
+                    "provider: there is no identity provider {}; `curfew providers list` shows their names",
+                    sanitize_name(name)
+                ))
+            })
+    }
+
+    /// Decides whose sessions a user ID or a tag means. The same name in unrelated applications
+    /// belongs to different people, so a caller who can reach several of them must choose.
+    async fn choose_application(self, selection: &Selection) -> Result<Option<String>, Problem> {
+        self.catch_up().await?;
+        let counts = self.count_selected(selection).await?.applications;
+        let names: Vec<String> = counts.into_keys().collect();
+        let state = self.state();
+        let own = self.caller.application();
+        // An application that logs out its own user means the person who is logged in there. So
+        // does an operator's key that keeps a session that it created.
+        let kept = selection
+            .except_session_id
+            .and_then(|id| state.session(&id));
+        let is_own_logout = kept.is_some_and(|kept| kept.client_id == own)
+            || self.caller.is_unrestricted_application(&state);
+        let is_related_to =
+            |first: &str| (names.iter()).all(|name| state.in_same_user_group(first, name));
+        if is_own_logout && selection.provider.is_none() {
+            return Ok((!is_related_to(own)).then(|| own.to_owned()));
+        }
+        if names.first().is_some_and(|first| !is_related_to(first)) {
+            let subject = selection.user_id.as_ref().map_or("tag", |_| "user ID");
+            let detail = format!(
+                "no changes were made, because this {subject} has sessions in applications that don't share their users: {}. Set application (--application) to one of them, or set all_applications to true (--all-applications)",
+                problems::list_names(&names)
+            );
+            return Err(Problem::new(Kind::AmbiguousUser, detail));
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,230 @@
+//! Finds the sessions that a selection matches, and the operations that select a session.
+
+use crate::capacity::share::Share;
+use crate::index::live_sessions::UserHash;
+use crate::index::operations::Label;
+use crate::limits::REVOCATION_HEADROOM_PER_SESSION;
+use crate::rows::OperationRecord;
+use crate::{REQUEST_DURATION_MAX_MS, REVOCATIONS_MAX, State};
+use curfew_model::command::{
+    Action, LISTED_SESSIONS_MAX, Overlap, Reach, Rejection, RequestGuard, Selection, Selector,
+    UserSelector,
+};
+use curfew_model::domain::{LogIndex, Session, SessionStatus, Subject, Timestamp};
+use curfew_model::paging::page_size;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The maximum number of sessions or operations that one call reads, because it blocks writers.
+const SCAN_MAX: usize = 2_000;
+
+/// Some of the selected sessions, oldest first, and the `rev` from which to look for more.
+pub(crate) type SelectedPage = (Vec<Arc<Session>>, Option<LogIndex>);
+
+/// What a selection looks at in a session, which may not exist yet.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate<'a> {
+    pub(crate) user_id: Option<&'a str>,
+    pub(crate) tags: &'a [String],
+    pub(crate) provider: Option<Subject>,
+    pub(crate) application: &'a str,
+    pub(crate) started_at: Timestamp,
+}
+
+impl Candidate<'_> {
+    fn labels(self) -> impl Iterator<Item = Label> {
+        let texts = (self.user_id.into_iter()).chain(self.tags.iter().map(String::as_str));
+        (texts.map(Label::from_text)).chain(self.provider.map(Label::from_provider))
+    }
+}
+
+impl State {
+    /// Returns up to `limit` active sessions with a `rev` in `revs`. A page can be short although
+    /// more sessions follow.
+    #[must_use]
+    pub fn select_sessions(
+        &self,
+        selection: &Selection,
+        revs: Range<LogIndex>,
+        limit: usize,
+        now: Timestamp,
+    ) -> SelectedPage {
+        let candidates: Box<dyn Iterator<Item = LogIndex>> = match selection.user_id.as_deref() {
+            user @ Some(_) => Box::new(
+                self.indexes
+                    .active_revs(UserHash::for_user(user), revs.start),
+            ),
+            None => {
+                let keys = Label::from_selection(selection).keys_from(revs.start);
+                Box::new(self.indexes.by_label.range(keys).map(|((_, rev), ())| *rev))
+            }
+        };
+        let mut sessions = Vec::new();
+        for (scanned, rev) in candidates.take_while(|rev| *rev < revs.end).enumerate() {
+            let selected = self.session_by_rev(rev).filter(|session| {
+                self.selects(selection, session)
+                    && self.session_status(session, now) == SessionStatus::Active
+            });
+            if scanned == SCAN_MAX || selected.is_some() && sessions.len() == limit {
+                return (sessions, Some(rev));
+            }
+            sessions.extend(selected);
+        }
+        (sessions, None)
+    }
+
+    /// Whether the selection matches this session, regardless of its status.
+    #[must_use]
+    pub fn selects(&self, selection: &Selection, session: &Session) -> bool {
+        selection.except_session_id != Some(session.id)
+            && self.matches_candidate(selection, self.candidate(session))
+    }
+
+    /// Whether the selection can match sessions of this application.
+    #[must_use]
+    pub fn selects_application(&self, selection: &Selection, application: &str) -> bool {
+        let shares_users = |name: &str| self.in_same_user_group(name, application);
+        let is_within_reach = match &selection.reach {
+            Reach::All => true,
+            Reach::Application(name) => name == application,
+            Reach::UserGroup(name) => shares_users(name),
+        };
+        is_within_reach && selection.application.as_deref().is_none_or(shares_users)
+    }
+
+    pub(crate) fn candidate<'a>(&self, session: &'a Session) -> Candidate<'a> {
+        Candidate {
+            user_id: session.user_id.as_deref(),
+            tags: &session.tags,
+            provider: self.link(session.rev).map(|link| link.client),
+            application: &session.client_id,
+            started_at: session.started_at,
+        }
+    }
+
+    /// Ignores the selection's exception.
+    fn matches_candidate(&self, selection: &Selection, candidate: Candidate<'_>) -> bool {
+        (selection.user_id.as_deref()).is_none_or(|user| candidate.user_id == Some(user))
+            && (selection.tag.as_ref()).is_none_or(|tag| candidate.tags.contains(tag))
+            && (selection.provider).is_none_or(|provider| candidate.provider == Some(provider))
+            && (selection.issued_before).is_none_or(|time| candidate.started_at < time)
+            && self.selects_application(selection, candidate.application)
+    }
+
+    /// Returns the user if a single cutoff can revoke the selection. A cutoff applies to JWTs in every
+    /// application, and above [`LISTED_SESSIONS_MAX`] sessions, the feed can't hide the user from the
+    /// other applications.
+    #[must_use]
+    pub fn as_user_cutoff(&self, selection: &Selection, now: Timestamp) -> Option<UserSelector> {
+        let user = UserSelector {
+            user_id: selection.whole_user()?.to_owned(),
+            except_session_id: selection.except_session_id,
+        };
+        let count = || self.count_revocable(&Selector::User(user.clone()), now);
+        let fits = selection.reach == Reach::All
+            && selection.application.is_none()
+            && selection.issued_before.is_none()
+            && (!self.has_applications() || count() <= page_size(LISTED_SESSIONS_MAX) as u64);
+        fits.then_some(user)
+    }
+
+    /// Returns the operation that started at this log index, while it is retained.
+    #[must_use]
+    pub fn operation(&self, index: LogIndex) -> Option<&Arc<OperationRecord>> {
+        self.tables.operations.get(index)
+    }
+
+    /// Returns the index of an unfinished operation that isn't paused.
+    #[must_use]
+    pub fn operation_to_continue(&self, now: Timestamp) -> Option<LogIndex> {
+        let unfinished = self.indexes.operations.unfinished.iter();
+        // Different operations get a turn, so that a paused one doesn't block the others.
+        let turn = (now.unix_seconds() as usize).checked_rem(unfinished.len())?;
+        let record = self.operation(unfinished.map(|(_, index)| *index).nth(turn)?)?;
+        self.next_batch(record, now).ok().map(|_| record.index)
+    }
+
+    /// Returns the operation's next sessions. Fails if their revocations would leave too little room
+    /// for ordinary logouts.
+    pub(crate) fn next_batch(
+        &self,
+        record: &OperationRecord,
+        now: Timestamp,
+    ) -> Result<SelectedPage, Rejection> {
+        let revs = record.resume_from..record.index;
+        let page =
+            self.select_sessions(&record.selection, revs, page_size(LISTED_SESSIONS_MAX), now);
+        if let Some((first, others)) = page.0.split_first() {
+            let headroom = others.len() * REVOCATION_HEADROOM_PER_SESSION;
+            self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
+            let share = match record.action {
+                Action::Revoke(_) => Share::Logout,
+                Action::Change(_) => Share::Normal,
+            };
+            self.check_revocation_share(&first.client_id, share)?;
+        }
+        Ok(page)
+    }
+
+    /// Returns the unfinished operations that have yet to handle this session, in log order. A session
+    /// that started or changed after an operation is not its concern.
+    pub(crate) fn pending_operations(&self, session: &Session) -> BTreeSet<LogIndex> {
+        let unfinished = &self.indexes.operations.unfinished;
+        if unfinished.is_empty() {
+            return BTreeSet::new();
+        }
+        let from = session.rev.max(session.changed_at) + 1;
+        (self.candidate(session).labels())
+            .flat_map(|label| unfinished.range(label.keys_from(from)))
+            .filter_map(|(_, index)| self.operation(*index))
+            .filter(|record| self.selects(&record.selection, session))
+            .map(|record| record.index)
+            .collect()
+    }
+
+    /// Rejects a write if another request's operation selects its result, unless the write's request
+    /// is known to have begun after that operation.
+    pub(crate) fn check_overlap(
+        &self,
+        request: Option<RequestGuard>,
+        result: Candidate<'_>,
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        let Some((request, cluster)) = request.zip(self.cluster()) else {
+            return Ok(());
+        };
+        let newest_with = |label: Label| {
+            let keys = label.keys_from(request.after.saturating_add(1));
+            let records = (self.indexes.operations.retained.range(keys).rev())
+                .filter_map(|(_, index)| self.operation(*index));
+            // If there are too many to compare, assume that the next one matches.
+            let is_match = |(scanned, record): &(usize, &Arc<OperationRecord>)| {
+                *scanned == SCAN_MAX
+                    || record.request_id != Some(request.id)
+                        && self.matches_candidate(&record.selection, result)
+            };
+            records.enumerate().find(is_match).map(|(_, record)| record)
+        };
+        let newest = (result.labels().filter_map(newest_with)).max_by_key(|record| record.index);
+        newest.map_or(Ok(()), |record| {
+            Err(Rejection::Superseded(Overlap {
+                cluster: cluster.cluster_id,
+                index: record.index,
+                at: record.at,
+                checked_at: now,
+            }))
+        })
+    }
+
+    pub(crate) fn oldest_finished_operation(&self) -> Option<(LogIndex, Timestamp)> {
+        let mut records = self.tables.operations.values();
+        records.find_map(|record| record.finished.map(|(_, at)| (record.index, at)))
+    }
+
+    /// Returns an operation that no request can overlap anymore.
+    pub(crate) fn prunable_operation(&self, now: Timestamp) -> Option<LogIndex> {
+        let (index, finished_at) = self.oldest_finished_operation()?;
+        (now.ms_since(finished_at) > REQUEST_DURATION_MAX_MS || finished_at > now).then_some(index)
+    }
+}
