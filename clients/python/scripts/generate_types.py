@@ -75,6 +75,9 @@ def _render(name: str, schema: dict[str, Any], is_request: bool) -> str:
     description = textwrap.fill(schema.get("description", "A part of a response."), 100)
     if "properties" not in schema:
         return f'{_public_name(name)} = {_type(schema)}\n"""{description}"""'
+    if "\n" in description:  # A docstring's summary must fit on its first line.
+        summary, _, details = schema["description"].partition(". ")
+        description = f"{summary}.\n\n{textwrap.fill(details, 100)}\n"
     lines = [f"class {_public_name(name)}(TypedDict):", textwrap.indent(f'"""{description}"""', "    "), ""]
     for field, value in schema["properties"].items():
         if field in POSITIONAL.get(name, ()):

@@ -71,7 +71,7 @@ export interface components {
         /** @description The changes to a session. */
         ChangeRequest: {
             /**
-             * @description Adding a factor also replaces the session token, so store the new token in the cookie. The policy's `rotate_on_reauthentication` setting can disable this.
+             * @description Adding a factor also replaces the session token, so store the new token in the cookie. Earlier JWTs are then rejected and can't be exchanged. The policy's `rotate_on_reauthentication` setting can disable both.
              *
              *     A session stored through the Redis-compatible endpoint keeps its key. An anonymous session cannot have factors.
              */
@@ -88,8 +88,55 @@ export interface components {
             } | null;
             /** @description How far the change must propagate before the node responds. The default is `quorum`, which is the only value that `"apply": "next_jwt"` allows. */
             confirm?: components["schemas"]["Confirm"];
-            /** @description A JWT of this session. Unless it has expired, the response contains a JWT with the new claims, the same factors, and no later expiry. Not allowed with `add_factor`. */
+            /**
+             * Format: uint64
+             * @description Lowers the idle timeout. If the session is already past it, the session is revoked, and the node returns 409 `session_ended`. Requires the additional scope `sessions:revoke`.
+             */
+            idle_timeout_seconds?: number | null;
+            /**
+             * Format: uint64
+             * @description Lowers the maximum age, in the same way as `idle_timeout_seconds`.
+             */
+            max_age_seconds?: number | null;
+            /** @description A JWT of this session. Unless it has expired, the response contains a JWT with the new claims and no later expiry. Not allowed with `add_factor`. */
             replaces_jwt?: string | null;
+            /** @description Replaces all of the session's tags. Like the next two fields, it applies immediately. */
+            tags?: string[] | null;
+        };
+        /** @description The sessions to change, and the change. Send at least one of `user_id`, `tag`, and `provider`, and at least one of `claims`, `idle_timeout_seconds`, and `max_age_seconds`. */
+        ChangeSessionsRequest: {
+            /** @description If `true`, the selection may span applications that don't share their users. Otherwise, that fails with 409 `user_ambiguous`. */
+            all_applications?: boolean | null;
+            /** @description Narrows the selection to this application and those that share its users. */
+            application?: string | null;
+            /** @description A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim. */
+            claims?: {
+                [key: string]: unknown;
+            } | null;
+            /** @description How far the change must propagate before the node responds. The default is `quorum`. */
+            confirm?: components["schemas"]["Confirm"] | null;
+            /** @description If `true`, only counts the selected sessions. Requires the additional scope `sessions:read`. */
+            dry_run?: boolean | null;
+            /** @description A session to leave unchanged. */
+            except_session_id?: string | null;
+            /**
+             * Format: uint64
+             * @description Lowers the idle timeout. Requires the additional scope `sessions:revoke`.
+             */
+            idle_timeout_seconds?: number | null;
+            /** @description Narrows the selection to the sessions created before this time. */
+            issued_before?: components["schemas"]["At"] | null;
+            /**
+             * Format: uint64
+             * @description Lowers the maximum age. Requires the additional scope `sessions:revoke`.
+             */
+            max_age_seconds?: number | null;
+            /** @description Selects the sessions that are linked to the identity provider with this name. */
+            provider?: string | null;
+            /** @description Selects the sessions with this tag. */
+            tag?: string | null;
+            /** @description Selects this user's sessions. */
+            user_id?: string | null;
         };
         /**
          * @description How far a revocation must propagate before the node responds.
@@ -147,6 +194,14 @@ export interface components {
             /** @description The authentication method, such as `pwd`. */
             method: string;
         };
+        /** @description The progress of a revocation or change. */
+        InProgress: {
+            /**
+             * Format: uint64
+             * @description The number of sessions that it has handled so far.
+             */
+            sessions: number;
+        };
         /** @description One node's progress during a confirmation. */
         NodeProgress: {
             /** @description Whether the node has applied the revocation, or `null` if it has not responded. */
@@ -180,11 +235,15 @@ export interface components {
             detail: string;
             /** @description How the session of a revoked or expired credential ended. Log it, but don't show it to the user. Included only if the API key has `sessions:read`. */
             ended?: components["schemas"]["EndedSession"] | null;
+            /** @description Included with `outcome_unknown` if a revocation or change is still running. Retry with the same `Idempotency-Key` to keep waiting. */
+            in_progress?: components["schemas"]["InProgress"] | null;
             /** @description For a revoked or unknown credential, `true` if a recent login or a step-up replaced it. The browser may then have a newer cookie, so don't delete it or report a logout. */
             replaced?: boolean | null;
             request_id: string;
             /** Format: uint16 */
             status: number;
+            /** @description Included with `request_superseded`. */
+            superseded_by?: components["schemas"]["SupersededBy"] | null;
             title: string;
             type: string;
         };
@@ -195,12 +254,12 @@ export interface components {
         };
         /** @description The sessions to revoke, and options. */
         RevokeRequest: {
-            /** @description With `user_id`, revokes that ID in every application that your API key reaches. */
+            /** @description With `user_id` or `tag`, revokes that name in every application that your API key reaches. */
             all_applications?: boolean | null;
             /**
              * @description Revokes all sessions created by this application's API keys. Use it after a key has leaked, and revoke the key first. To revoke the sessions of a different application, the API key also needs `admin:write`.
              *
-             *     When combined with `user_id`, the user's sessions are revoked in that application and in the applications that share its users. If no application, API key, or session has this name, the node returns 400.
+             *     When combined with `user_id`, `tag`, or `provider`, those sessions are revoked in that application and in the applications that share its users. If no application, API key, or session has this name, the node returns 400.
              */
             application?: string | null;
             /** @description Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`. */
@@ -215,18 +274,24 @@ export interface components {
             confirm?: components["schemas"]["Confirm"] | null;
             /** @description If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them from its local state. */
             dry_run?: boolean | null;
-            /** @description With `user_id`, a session to keep active. */
+            /** @description With `user_id`, `tag`, or `provider`, a session to keep active. */
             except_session_id?: string | null;
-            /** @description Revokes all sessions created before this time, which also requires `admin:write`. When combined with `user_id`, it revokes only that user's sessions and does not require `admin:write`. */
+            /** @description Revokes all sessions created before this time, which also requires `admin:write`. When combined with `user_id`, `tag`, or `provider`, it only narrows them and does not require `admin:write`. */
             issued_before?: components["schemas"]["At"] | null;
+            /** @description Revokes the sessions that are linked to the identity provider with this name. */
+            provider?: string | null;
             /** @description The reason for the revocation, which verifiers receive in the revocation feed. */
             reason?: string | null;
-            /** @description Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `user_id`, `application`, and `issued_before`. As an exception, `user_id` can be combined with the last two. */
+            /** @description If `true`, the same write replaces the token of the session in `except_session_id`, so that no copy of its token or JWTs survives. Store the new token from the response. Requires `user_id` and the additional scope `sessions:write`, and is not allowed for a stored session. */
+            replace_token?: boolean | null;
+            /** @description Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`, which you can narrow with the last two. A session must then meet every condition. */
             session_id?: string | null;
             /** @description Revokes the session that this JWT belongs to. */
             session_jwt?: string | null;
             /** @description Revokes the session that this token belongs to. */
             session_token?: string | null;
+            /** @description Revokes the sessions with this tag. As for `user_id`, the selection must be unambiguous. */
+            tag?: string | null;
             /** @description Revokes all of this user's sessions. If your API key reaches several applications that don't share their users, and the ID has sessions in more than one of them, also send `application` or `all_applications`. Otherwise, the node returns 409 `user_ambiguous`. */
             user_id?: string | null;
         };
@@ -313,6 +378,11 @@ export interface components {
             idle_expires_at: string | null;
             /** @description When the session was last used. Use is recorded at intervals, so this time can lag. */
             last_seen_at: string;
+            /**
+             * Format: uint64
+             * @description The session's own maximum age. Omitted if only the policy's applies.
+             */
+            max_age_seconds?: number | null;
             /** @description The user of a provisional session, who has not been authenticated. */
             provisional_user_id?: string | null;
             /** @description Included only if the session was revoked. */
@@ -326,6 +396,8 @@ export interface components {
             started_at: string;
             /** @description `active`, `expired` or `revoked`. */
             status: string;
+            /** @description The names by which the session can be selected. Omitted if there are none. */
+            tags?: string[];
             /** @description `null` for an anonymous session, and when you create or authenticate a provisional one. */
             user_id: string | null;
             /**
@@ -334,9 +406,43 @@ export interface components {
              */
             version: number;
         };
+        /** @description The result of a change of many sessions. */
+        SessionsChanged: {
+            /**
+             * Format: uint64
+             * @description The number of sessions that were changed or, in a dry run, are selected.
+             */
+            changed: number;
+            /** @description The nodes and verifiers that acknowledged the change. Included only with `confirm`. */
+            confirmed?: components["schemas"]["Confirmation"] | null;
+            /** @description `true` for a dry run, which changes nothing. Omitted otherwise. */
+            dry_run?: boolean;
+            /**
+             * Format: uint64
+             * @description The time since the node received the request, in milliseconds.
+             */
+            elapsed_ms: number;
+            /**
+             * Format: uint64
+             * @description The log index of the change.
+             */
+            index: number;
+            /**
+             * Format: uint64
+             * @description The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they expire. `null` if a node did not respond.
+             */
+            older_verifiers: number | null;
+            /** @description The log position. Send it as `Curfew-Position` to read data that is at least this recent. */
+            position: string;
+            /**
+             * Format: uint64
+             * @description The number of sessions that were revoked instead, because they were past a new limit or their claims no longer fit.
+             */
+            revoked: number;
+        };
         /** @description The result of a revocation. */
         SessionsEnded: {
-            /** @description The number of revoked sessions per application, included only when revoking a user's sessions. The sum is less than `revoked` if the node has not applied the revocation yet or if the user has more than 100,000 session records. */
+            /** @description The number of revoked sessions per application, included only with `user_id`, `tag`, or `provider`. The sum can be less than `revoked` if a user had more than 10,000 sessions, or if you repeat the request after five minutes. */
             applications?: {
                 [key: string]: number;
             } | null;
@@ -360,11 +466,15 @@ export interface components {
             position: string;
             /** @description The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster will store a receipt. */
             receipt?: string | null;
+            /** @description Takes the place of `session_token` in a session with rotation. */
+            refresh_token?: string | null;
             /**
              * Format: uint64
              * @description The number of sessions that were revoked or, in a dry run, would be revoked.
              */
             revoked: number;
+            /** @description With `replace_token`, the kept session's new token. */
+            session_token?: string | null;
             /** @description The applications whose stored sessions may include logins by this user that Curfew cannot identify. */
             stored_sessions?: components["schemas"]["StoreReport"][];
         };
@@ -409,6 +519,11 @@ export interface components {
             idle_timeout_seconds?: number | null;
             /** @description If `true`, the new session inherits the latest data of the session in `replaces_token`, so that no concurrent write is lost. That session must be an active login of the same user and application, and the token must not predate a step-up. You can also send `visitor_token`, whose session takes precedence. If neither session qualifies, `data` applies. */
             inherit_data?: boolean | null;
+            /**
+             * Format: uint64
+             * @description Lowers the policy's maximum age for this login. The session ends this long after its newest factor, or after it was created if it has none, even if you extend it.
+             */
+            max_age_seconds?: number | null;
             /** @description If `true`, the session is revoked with the user's other sessions, but doesn't authenticate the user. Use it if a second factor may still be missing. The session has no JWT, `authenticate` returns its user only as `provisional_user_id`, and `forward-auth` and `introspect` reject it. To complete the login, replace it with `replaces_token`. */
             provisional?: boolean | null;
             /**
@@ -430,6 +545,8 @@ export interface components {
              * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted, and an eviction without `sessions:revoke` fails with 403.
              */
             sessions_per_user_max?: number | null;
+            /** @description Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to 128 bytes. Tags are not included in JWTs. */
+            tags?: string[] | null;
             /**
              * Format: uint64
              * @description The session's lifetime. The policy sets the default and the maximum.
@@ -492,6 +609,16 @@ export interface components {
              * @description The number of sessions in which Curfew has identified a user.
              */
             with_user: number;
+        };
+        /** @description The newest revocation or change that the write may have overtaken. */
+        SupersededBy: {
+            /**
+             * Format: uint64
+             * @description The operation's age when the write was rejected.
+             */
+            age_ms: number;
+            /** @description Send this as `Curfew-After` if the operation is older than your request. */
+            position: string;
         };
         Unbounded: {
             /** Format: uint64 */
@@ -556,12 +683,14 @@ export type Apply = components['schemas']['Apply'];
 export type At = components['schemas']['At'];
 export type AuthenticateRequest = components['schemas']['AuthenticateRequest'];
 export type ChangeRequest = components['schemas']['ChangeRequest'];
+export type ChangeSessionsRequest = components['schemas']['ChangeSessionsRequest'];
 export type Confirm = components['schemas']['Confirm'];
 export type Confirmation = components['schemas']['Confirmation'];
 export type Consistency = components['schemas']['Consistency'];
 export type EndedSession = components['schemas']['EndedSession'];
 export type FactorRequest = components['schemas']['FactorRequest'];
 export type FactorShape = components['schemas']['FactorShape'];
+export type InProgress = components['schemas']['InProgress'];
 export type NodeProgress = components['schemas']['NodeProgress'];
 export type Nodes = components['schemas']['Nodes'];
 export type Problem = components['schemas']['Problem'];
@@ -571,9 +700,11 @@ export type RevokedShape = components['schemas']['RevokedShape'];
 export type SessionAnswer = components['schemas']['SessionAnswer'];
 export type SessionPage = components['schemas']['SessionPage'];
 export type SessionShape = components['schemas']['SessionShape'];
+export type SessionsChanged = components['schemas']['SessionsChanged'];
 export type SessionsEnded = components['schemas']['SessionsEnded'];
 export type StartRequest = components['schemas']['StartRequest'];
 export type StoreReport = components['schemas']['StoreReport'];
+export type SupersededBy = components['schemas']['SupersededBy'];
 export type Unbounded = components['schemas']['Unbounded'];
 export type VerifierProgress = components['schemas']['VerifierProgress'];
 export type Verifiers = components['schemas']['Verifiers'];

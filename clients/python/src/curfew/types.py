@@ -82,6 +82,9 @@ class StartRequest(TypedDict):
     concurrent write is lost. That session must be an active login of the same user and application, and
     the token must not predate a step-up. You can also send `visitor_token`, whose session takes
     precedence. If neither session qualifies, `data` applies."""
+    max_age_seconds: NotRequired[int | None]
+    """Lowers the policy's maximum age for this login. The session ends this long after its newest factor,
+    or after it was created if it has none, even if you extend it."""
     provisional: NotRequired[bool | None]
     """If `true`, the session is revoked with the user's other sessions, but doesn't authenticate the user.
     Use it if a second factor may still be missing. The session has no JWT, `authenticate` returns its
@@ -107,6 +110,9 @@ class StartRequest(TypedDict):
     only lower the policy's limit. The oldest sessions are evicted, unless the policy's
     `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted,
     and an eviction without `sessions:revoke` fails with 403."""
+    tags: NotRequired[list[str] | None]
+    """Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to
+    128 bytes. Tags are not included in JWTs."""
     ttl_seconds: NotRequired[int | None]
     """The session's lifetime. The policy sets the default and the maximum."""
     visitor_token: NotRequired[str | None]
@@ -172,9 +178,10 @@ class ChangeRequest(TypedDict):
     """The changes to a session."""
 
     add_factor: NotRequired[FactorRequest | None]
-    """Adding a factor also replaces the session token, so store the new token in the cookie. The policy's
-    `rotate_on_reauthentication` setting can disable this.  A session stored through the Redis-
-    compatible endpoint keeps its key. An anonymous session cannot have factors."""
+    """Adding a factor also replaces the session token, so store the new token in the cookie. Earlier JWTs
+    are then rejected and can't be exchanged. The policy's `rotate_on_reauthentication` setting can
+    disable both.  A session stored through the Redis-compatible endpoint keeps its key. An anonymous
+    session cannot have factors."""
     apply: NotRequired[Apply | None]
     """When the change takes effect for JWTs. The default is `now` if the update changes or removes a
     claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`."""
@@ -185,22 +192,29 @@ class ChangeRequest(TypedDict):
     confirm: NotRequired[Confirm]
     """How far the change must propagate before the node responds. The default is `quorum`, which is the
     only value that `"apply": "next_jwt"` allows."""
+    idle_timeout_seconds: NotRequired[int | None]
+    """Lowers the idle timeout. If the session is already past it, the session is revoked, and the node
+    returns 409 `session_ended`. Requires the additional scope `sessions:revoke`."""
+    max_age_seconds: NotRequired[int | None]
+    """Lowers the maximum age, in the same way as `idle_timeout_seconds`."""
     replaces_jwt: NotRequired[str | None]
-    """A JWT of this session. Unless it has expired, the response contains a JWT with the new claims, the
-    same factors, and no later expiry. Not allowed with `add_factor`."""
+    """A JWT of this session. Unless it has expired, the response contains a JWT with the new claims and no
+    later expiry. Not allowed with `add_factor`."""
+    tags: NotRequired[list[str] | None]
+    """Replaces all of the session's tags. Like the next two fields, it applies immediately."""
 
 
 class RevokeRequest(TypedDict):
     """The sessions to revoke, and options."""
 
     all_applications: NotRequired[bool | None]
-    """With `user_id`, revokes that ID in every application that your API key reaches."""
+    """With `user_id` or `tag`, revokes that name in every application that your API key reaches."""
     application: NotRequired[str | None]
     """Revokes all sessions created by this application's API keys. Use it after a key has leaked, and
     revoke the key first. To revoke the sessions of a different application, the API key also needs
-    `admin:write`.  When combined with `user_id`, the user's sessions are revoked in that application
-    and in the applications that share its users. If no application, API key, or session has this name,
-    the node returns 400."""
+    `admin:write`.  When combined with `user_id`, `tag`, or `provider`, those sessions are revoked in
+    that application and in the applications that share its users. If no application, API key, or
+    session has this name, the node returns 400."""
     browser_id: NotRequired[str | None]
     """Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for
     a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`."""
@@ -218,23 +232,66 @@ class RevokeRequest(TypedDict):
     """If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them
     from its local state."""
     except_session_id: NotRequired[str | None]
-    """With `user_id`, a session to keep active."""
+    """With `user_id`, `tag`, or `provider`, a session to keep active."""
     issued_before: NotRequired[At | None]
     """Revokes all sessions created before this time, which also requires `admin:write`. When combined with
-    `user_id`, it revokes only that user's sessions and does not require `admin:write`."""
+    `user_id`, `tag`, or `provider`, it only narrows them and does not require `admin:write`."""
+    provider: NotRequired[str | None]
+    """Revokes the sessions that are linked to the identity provider with this name."""
     reason: NotRequired[str | None]
     """The reason for the revocation, which verifiers receive in the revocation feed."""
+    replace_token: NotRequired[bool | None]
+    """If `true`, the same write replaces the token of the session in `except_session_id`, so that no copy
+    of its token or JWTs survives. Store the new token from the response. Requires `user_id` and the
+    additional scope `sessions:write`, and is not allowed for a stored session."""
     session_id: NotRequired[str | None]
-    """Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `user_id`,
-    `application`, and `issued_before`. As an exception, `user_id` can be combined with the last two."""
+    """Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`,
+    `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`,
+    which you can narrow with the last two. A session must then meet every condition."""
     session_jwt: NotRequired[str | None]
     """Revokes the session that this JWT belongs to."""
     session_token: NotRequired[str | None]
     """Revokes the session that this token belongs to."""
+    tag: NotRequired[str | None]
+    """Revokes the sessions with this tag. As for `user_id`, the selection must be unambiguous."""
     user_id: NotRequired[str | None]
     """Revokes all of this user's sessions. If your API key reaches several applications that don't share
     their users, and the ID has sessions in more than one of them, also send `application` or
     `all_applications`. Otherwise, the node returns 409 `user_ambiguous`."""
+
+
+class ChangeSessionsRequest(TypedDict):
+    """The sessions to change, and the change.
+
+    Send at least one of `user_id`, `tag`, and `provider`, and at least one of `claims`,
+    `idle_timeout_seconds`, and `max_age_seconds`.
+    """
+
+    all_applications: NotRequired[bool | None]
+    """If `true`, the selection may span applications that don't share their users. Otherwise, that fails
+    with 409 `user_ambiguous`."""
+    application: NotRequired[str | None]
+    """Narrows the selection to this application and those that share its users."""
+    claims: NotRequired[dict[str, Any] | None]
+    """A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim."""
+    confirm: NotRequired[Confirm | None]
+    """How far the change must propagate before the node responds. The default is `quorum`."""
+    dry_run: NotRequired[bool | None]
+    """If `true`, only counts the selected sessions. Requires the additional scope `sessions:read`."""
+    except_session_id: NotRequired[str | None]
+    """A session to leave unchanged."""
+    idle_timeout_seconds: NotRequired[int | None]
+    """Lowers the idle timeout. Requires the additional scope `sessions:revoke`."""
+    issued_before: NotRequired[At | None]
+    """Narrows the selection to the sessions created before this time."""
+    max_age_seconds: NotRequired[int | None]
+    """Lowers the maximum age. Requires the additional scope `sessions:revoke`."""
+    provider: NotRequired[str | None]
+    """Selects the sessions that are linked to the identity provider with this name."""
+    tag: NotRequired[str | None]
+    """Selects the sessions with this tag."""
+    user_id: NotRequired[str | None]
+    """Selects this user's sessions."""
 
 
 class Nodes(TypedDict):
@@ -352,6 +409,8 @@ class Session(TypedDict):
     """When the session expires if it is not used again, or `null` if it has no idle timeout."""
     last_seen_at: str
     """When the session was last used. Use is recorded at intervals, so this time can lag."""
+    max_age_seconds: NotRequired[int]
+    """The session's own maximum age. Omitted if only the policy's applies."""
     provisional_user_id: NotRequired[str]
     """The user of a provisional session, who has not been authenticated."""
     revoked: NotRequired[Revoked]
@@ -362,6 +421,8 @@ class Session(TypedDict):
     started_at: str
     status: str
     """`active`, `expired` or `revoked`."""
+    tags: NotRequired[list[str]]
+    """The names by which the session can be selected. Omitted if there are none."""
     user_id: str | None
     """`null` for an anonymous session, and when you create or authenticate a provisional one."""
     version: int
@@ -461,9 +522,9 @@ class SessionsEnded(TypedDict):
     """The result of a revocation."""
 
     applications: NotRequired[dict[str, Any]]
-    """The number of revoked sessions per application, included only when revoking a user's sessions. The
-    sum is less than `revoked` if the node has not applied the revocation yet or if the user has more
-    than 100,000 session records."""
+    """The number of revoked sessions per application, included only with `user_id`, `tag`, or `provider`.
+    The sum can be less than `revoked` if a user had more than 10,000 sessions, or if you repeat the
+    request after five minutes."""
     confirmed: NotRequired[Confirmation]
     """The nodes and verifiers that acknowledged the revocation. Included only with `confirm=everywhere`."""
     dry_run: NotRequired[bool]
@@ -479,10 +540,37 @@ class SessionsEnded(TypedDict):
     receipt: NotRequired[str]
     """The position to use with `GET /admin/v1/receipts/{position}`. Included only if the cluster will
     store a receipt."""
+    refresh_token: NotRequired[str]
+    """Takes the place of `session_token` in a session with rotation."""
     revoked: int
     """The number of sessions that were revoked or, in a dry run, would be revoked."""
+    session_token: NotRequired[str]
+    """With `replace_token`, the kept session's new token."""
     stored_sessions: NotRequired[list[StoreReport]]
     """The applications whose stored sessions may include logins by this user that Curfew cannot identify."""
+
+
+class SessionsChanged(TypedDict):
+    """The result of a change of many sessions."""
+
+    changed: int
+    """The number of sessions that were changed or, in a dry run, are selected."""
+    confirmed: NotRequired[Confirmation]
+    """The nodes and verifiers that acknowledged the change. Included only with `confirm`."""
+    dry_run: NotRequired[bool]
+    """`true` for a dry run, which changes nothing. Omitted otherwise."""
+    elapsed_ms: int
+    """The time since the node received the request, in milliseconds."""
+    index: int
+    """The log index of the change."""
+    older_verifiers: int | None
+    """The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they
+    expire. `null` if a node did not respond."""
+    position: str
+    """The log position. Send it as `Curfew-Position` to read data that is at least this recent."""
+    revoked: int
+    """The number of sessions that were revoked instead, because they were past a new limit or their claims
+    no longer fit."""
 
 
 class SessionPage(TypedDict):
