@@ -115,6 +115,9 @@ def record_sessions(recorder: Recorder) -> None:
         "GET /v1/sessions/{session_id}/explain",
         "POST /v1/sessions/explain",
     )
+    recorder.send("POST", f"{API}/v1/sessions", {"user_id": "grace", "tags": ["org:acme"]})
+    recorder.record("GET /v1/sessions", "POST /v1/sessions/change")
+    recorder.send("POST", f"{API}/v1/sessions/revoke", {"tag": "org:acme"})
     log_in(recorder)
     recorder.record("POST /v1/devices/end")
     # A node that has just started delays confirmations, which would make the example's timings misleading.

@@ -21,6 +21,7 @@ pub(crate) enum Benchmark {
     Watch,
     Verifiers,
     Provider,
+    Tag,
     Store,
     Archive,
     Restore,

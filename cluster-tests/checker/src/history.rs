@@ -55,6 +55,10 @@ pub struct NewSession {
     pub replaces: Option<CallNumber>,
     /// When the user logged in at the identity provider, in seconds.
     pub linked_at: Option<u64>,
+    pub tag: Option<u64>,
+    /// The log index after which the login's request began, if the login must not overtake an
+    /// operation.
+    pub follows: Option<u64>,
     /// The first call with the same idempotency key, which may be this one.
     pub first_attempt: Option<CallNumber>,
     /// Whether the client never learned the session ID, so that only a listing can reveal the session.
@@ -72,6 +76,9 @@ pub enum RevokeScope {
     Before(u64),
     /// A user's sessions whose provider login was at or before the given time, in seconds.
     Linked(u64, u64),
+    /// All sessions with this tag. The response has the index of the operation's first batch, and
+    /// arrives after the last one.
+    Tag(u64),
     /// All JWTs signed with this key.
     SigningKey(usize),
 }

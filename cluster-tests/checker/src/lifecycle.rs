@@ -63,6 +63,7 @@ pub(crate) struct Lifecycles<'a> {
 enum Target {
     Session(CallNumber),
     User(u64),
+    Tag(u64),
     All,
 }
 
@@ -100,6 +101,11 @@ impl<'a> Lifecycles<'a> {
             committed: write.is_acknowledged().then_some(write),
             confirmed: self.confirmations.get(&write.number).copied(),
         }
+    }
+
+    /// Returns the revocations of a tag that may have been applied.
+    pub(crate) fn tag_revocations(&self, tag: u64) -> &[&'a Call] {
+        (self.revocations.get(&Target::Tag(tag))).map_or(&[], Vec::as_slice)
     }
 
     fn session_mut(&mut self, session: CallNumber) -> &mut Lifecycle<'a> {
@@ -153,6 +159,7 @@ impl<'a> Lifecycles<'a> {
             Request::Revoke(RevokeScope::User(user, _) | RevokeScope::Linked(user, _)) => {
                 add_revocation(Target::User(user))
             }
+            Request::Revoke(RevokeScope::Tag(tag)) => add_revocation(Target::Tag(tag)),
             Request::Revoke(RevokeScope::Before(_)) => add_revocation(Target::All),
             Request::Revoke(RevokeScope::SigningKey(key)) => {
                 self.withdrawals.entry(key).or_default().push(call)
@@ -174,7 +181,8 @@ impl<'a> Lifecycles<'a> {
         let targets = [Target::Session(session.start.number), Target::All];
         let targets = targets
             .into_iter()
-            .chain(session.params.user.map(Target::User));
+            .chain(session.params.user.map(Target::User))
+            .chain(session.params.tag.map(Target::Tag));
         let revocations = targets
             .filter_map(|target| self.revocations.get(&target))
             .flatten();
@@ -241,6 +249,7 @@ impl<'a> Lifecycle<'a> {
             Request::Revoke(RevokeScope::User(user, except)) => {
                 self.params.user == Some(user) && except != Some(session_id)
             }
+            Request::Revoke(RevokeScope::Tag(tag)) => self.params.tag == Some(tag),
             Request::Revoke(RevokeScope::Before(cutoff)) => {
                 self.record.is_none_or(|record| record.started_at < cutoff)
             }

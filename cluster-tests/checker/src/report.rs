@@ -116,7 +116,9 @@ impl<'a> Report<'a> {
             | Request::Revoke(RevokeScope::User(user, _) | RevokeScope::Linked(user, _)) => {
                 Subject::User(user)
             }
-            Request::Revoke(RevokeScope::Before(_) | RevokeScope::SigningKey(_))
+            Request::Revoke(
+                RevokeScope::Before(_) | RevokeScope::Tag(_) | RevokeScope::SigningKey(_),
+            )
             | Request::Other("RotateSigningKey") => Subject::AllUsers,
             Request::Confirm(write) => self.subject(&self.history.calls[write]),
             Request::Increment => Subject::Counter,

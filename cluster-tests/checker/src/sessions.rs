@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 pub const CLOCK_ERROR_MS: u64 = 11_000;
 /// A node keeps the record of an ended session for at least this long, in true time.
 const RECORD_RETENTION_MS: u64 = 60_000 - CLOCK_ERROR_MS;
+/// A node keeps a finished operation for at least this long, in true time.
+const OPERATION_RETENTION_MS: u64 = 300_000 - 2 * CLOCK_ERROR_MS;
 
 pub(crate) fn check(history: &History, report: &mut Report) {
     let lifecycles = Lifecycles::new(history);
@@ -20,6 +22,7 @@ pub(crate) fn check(history: &History, report: &mut Report) {
         for read in session.calls_with_verdict(Verdict::Active) {
             check_accepted_read(history, &lifecycles, session, read, report);
         }
+        check_overlap(history, &lifecycles, session, report);
         check_linearization_point(session, report);
         for (verdict, call) in &session.verdicts {
             check_rejection(history, &lifecycles, session, (*verdict, call), report);
@@ -73,6 +76,27 @@ fn check_starts(history: &History, lifecycles: &Lifecycles, report: &mut Report)
                 .count();
             report.require(count <= count_max, SESSION_WITHOUT_START, &[list]);
         }
+    }
+}
+
+/// Checks that no operation on a login's tag lies between the start of its request and the login.
+fn check_overlap(
+    history: &History,
+    lifecycles: &Lifecycles,
+    session: &Lifecycle,
+    report: &mut Report,
+) {
+    let (start, params) = (session.start, session.params);
+    let (Some(tag), Some(follows), Some(index)) = (params.tag, params.follows, start.index())
+    else {
+        return;
+    };
+    for operation in lifecycles.tag_revocations(tag) {
+        let is_between = (operation.index()).is_some_and(|at| follows < at && at < index);
+        let retained_until_ms = operation.started_at.ms() + OPERATION_RETENTION_MS;
+        let may_be_pruned = start.ended_at.ms() + history.frozen_ms > retained_until_ms;
+        let is_allowed = !is_between || may_be_pruned;
+        report.require(is_allowed, OPERATION_OVERTAKEN, &[operation, start]);
     }
 }
 

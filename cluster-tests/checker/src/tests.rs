@@ -131,6 +131,39 @@ fn revoking_actor_revokes_impersonation_session() {
 }
 
 #[test]
+fn tag_revocation_covers_earlier_sessions_with_that_tag() {
+    let login = start(NewSession {
+        tag: Some(7),
+        ..NewSession::default()
+    });
+    let check_with = |tag, verdict| {
+        let revocation = (2, Request::Revoke(RevokeScope::Tag(tag)), applied_at(12));
+        check_after_start(&[
+            (1, login, applied_at(11)),
+            revocation,
+            read(3, 1, true, verdict),
+        ])
+    };
+    assert_eq!((check_with(7, Revoked), check_with(7, Active)), ("", "G2"));
+    assert_eq!((check_with(8, Revoked), check_with(8, Active)), ("G7", ""));
+}
+
+#[test]
+fn login_must_not_overtake_an_operation() {
+    let check_with = |follows| {
+        let login = start(NewSession {
+            tag: Some(7),
+            follows,
+            ..NewSession::default()
+        });
+        let revocation = (1, Request::Revoke(RevokeScope::Tag(7)), applied_at(11));
+        check_after_start(&[revocation, (2, login, applied_at(12))])
+    };
+    let violations = [None, Some(10), Some(11)].map(check_with);
+    assert_eq!(violations, ["", "Operations", ""]);
+}
+
+#[test]
 fn rejected_write_must_not_be_visible() {
     let login = start(NewSession::default());
     for (response, expected) in [(Response::Unknown, ""), (Response::Rejected, "G7")] {

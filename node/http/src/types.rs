@@ -60,7 +60,7 @@ pub use crate::routes::sessions::device_info::describe_device;
 pub use crate::routes::sessions::explain::{ExplainRequest, ExplainResponse};
 pub use crate::routes::sessions::lookup::SessionPage;
 pub use crate::routes::sessions::operations::change::{ChangeSessionsRequest, SessionsChanged};
-pub use crate::routes::sessions::response::{RevocationDetailsView, SessionResponse};
+pub use crate::routes::sessions::response::{RevocationDetailsView, SessionResponse, SessionView};
 pub use crate::routes::sessions::revoke::RevokeRequest;
 pub use crate::routes::sessions::revoke_response::RevokeResponse;
 pub use crate::routes::sessions::store_report::StoreReport;

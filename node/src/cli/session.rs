@@ -14,7 +14,7 @@ use super::terminal::{confirmation, prompt};
 use curfew_http::types::{
     AuthenticateRequest, ChangeSessionsRequest, Consistency, DateTime, ExplainRequest,
     ExplainResponse, RevocationDetailsView, RevokeRequest, RevokeResponse, SessionPage,
-    SessionResponse, SessionsChanged, StartRequest, describe_device,
+    SessionResponse, SessionView, SessionsChanged, StartRequest, describe_device,
 };
 use curfew_model::domain::{ROOT_KEY_NAME, SessionId};
 use curfew_platform::random;
@@ -368,23 +368,24 @@ fn show_list(
     if page.sessions.is_empty() {
         print_escape_hint(console, args.user_id().unwrap_or_default());
     }
-    let table = render::list(
-        &page.sessions,
-        &[
-            ("session", |session| format_value(&session.session_id)),
-            ("status", |session| format_value(&session.status)),
-            ("audience", |session| format_value(&session.audience)),
-            ("started", |session| format_value(&session.started_at)),
-            ("last seen", |session| format_value(&session.last_seen_at)),
-            ("expires", |session| format_value(&session.expires_at)),
-            ("idle until", |session| {
-                format_value(&session.idle_expires_at)
-            }),
-            ("device", |session| {
-                format_value(&describe_device(session.attributes.get()))
-            }),
-        ],
-    );
+    let mut columns: Vec<render::Column<'_, SessionView<'_>>> = vec![
+        ("session", |session| format_value(&session.session_id)),
+        ("status", |session| format_value(&session.status)),
+        ("audience", |session| format_value(&session.audience)),
+        ("started", |session| format_value(&session.started_at)),
+        ("last seen", |session| format_value(&session.last_seen_at)),
+        ("expires", |session| format_value(&session.expires_at)),
+        ("idle until", |session| {
+            format_value(&session.idle_expires_at)
+        }),
+        ("device", |session| {
+            format_value(&describe_device(session.attributes.get()))
+        }),
+    ];
+    if args.user_id().is_none() {
+        columns.insert(1, ("user", |session| format_value(&session.user_id)));
+    }
+    let table = render::list(&page.sessions, &columns);
     console.print_page(&table, page.next_cursor.as_deref())?;
     let warnings = page.stored_sessions.iter().flat_map(report_lines);
     warnings.for_each(|line| console.eprint(&line));

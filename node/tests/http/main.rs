@@ -14,6 +14,7 @@ mod hints;
 mod log_scanner;
 mod node;
 mod oauth;
+mod operations;
 mod public_routes;
 mod redis;
 mod reverse_proxy;

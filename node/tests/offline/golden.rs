@@ -555,7 +555,9 @@ fn commands_match_golden_bytes() {
         .chain(level_26_commands());
     assert_covers_all_variants::<Command>(
         "command",
-        all_commands.map(|command| command.tag()).chain([42, 68]),
+        all_commands
+            .map(|command| command.tag())
+            .chain([42, 68, 71, 72]),
     );
     assert_covers_all_variants::<Selector>(
         "selector",
@@ -825,7 +827,8 @@ fn level_20_matches_golden_bytes() {
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
     assert_golden("level-20.txt", &lines);
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 20));
-    assert_covers_all_variants::<ReceiptScope>("scope", scopes.iter().map(ReceiptScope::tag));
+    let tags = scopes.iter().map(ReceiptScope::tag);
+    assert_covers_all_variants::<ReceiptScope>("scope", tags.chain([5, 6]));
 }
 
 fn level_21_commands() -> Vec<Command> {
@@ -1785,6 +1788,97 @@ fn level_27_matches_golden_bytes() {
     assert_golden("level-27.txt", &lines);
 }
 
+#[test]
+fn level_27_operations_match_golden_bytes() {
+    let mut state = populated_state();
+    let request = Some(RequestGuard {
+        id: [9; 16],
+        after: 3,
+    });
+    let limits = SessionLimits {
+        idle_timeout_ms: Some(600_000),
+        max_age_ms: Some(3_600_000),
+    };
+    let selection = Selection {
+        user_id: None,
+        tag: Some("org:42".to_owned()),
+        provider: None,
+        application: None,
+        issued_before: None,
+        except_session_id: None,
+        reach: Reach::Application("shop".to_owned()),
+    };
+    let operation = |selection, action, replacement| {
+        Command::StartOperation(Box::new(Operation {
+            selection,
+            action,
+            by: "root".to_owned(),
+            request,
+            replacement,
+        }))
+    };
+    // The rows also pin how a state machine merges claims.
+    let change = SessionChange {
+        claims: Some(r#"{"a":{"b":null,"z":1.5e300},"old":null,"é":[null,"\n"]}"#.to_owned()),
+        limits,
+    };
+    let others = Selection {
+        user_id: Some("ada".to_owned()),
+        application: Some("shop".to_owned()),
+        issued_before: Some(Timestamp(5)),
+        except_session_id: Some(SessionId([27; 16])),
+        provider: Some(Subject([4; 16])),
+        reach: Reach::UserGroup("shop".to_owned()),
+        ..selection.clone()
+    };
+    let replacement = TokenReplacement {
+        token: TokenHash([28; 32]),
+        expected: Some(TokenHash([27; 32])),
+    };
+    let commands = vec![
+        Command::RaiseLevel(27),
+        Command::Start(Start {
+            claims: r#"{"a":{"b":1,"c":2},"old":true}"#.to_owned(),
+            tags: vec!["org:42".to_owned()],
+            max_age_ms: Some(7_200_000),
+            request,
+            ..start(27, "ada")
+        }),
+        operation(selection, Action::Change(change), None),
+        operation(
+            others,
+            Action::Revoke(Some("why".into())),
+            Some(replacement),
+        ),
+        Command::ContinueOperation(7),
+        Command::Patch(Patch {
+            session_id: SessionId([27; 16]),
+            expected_version: 3,
+            attributes: None,
+            claims: None,
+            add_factor: None,
+            token: None,
+            revoke_old_jwts: true,
+            tags: Some(vec!["org:43".to_owned()]),
+            limits,
+            request,
+        }),
+    ];
+    let mut lines = apply_and_encode(&mut state, commands);
+    let overlap = Overlap {
+        cluster: ClusterId(0x7f3a_c210),
+        index: 7,
+        at: Timestamp(5),
+        checked_at: Timestamp(6),
+    };
+    lines.extend([
+        golden_line("rejection", &Rejection::Superseded(overlap)),
+        golden_line("reach", &Reach::All),
+        golden_line("scopes", &[ReceiptScope::Tag, ReceiptScope::Provider]),
+    ]);
+    assert_golden("level-27-operations.txt", &lines);
+}
+
 /// Level 19 has no test here, because it changes only the directory layout, which
 /// `released/level-20` covers.
 #[test]
@@ -1866,7 +1960,8 @@ fn outcomes_match_golden_bytes() {
         .collect();
     assert_golden("outcomes.txt", &lines);
     assert_covers_all_variants::<Outcome>("outcome", outcomes.iter().map(Outcome::tag));
-    assert_covers_all_variants::<Rejection>("rejection", rejections.iter().map(Rejection::tag));
+    let tags = rejections.iter().map(Rejection::tag);
+    assert_covers_all_variants::<Rejection>("rejection", tags.chain([53]));
 }
 
 #[test]

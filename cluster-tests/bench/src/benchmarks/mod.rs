@@ -12,6 +12,7 @@ mod refresh;
 mod regions;
 mod scale;
 mod store;
+mod tag;
 mod verifier_failover;
 mod verifiers;
 mod web_application;
@@ -100,6 +101,7 @@ fn run_benchmark(
         Benchmark::Watch => etcd_comparison::measure_watch(bench),
         Benchmark::Verifiers => verifiers::measure(bench),
         Benchmark::Provider => provider::measure(bench),
+        Benchmark::Tag => tag::measure(bench),
         Benchmark::Store => store::measure(bench),
         Benchmark::Archive => backup::measure_archive(bench),
         Benchmark::Restore => backup::measure_restore(bench),

@@ -28,7 +28,7 @@ const WEBHOOK: &str = "audit";
 /// Returns the task's next command if it has work to do. The last argument is the batch size limit.
 type MaintenanceTask = fn(&State, Timestamp, u64) -> Option<Command>;
 
-const TASKS: [MaintenanceTask; 9] = [
+const TASKS: [MaintenanceTask; 10] = [
     |state, now, max| {
         let due =
             state.overdue_sessions(now, page_size(SWEEP_ENTRY_MAX as usize).min(max as usize));
@@ -48,6 +48,7 @@ const TASKS: [MaintenanceTask; 9] = [
         state.is_retirement_due(now).then_some(retire)
     },
     |state, _, _| (state.has_unfinished_logouts()).then_some(Command::ContinueLogout),
+    |state, now, _| (state.operation_to_continue(now)).map(Command::ContinueOperation),
     non_session_keys::move_keys,
     reindex,
     record_read,

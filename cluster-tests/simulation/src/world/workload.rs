@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const STORED_KEYS: u64 = 6;
+const TAGS: u64 = 2;
 /// Maximum number of concurrent calls per node.
 const CALLS_IN_FLIGHT_MAX: usize = 300;
 /// Maximum number of calls queued on a paused node. They run first when it resumes.
@@ -67,9 +68,12 @@ fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
     let user = below(plan.users);
     let key = random_key(plan);
     let (session, params) = pick_recent(&recorder.starts).unwrap_or_default();
-    let request = match below(115) {
+    let request = match below(119) {
         _ if recorder.starts.is_empty() => Request::Start(NewSession::default()),
-        0..40 => Request::Start(random_session(user, session, params)),
+        0..40 => {
+            let index = recorder.history.calls[session].index();
+            Request::Start(random_session(user, session, params, index))
+        }
         40..54 => Request::Revoke(RevokeScope::Session(session)),
         54..59 => Request::Revoke(RevokeScope::User(params.user?, None)),
         59..61 => Request::Revoke(RevokeScope::User(params.user?, Some(session))),
@@ -92,6 +96,7 @@ fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
         91..96 => Request::Increment,
         96..100 => Request::Lock,
         100..103 => Request::Unlock,
+        103..107 => Request::Revoke(RevokeScope::Tag(params.tag?)),
         _ => return None,
     };
     if matches!(request, Request::Revoke(_) | Request::Change(_)) {
@@ -101,14 +106,21 @@ fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
 }
 
 /// Generates parameters for a new session, which may retry, replace, or refer to an earlier one.
-fn random_session(user: u64, earlier: CallNumber, earlier_params: NewSession) -> NewSession {
+fn random_session(
+    user: u64,
+    earlier: CallNumber,
+    earlier_params: NewSession,
+    earlier_index: Option<u64>,
+) -> NewSession {
     let mut params = NewSession {
         user: Some(user),
+        tag: one_in(2).then(|| below(TAGS)),
+        follows: earlier_index.filter(|_| one_in(4)),
         ..NewSession::default()
     };
     match below(10) {
         _ if earlier_params.first_attempt.is_some() && one_in(2) => params = earlier_params,
-        0 => params.user = None,
+        0 => params = NewSession::default(),
         1 => params.ttl_ms = Some(uniform(500..=30_000)),
         2 if earlier_params.ttl_ms.is_none() => params.actor = Some(earlier),
         3 => params.replaces = Some(earlier),

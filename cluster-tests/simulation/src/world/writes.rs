@@ -13,9 +13,10 @@ use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_consensus::raft::ConfirmTarget;
 use curfew_crypto::tokens;
 use curfew_model::command::{
-    Command, EndStoredSession, ImpersonationRequest, Outcome, Patch, PreviousLogin, PutCondition,
-    RemoveCondition, RequestedLifetime, Revoke, SaveOutcome, Selector, Start, StoreSession,
-    StoredVersion, StoredWrite, Transaction, UserSelector, WithdrawSigningKey, WriteMetadata,
+    Action, Command, EndStoredSession, ImpersonationRequest, Operation, Outcome, Patch,
+    PreviousLogin, PutCondition, Reach, RemoveCondition, RequestGuard, RequestedLifetime, Revoke,
+    SaveOutcome, Selection, Selector, Start, StoreSession, StoredVersion, StoredWrite, Transaction,
+    UserSelector, WithdrawSigningKey, WriteMetadata,
 };
 use curfew_model::domain::{
     Alg, Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
@@ -125,6 +126,18 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
             },
         );
     }
+    if let (Request::Revoke(RevokeScope::Tag(_)), Response::Applied { .. }, Ok(first)) =
+        (request, response, &result)
+    {
+        let Some(last) = finish_operation(&node, first).await else {
+            return recorder::end_call(call, Response::Unknown);
+        };
+        recorder::end_call(call, response);
+        if one_in(3) {
+            confirm(&node, call, &last).await;
+        }
+        return;
+    }
     recorder::end_call(call, response);
     if matches!(result, Err(ProposeError::NotApplied(NotApplied::DiskFull))) {
         recorder::with_probes(|probes| probes.disk_rejections.insert(call));
@@ -156,6 +169,22 @@ async fn finish_logout(node: &Node, index: u64) -> bool {
         recorder::count_event("provider logouts continued");
     }
     node.cluster.view().read().last_applied() >= index
+}
+
+/// Proposes an operation's remaining batches. Returns a write at or after the last one.
+async fn finish_operation(node: &Node, first: &CommittedWrite) -> Option<CommittedWrite> {
+    let mut last = first.clone();
+    loop {
+        node.cluster.barrier().await.ok()?;
+        let finished = node.cluster.view().read().operation(first.index)?.finished;
+        if finished.is_some_and(|(index, _)| index <= last.index) {
+            return Some(last);
+        }
+        let command = Command::ContinueOperation(first.index);
+        let proposal = node.cluster.propose(random::command_id(), command);
+        last = proposal.await.ok()?;
+        recorder::count_event("operations continued");
+    }
 }
 
 async fn confirm(node: &Node, write: CallNumber, committed: &CommittedWrite) -> Option<()> {
@@ -296,9 +325,9 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         restrictions: Default::default(),
         browser: None,
         is_provisional: false,
-        tags: Vec::new(),
+        tags: params.tag.map(tag_name).into_iter().collect(),
         max_age_ms: None,
-        request: None,
+        request: (params.follows).map(|after| RequestGuard { id: [0; 16], after }),
     }
 }
 
@@ -321,6 +350,23 @@ fn build_revocation(node: &Node, state: &State, scope: RevokeScope) -> Option<Co
                 sid: None,
                 is_signal: false,
             }));
+        }
+        RevokeScope::Tag(tag) => {
+            return Some(Command::StartOperation(Box::new(Operation {
+                selection: Selection {
+                    user_id: None,
+                    tag: Some(tag_name(tag)),
+                    provider: None,
+                    application: None,
+                    issued_before: None,
+                    except_session_id: None,
+                    reach: Reach::All,
+                },
+                action: Action::Revoke(None),
+                by: OPERATOR_NAME.to_owned(),
+                request: None,
+                replacement: None,
+            })));
         }
         RevokeScope::SigningKey(key) => {
             return Some(Command::WithdrawSigningKey(WithdrawSigningKey {
@@ -378,6 +424,10 @@ fn build_removal(key: StoredKey) -> EndStoredSession {
 
 fn user_id(user: u64) -> String {
     format!("user-{user}")
+}
+
+fn tag_name(tag: u64) -> String {
+    format!("org:{tag}")
 }
 
 pub(super) fn token_hash(session: CallNumber) -> TokenHash {

@@ -1,8 +1,8 @@
 //! Provider logouts revoke sessions, and webhooks report every revocation, while leaders crash.
 //!
 //! 1. Three nodes are configured with a provider, a working receiver, and a failing receiver.
-//! 2. Sessions are revoked over HTTP, by `DEL`, by user, by a logout token, and by a signal. The
-//!    leader is killed twice.
+//! 2. Sessions are revoked over HTTP, by `DEL`, by user, tag, and provider, by a logout token, and
+//!    by a signal. The leader is killed twice.
 //! 3. After the second kill, a follower receives a logout from a provider that does not wait for
 //!    the response. The session is still revoked.
 //! 4. The working receiver gets every revocation, signed, with first deliveries in order. The
@@ -100,6 +100,19 @@ fn webhooks_deliver_every_revocation_across_failovers() {
         failing.wait_for_revocations(&shop.revoked_users)
     );
     conditions::assert_equal_digests(&shop.cluster);
+}
+
+#[test]
+fn revoking_a_provider_spares_other_logins() {
+    let shop = Shop::launch_with(IDLE_SCENARIO, 1);
+    let linked = [shop.start_session(1), shop.start_session(1)];
+    let user = linked[0].user.clone();
+    let response = shop.post_api(1, "/v1/sessions", &json!({"user_id": user}), 201);
+    let token = expect_string(&response["session_token"]);
+    let response = shop.post_api(1, "/v1/sessions/revoke", &json!({"provider": SHOP}), 200);
+    assert_eq!(response["revoked"], 2);
+    (linked.iter()).for_each(|login| shop.authenticate(1, login, 401));
+    shop.authenticate(1, &Login { user, token }, 200);
 }
 
 #[test]
@@ -442,10 +455,12 @@ impl Shop {
 
     /// Revokes one session with each method, cycling through the running nodes.
     fn revoke_with_each_method(&mut self) {
-        let methods: [fn(&Self, u64) -> Login; 5] = [
+        let methods: [fn(&Self, u64) -> Login; 7] = [
             Self::revoke_by_token,
             Self::revoke_by_del,
             Self::revoke_by_user,
+            Self::revoke_by_tag,
+            Self::revoke_by_provider,
             Self::revoke_by_logout,
             Self::revoke_by_signal,
         ];
@@ -475,6 +490,20 @@ impl Shop {
     fn revoke_by_user(&self, node: u64) -> Login {
         let login = self.start_session(node);
         let body = json!({"user_id": login.user});
+        self.post_api(node, "/v1/sessions/revoke", &body, 200);
+        login
+    }
+
+    fn revoke_by_tag(&self, node: u64) -> Login {
+        let login = self.start_session(node);
+        let body = json!({"tag": format!("team:{}", login.user)});
+        self.post_api(node, "/v1/sessions/revoke", &body, 200);
+        login
+    }
+
+    fn revoke_by_provider(&self, node: u64) -> Login {
+        let login = self.start_session(node);
+        let body = json!({"provider": SHOP, "user_id": login.user});
         self.post_api(node, "/v1/sessions/revoke", &body, 200);
         login
     }
@@ -613,7 +642,7 @@ impl Shop {
     fn start_session(&self, node: u64) -> Login {
         let user = new_user();
         let id_token = self.provider.id_token(SHOP, &user, &user);
-        let body = json!({"user_id": user, "id_token": id_token});
+        let body = json!({"user_id": user, "id_token": id_token, "tags": [format!("team:{user}")]});
         let token =
             expect_string(&self.post_api(node, "/v1/sessions", &body, 201)["session_token"]);
         Login { user, token }

@@ -588,8 +588,8 @@ mod tests {
         );
         let expected = json!({
             "iss": ISSUER, "sub": "user-123", "aud": "billing", "client_id": "web", "exp": NOW_SECONDS + 295, "iat": NOW_SECONDS - 5,
-            "jti": "AwMDAwMDAwMDAwMDAwMDAw", "sid": SessionId([1; 16]).to_string(), "rev": 4711, "auth_time": NOW_SECONDS - 7,
-            "acr": "aal2", "amr": ["pwd", "otp"], "role": "admin", "teams": ["a", "b"],
+            "jti": "AwMDAwMDAwMDAwMDAwMDAw", "sid": SessionId([1; 16]).to_string(), "rev": 4711, "auth_time": NOW_SECONDS - 9,
+            "curfew_acr_times": {"aal1": NOW_SECONDS - 7}, "acr": "aal2", "amr": ["pwd", "otp"], "role": "admin", "teams": ["a", "b"],
         });
         assert_eq!(decode_part(&minted.jwt, 1), expected);
         assert_eq!(

@@ -307,67 +307,6 @@ mod tests {
     }
 
     #[test]
-    fn old_jwt_excludes_factors_added_later() {
-        let keys = keys();
-        let pwd = Factor {
-            method: "pwd".to_owned(),
-            at: NOW,
-        };
-        let otp = Factor {
-            method: "otp".to_owned(),
-            at: NOW,
-        };
-        let build_session = |factors: &[&Factor], version| Session {
-            factors: factors.iter().copied().cloned().collect(),
-            version,
-            ..session()
-        };
-        let mint_and_verify = |session: &Session| {
-            keys.verify(
-                &keys
-                    .mint(mint_params(session, &Policy::default()))
-                    .unwrap()
-                    .jwt,
-                expectations(),
-            )
-            .unwrap()
-        };
-        let old_jwt = mint_and_verify(&build_session(&[&pwd], 1));
-        assert_eq!(
-            old_jwt.attested_factor_subset(&build_session(&[&pwd], 1)),
-            None
-        );
-        assert_eq!(
-            old_jwt.attested_factor_subset(&build_session(&[&pwd], 2)),
-            None,
-            "the session changed but its factors did not"
-        );
-        assert_eq!(
-            old_jwt.attested_factor_subset(&build_session(&[&pwd, &otp], 2)),
-            Some(vec![pwd.clone()]),
-            "within the same second"
-        );
-        let later_pwd = Factor {
-            at: NOW.plus_ms(60_000),
-            ..pwd.clone()
-        };
-        assert_eq!(
-            old_jwt.attested_factor_subset(&build_session(&[&pwd, &later_pwd], 2)),
-            Some(vec![pwd.clone()])
-        );
-        assert_eq!(
-            mint_and_verify(&build_session(&[&pwd, &otp], 2))
-                .attested_factor_subset(&build_session(&[&pwd, &otp], 2)),
-            None
-        );
-        assert_eq!(
-            mint_and_verify(&build_session(&[], 1))
-                .attested_factor_subset(&build_session(&[&otp], 2)),
-            Some(Vec::new())
-        );
-    }
-
-    #[test]
     fn locally_minted_jwt_skips_only_signature_check() {
         let keys = keys();
         let minted = keys

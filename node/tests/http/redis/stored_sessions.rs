@@ -348,3 +348,28 @@ fn import_respects_earlier_logouts() {
         );
     }
 }
+
+#[test]
+fn tag_field_lets_an_operation_end_stored_logins_for_good() {
+    let mut app = TestApp::new("tagged");
+    let login = |org: Value| json!({"passport": {"user": "ann"}, "org": org});
+    let earlier = app.store(&login(json!(42)));
+    app.set_fields(&json!({"tag": ["org=org"]}));
+    let [later, switched] = [(); 2].map(|()| app.store(&login(json!("42"))));
+    let mut save = |key: &str, org| {
+        let value = express_session(&login(org));
+        app.redis.call(&["SET", key, &value, "EX", "3600"])
+    };
+    assert_eq!(save(&switched, json!(43)), OK);
+
+    let body = json!({"tag": "org:42"});
+    let response = node().request_as(&app.key, "POST", "/v1/sessions/revoke", Some(&body));
+    assert_eq!(response.expect(200, "").body["revoked"], 2);
+    for key in [earlier, later] {
+        save(&key, json!(42));
+        assert_eq!(node().redis_as(&app.key).call(&["GET", &key]), NIL);
+    }
+    assert_ne!(app.redis.call(&["GET", &switched]), NIL);
+    let nameless = node().post(&app.fields_path(), &json!({"tag": ["org"]}));
+    nameless.expect(400, "invalid_field");
+}

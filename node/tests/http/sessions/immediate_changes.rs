@@ -87,7 +87,6 @@ fn update_replaces_a_jwt_that_cannot_be_exchanged() {
     let old = created.json_string("/session_jwt");
     let factor = json!({"method": "otp"});
     update(json!({"add_factor": factor, "replaces_jwt": old})).expect(400, "invalid_field");
-    update(json!({"add_factor": factor})).expect(200, "");
 
     let changed = update(json!({"claims": {"role": "guest"}, "replaces_jwt": old})).expect(200, "");
     assert_eq!(
@@ -105,6 +104,9 @@ fn update_replaces_a_jwt_that_cannot_be_exchanged() {
     let payload = URL_SAFE_NO_PAD.decode(new.split('.').nth(1).expect("a JWT"));
     let claims: Value = serde_json::from_slice(&payload.expect("Base64")).expect("JSON");
     assert_eq!(claims["role"], "guest");
+
+    update(json!({"add_factor": factor})).expect(200, "");
+    update(json!({"claims": null, "replaces_jwt": new})).expect(401, "session_not_found");
 }
 
 #[test]

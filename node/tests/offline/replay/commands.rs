@@ -46,7 +46,7 @@ commands! {
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
         Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3, SetMemory 1, NoteClosedKey 1,
-        ResumeApiKey 1;
+        ResumeApiKey 1, StartOperation 4, ContinueOperation 1;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -134,6 +134,11 @@ impl<'a> Generator<'a> {
                 reason: None,
                 revoked_by: "root".to_owned(),
             }),
+            Kind::StartOperation => Command::StartOperation(Box::new(self.operation())),
+            Kind::ContinueOperation => match state.operation_to_continue(self.now) {
+                Some(index) => Command::ContinueOperation(index),
+                None => return self.large_operation(),
+            },
             Kind::Declare => Command::Declare(self.declare()?),
             Kind::ConfirmArchive => Command::ConfirmArchive,
             Kind::RaiseLevel => {
@@ -266,9 +271,9 @@ impl Generator<'_> {
             }),
             link: self.link(&client_id),
             client_id,
-            tags: Vec::new(),
-            max_age_ms: None,
-            request: None,
+            tags: self.tags().unwrap_or_default(),
+            max_age_ms: self.limits().max_age_ms,
+            request: self.request_guard(),
         }
     }
 
@@ -291,6 +296,8 @@ impl Generator<'_> {
 
     fn patch(&self) -> Option<Patch> {
         let session = self.pick(self.active_sessions())?;
+        let revoke_old_jwts = self.one_in(2);
+        let may_select = revoke_old_jwts && session.user_id.is_some();
         Some(Patch {
             session_id: session.id,
             expected_version: self.maybe_stale(session.version),
@@ -299,11 +306,103 @@ impl Generator<'_> {
             add_factor: None,
             token: (session.stored_key.is_none() && self.one_in(3))
                 .then(|| TokenHash(self.bytes())),
-            revoke_old_jwts: self.one_in(2),
-            tags: None,
-            limits: Default::default(),
-            request: None,
+            revoke_old_jwts,
+            tags: self.tags().filter(|_| may_select),
+            limits: (may_select.then(|| self.limits())).unwrap_or_default(),
+            request: self.request_guard(),
         })
+    }
+
+    fn tags(&self) -> Option<Vec<String>> {
+        self.one_in_at_27(2).then(|| vec![self.name("tag")])
+    }
+
+    fn limits(&self) -> SessionLimits {
+        let limit = || (self.one_in_at_27(4)).then(|| 1_000 + self.random_below(600_000));
+        SessionLimits {
+            idle_timeout_ms: limit(),
+            max_age_ms: limit(),
+        }
+    }
+
+    fn request_guard(&self) -> Option<RequestGuard> {
+        self.one_in_at_27(4).then(|| RequestGuard {
+            id: [self.one_of([1, 2]); 16],
+            after: self.one_of([0, self.state.last_applied()]),
+        })
+    }
+
+    fn operation(&self) -> Operation {
+        let provider = self.pick(self.state.providers()).filter(|_| self.one_in(4));
+        let tag = self.one_in(3).then(|| self.name("tag"));
+        let needs_user = tag.is_none() && provider.is_none();
+        let user_id = (needs_user || self.one_in(4)).then(|| self.user());
+        let kept = self.pick(self.active_sessions().filter(|session| {
+            session.stored_key.is_none() && user_id.is_some() && session.user_id == user_id
+        }));
+        let kept = kept.filter(|_| self.one_in(2));
+        let is_revocation = self.one_in(2);
+        Operation {
+            replacement: (is_revocation && kept.is_some() && self.one_in(2)).then(|| {
+                TokenReplacement {
+                    token: TokenHash(self.bytes()),
+                    expected: None,
+                }
+            }),
+            selection: Selection {
+                user_id,
+                tag,
+                provider: provider.map(|record| record.provider.client_subject()),
+                application: self.one_in(6).then(|| self.application()),
+                issued_before: self.one_in(6).then(|| self.state.last_applied_at()),
+                except_session_id: kept.map(|session| session.id),
+                reach: self.one_of([
+                    Reach::All,
+                    Reach::Application(self.application()),
+                    Reach::UserGroup(self.application()),
+                ]),
+            },
+            action: match is_revocation {
+                true => Action::Revoke(None),
+                false => Action::Change(SessionChange {
+                    claims: Some(format!(r#"{{"plan":"{}"}}"#, self.name("plan"))),
+                    limits: self.limits(),
+                }),
+            },
+            by: "root".to_owned(),
+            request: self.request_guard(),
+        }
+    }
+
+    /// Creates more sessions than one entry can handle, then starts an operation on them.
+    fn large_operation(&self) -> Option<Vec<Command>> {
+        let has_capacity = self.state.policy().sessions_max > 2 * LISTED_SESSIONS_MAX as u64;
+        let tag = has_capacity.then(|| self.name("tag"))?;
+        let logins = (0..=LISTED_SESSIONS_MAX).map(|number| {
+            Command::Start(Start {
+                user_id: Some(format!("member-{}-{number}", self.state.last_applied())),
+                ttl_ms: None,
+                tags: vec![tag.clone()],
+                anonymous_token: None,
+                previous_login: None,
+                request: None,
+                ..self.start()
+            })
+        });
+        let operation = Command::StartOperation(Box::new(Operation {
+            selection: Selection {
+                user_id: None,
+                tag: Some(tag.clone()),
+                provider: None,
+                application: None,
+                issued_before: None,
+                except_session_id: None,
+                reach: Reach::All,
+            },
+            replacement: None,
+            ..self.operation()
+        }));
+        Some(logins.chain([operation]).collect())
     }
 
     /// Like [`Self::one_in`], for a field that needs level 27.

@@ -539,13 +539,15 @@ impl Model {
         }
     }
 
-    /// Revokes the sessions whose impersonator's session has ended.
+    /// Revokes the sessions whose impersonator's session has ended or has just got a new token.
     fn revoke_orphaned_impersonations(&mut self, index: LogIndex) {
         let ended: Vec<LogIndex> = self
             .sessions
             .values()
             .filter(|session| {
-                session.record.ended.is_some() || session.pending_revocation.is_some()
+                session.record.ended.is_some()
+                    || session.pending_revocation.is_some()
+                    || session.record.token_replaced_at == index
             })
             .map(|session| session.record.rev)
             .collect();
@@ -665,6 +667,8 @@ impl Model {
                 .values()
                 .any(|session| session.record.token == token && session.record.rev != rev)
         });
+        let is_step_up = patch.add_factor.is_some() && self.policy().rotate_on_reauthentication;
+        let ends_credentials = self.has_newest_format && (patch.token.is_some() || is_step_up);
         let record = &mut self.sessions.get_mut(&rev).expect("session exists").record;
         if record.version != patch.expected_version {
             return Err(Rejection::VersionConflict(record.version));
@@ -690,8 +694,11 @@ impl Model {
             return Err(Rejection::AlreadyInUse);
         }
         record.version += 1;
-        if patch.revoke_old_jwts && record.user_id.is_some() {
+        if (patch.revoke_old_jwts || ends_credentials) && record.user_id.is_some() {
             record.changed_at = index;
+        }
+        if ends_credentials && record.user_id.is_some() {
+            record.token_replaced_at = index;
         }
         record.attributes = patch
             .attributes

@@ -319,4 +319,25 @@ mod tests {
         assert_eq!(table.level(&factors(&["otp", "pwd"])), Acr::Aal2);
         assert_eq!(table.level(&factors(&["pwd", "hwk"])), Acr::Aal3);
     }
+
+    #[test]
+    fn password_neither_ages_nor_renews_a_higher_level() {
+        let table = AcrTable::default();
+        for (factors, expected) in [
+            (&[][..], [None; 3]),
+            (&[("pwd", 1), ("otp", 2)], [Some(2), Some(2), None]),
+            (&[("otp", 1), ("pwd", 2)], [Some(2), Some(1), None]),
+            (&[("pwd", 1), ("otp", 2), ("hwk", 3)], [Some(3); 3]),
+            (&[("pwd", 1), ("hwk", 2), ("otp", 3)], [3, 3, 2].map(Some)),
+        ] {
+            let factor = |(method, at): &(&str, u64)| Factor {
+                method: (*method).to_owned(),
+                at: Timestamp(*at),
+            };
+            let factors: Vec<_> = factors.iter().map(factor).collect();
+            let times = [Acr::Aal1, Acr::Aal2, Acr::Aal3]
+                .map(|level| table.reached_at(level, &factors).map(|at| at.0));
+            assert_eq!(times, expected, "{factors:?}");
+        }
+    }
 }

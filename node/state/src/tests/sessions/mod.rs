@@ -7,6 +7,7 @@ mod dropped_commands;
 mod global_revocation;
 pub(crate) mod impersonation;
 mod max_age;
+mod operations;
 mod refresh;
 mod revoke;
 pub(crate) mod search;
