@@ -14,7 +14,6 @@ pub(crate) use crate::error::problems::{ensure_active, unknown_credential};
 use crate::error::{Kind, Problem};
 use crate::json::is_jwt;
 use crate::scope::ApiScope;
-use crate::sessions::previous_release::predates_factor;
 use curfew_crypto::tokens::{API_KEY_PREFIX, RefreshToken, SessionToken, VerifiedJwt};
 use curfew_model::domain::{
     Acr, EndCause, EndReason, Factor, Policy, SESSION_TOKEN_PREFIX, Session, SessionEnd, SessionId,
@@ -255,6 +254,21 @@ pub(crate) fn ensure_not_replaced(
         true => Err(unknown_credential().with_replaced(true).mark_final()),
         false => Ok(()),
     }
+}
+
+/// Whether the session has a factor that the JWT lacks. A step-up in 0.6.0 left no other trace of
+/// which JWTs it replaced.
+fn predates_factor(jwt: &VerifiedJwt, session: &Session) -> bool {
+    let claim = |name| jwt.all.get(name);
+    let newest = claim("curfew_acr_times").and_then(|times| times.get("aal1"));
+    let newest = newest
+        .or(claim("auth_time"))
+        .and_then(serde_json::Value::as_u64);
+    let methods = claim("amr").and_then(serde_json::Value::as_array);
+    session.factors.iter().any(|factor| {
+        Some(factor.at.unix_seconds()) > newest
+            || !(methods.into_iter().flatten()).any(|method| *method == *factor.method)
+    })
 }
 
 /// Checks that a JWT's claims match `session`. A validly signed JWT can refer to a different

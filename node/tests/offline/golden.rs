@@ -2253,7 +2253,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq(1..=41),
+        (0..=u8::MAX).filter(is_known).eq((1..=41).chain([44])),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

@@ -7,7 +7,7 @@ pub mod fields;
 pub mod impersonation;
 pub mod keyed_data;
 pub mod operation;
-pub(crate) mod previous_release;
+mod previous_release;
 pub mod refresh;
 pub mod revoke;
 pub mod selection;

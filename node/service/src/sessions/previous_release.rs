@@ -4,12 +4,9 @@
 use crate::call::ServiceCall;
 use crate::error::Problem;
 use crate::write::{AppliedWrite, partial_write_error};
-use curfew_crypto::tokens::VerifiedJwt;
 use curfew_model::command::{
     Command, Exclude, ExclusionTarget, LISTED_SESSIONS_MAX, RequestGuard, Selection, Selector,
 };
-use curfew_model::domain::Session;
-use serde_json::Value;
 
 impl ServiceCall<'_> {
     /// Drops the guard while a member can't read it, so that logins keep working.
@@ -92,17 +89,4 @@ impl ServiceCall<'_> {
             revs.start = next;
         }
     }
-}
-
-/// Whether the session has a factor that the JWT lacks. A step-up in 0.6.0 left no other trace of
-/// which JWTs it replaced.
-pub(crate) fn predates_factor(jwt: &VerifiedJwt, session: &Session) -> bool {
-    let claim = |name| jwt.all.get(name);
-    let newest = claim("curfew_acr_times").and_then(|times| times.get("aal1"));
-    let newest = newest.or(claim("auth_time")).and_then(Value::as_u64);
-    let methods = claim("amr").and_then(Value::as_array);
-    session.factors.iter().any(|factor| {
-        Some(factor.at.unix_seconds()) > newest
-            || !(methods.into_iter().flatten()).any(|method| *method == *factor.method)
-    })
 }
