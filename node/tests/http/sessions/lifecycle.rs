@@ -359,7 +359,7 @@ fn added_factor_replaces_the_session_token() {
     node.authenticate(&json!({"session_token": token}))
         .expect(200, "");
     node.authenticate(&json!({"session_jwt": session.jwt}))
-        .expect(200, "");
+        .expect(401, "session_not_found");
 }
 
 #[test]
@@ -382,15 +382,7 @@ fn step_up_does_not_elevate_an_older_jwt() {
     node.authenticate(&json!({"session_jwt": elevated_jwt, "required_acr": "aal2"}))
         .expect(200, "");
     node.authenticate(&json!({"session_jwt": session.jwt, "required_acr": "aal2"}))
-        .expect(401, "reauthentication_required");
-    let returned_jwt = node
-        .authenticate(&json!({"session_jwt": session.jwt}))
-        .expect(200, "")
-        .json_string("/session_jwt");
-    assert_eq!(
-        returned_jwt, session.jwt,
-        "the old JWT is returned unchanged"
-    );
+        .expect(401, "session_not_found");
 }
 
 #[test]
