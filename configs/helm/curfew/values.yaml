@@ -29,11 +29,11 @@ replicas: 3
 initialReplicas: 0
 
 # The policy, applications, api_keys, providers, and webhooks, in the format of `curfew apply`. A Job applies them after
-# each install, upgrade, and rollback. It never deletes anything. Write a secret as { file: ENTRY }, where ENTRY is in
-# your Secret. A `key` defaults to the object's name followed by .key, such as shop.key.
+# each install, upgrade, and rollback. Write a secret as { file: ENTRY }, where ENTRY is in your Secret. A `key`
+# defaults to the object's name followed by .key, such as shop.key.
 #
-# The `owner` defaults to helm, so a field that you remove returns to its default. With `helm template` or Argo CD, set
-# the owner explicitly, because an empty declaration has no Job there.
+# The `owner` defaults to helm, so a field that you remove returns to its default, and a key or webhook is disabled. With
+# `helm template` or Argo CD, set the owner explicitly, because an empty declaration has no Job there.
 #
 #   declaration:
 #     policy: { session_ttl_seconds: 86400 }
@@ -64,6 +64,8 @@ apply:
   # Whether Helm waits for the Job and reports its failure. With `--wait`, hooks run only after every pod is ready, so
   # if your application is in the same release, set this to false and add `--wait-for-jobs`.
   helmHook: true
+  # Whether the Job takes over the fields of other owners that the declaration changes. Otherwise, it fails.
+  force: false
 
 # Whether the nodes listen on IPv6 as well as IPv4. Required in an IPv6-only Kubernetes cluster.
 ipv6: false

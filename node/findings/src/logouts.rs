@@ -50,7 +50,8 @@ impl LogoutChecker<'_> {
                 self.check_logout_url(record),
             ]
         });
-        let webhooks = self.state.webhooks().filter(|_| self.has_details);
+        let webhooks =
+            (self.state.webhooks()).filter(|webhook| self.has_details && !webhook.is_disabled);
         (provider_findings.flatten().take(PROVIDER_FINDINGS_MAX))
             .chain(self.check_handshakes(&providers))
             .chain(webhooks.filter_map(|webhook| check_webhook(self.state, webhook)))

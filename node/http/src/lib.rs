@@ -24,7 +24,6 @@ pub use listeners::{HttpListeners, ListenerDeps};
 pub use request::call::Effect;
 pub use request::context::{ApiDeps, HttpSettings};
 pub use request::route::{ListenerName, Route, RouteAccess, unavailable_status};
-pub use routes::admin::policy::{AlgName, Exchange, LimitName, PolicyOverrides, diff_policies};
 pub use routes::table::{ROUTES, openapi_document};
 pub use startup::StartupProgress;
 

@@ -22,14 +22,12 @@ pub use crate::routes::admin::cluster::{
     ClusterView, MemberView, MembershipChangeResponse, NewMemberRequest, ReplaceRequest,
     TransferRequest,
 };
+pub use crate::routes::admin::configuration::Warned;
 pub use crate::routes::admin::connection::{
     CA_FILE, ConnectionView, KEY_PLACEHOLDER, VariableView,
 };
-pub use crate::routes::admin::declarations::types::{DeclarationResult, ExportedDeclaration};
 pub use crate::routes::admin::delivery_status::DeliveryStatus;
-pub use crate::routes::admin::fields::{
-    FieldsRequest, FieldsView, KeyMovesView, KeysView, NonSessionKeysView,
-};
+pub use crate::routes::admin::fields::{FieldsView, KeyMovesView, KeysView};
 pub use crate::routes::admin::import::{
     ImportRequest, ImportResponse, ImportResult, ImportedPage, SessionToImport,
 };
@@ -68,5 +66,8 @@ pub use curfew_consensus::feed::{FreshnessFields, RevocationData, RevocationView
 pub use curfew_findings::check::{Check, Finding, Level};
 pub use curfew_findings::expiry::check_key_expiry;
 pub use curfew_findings::formatting::shell_quote;
+pub use curfew_service::configuration::{
+    DeclarationResult, DeclaredProvider, ExportedDeclaration, FieldsRequest, NonSessionKeysView,
+};
 pub use curfew_service::error::document::ProblemDocument;
 pub use curfew_service::json::{DateTime, EmptyRequest};

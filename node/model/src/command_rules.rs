@@ -5,7 +5,7 @@
 //! released command (G9).
 
 use crate::command::{
-    Command, CreateApiKey, Declare, EndStoredSession, NonSessionChange, NonSessionWrite,
+    Command, Configure, CreateApiKey, Declare, EndStoredSession, NonSessionChange, NonSessionWrite,
     PeriodicTask, PutCondition, Refresh, RemoveCondition, RenewStoredSession, Selector, Start,
     StoreSession, StoredWrite, WebhookChange,
 };
@@ -31,6 +31,8 @@ pub struct CommandRules<'a> {
     pub may_skip_record: bool,
     /// Whether the command repairs the cluster, and so can't wait for cluster time to be confirmed.
     pub is_repair: bool,
+    /// Whether the command increments the version of the configuration.
+    pub is_configuration: bool,
 }
 
 /// Who may send a command. The session service checks this for every caller.
@@ -60,6 +62,8 @@ pub enum Permission<'a> {
     SetPolicy(&'a Policy),
     /// Needs the permission of each write.
     Writes(&'a [StoredWrite]),
+    /// Needs the permission of each change.
+    Configure(&'a Configure),
 }
 
 impl Permission<'_> {
@@ -155,6 +159,7 @@ impl Command {
         use PeriodicTask as Task;
         use Permission::{AllOf, AnyOf, Authenticated, CreateKey, Node, ObtainKey, ObtainRootKey, RevokeSelected, SetPolicy, UpdateKey, Writes};
         let row = CommandRules::new;
+        let configure = |permission, disk| CommandRules { is_configuration: true, ..row(permission, FromProposal, disk, Once) };
         let minimal_if = |may_use_reserve| DiskRule::Fixed(DiskUse::minimal_if(may_use_reserve));
         match self {
             // Sessions. Revocation exports find the changed sessions through the stored outcomes.
@@ -180,21 +185,22 @@ impl Command {
             Self::OpenImport(_) => row(ADMIN, FromProposal, REWRITE, Once),
 
             // Configuration. A full disk doesn't block what an operator may need to resolve it.
-            Self::SetPolicy(set) => row(SetPolicy(&set.policy), FromProposal, MINIMAL, Once),
-            Self::SetSettings(set) => row(SetPolicy(&set.policy.policy), FromProposal, MINIMAL, Once),
-            Self::CreateApiKey(key) | Self::Declare(Declare::ApiKey(key)) => row(CreateKey(key), FromProposal, REWRITE, Once),
-            Self::Declare(Declare::ApiKeyUpdate((key, _))) => row(UpdateKey(key), FromProposal, MINIMAL, Once),
-            Self::RotateApiKey(rotate) => row(ObtainKey(rotate.id), FromProposal, MINIMAL, Once),
-            Self::ResumeApiKey(id) => row(ObtainKey(*id), FromProposal, MINIMAL, Once),
-            Self::RevokeApiKey(_) => row(ADMIN, FromProposal, MINIMAL, Once).may_skip_record(),
-            Self::AddApplication(add) | Self::Declare(Declare::Application(add)) => row(CreateKey(&add.api_key), FromProposal, REWRITE, Once),
-            Self::SetFields(set) if set.keys.revoke_logins => row(Permission::REVOKE_EVERYONE, FromProposal, REWRITE, Once),
-            Self::SetFields(_) => row(ADMIN, FromProposal, REWRITE, Once),
-            Self::AddProvider(_) => row(Permission::ADD_PROVIDER, FromProposal, REWRITE, Once),
-            Self::ChangeWebhook(webhook) => row(webhook.change.permission(), FromProposal, minimal_if(!matches!(webhook.change, WebhookChange::Add(_))), Once),
-            Self::RemoveApplication(_) | Self::RemoveProvider(_) => row(ADMIN, FromProposal, MINIMAL, Once),
-            Self::Declare(Declare::Owner(_)) => row(ADMIN, FromProposal, MINIMAL, Once),
-            Self::Declare(Declare::WebhookSecret(_)) => row(ADMIN, FromProposal, MINIMAL, Once),
+            Self::Configure(all) if all.is_revocation() => configure(ADMIN, MINIMAL).may_skip_record(),
+            Self::Configure(all) => configure(Permission::Configure(all), minimal_if(all.commands().all(|one| matches!(one.rules().disk, DiskRule::Fixed(DiskUse::Minimal))))),
+            Self::SetPolicy(set) => configure(SetPolicy(&set.policy), MINIMAL),
+            Self::SetSettings(set) => configure(SetPolicy(&set.policy.policy), MINIMAL),
+            Self::CreateApiKey(key) | Self::Declare(Declare::ApiKey(key)) => configure(CreateKey(key), REWRITE),
+            Self::Declare(Declare::ApiKeyUpdate((key, _))) => configure(UpdateKey(key), MINIMAL),
+            Self::RotateApiKey(rotate) => configure(ObtainKey(rotate.id), MINIMAL),
+            Self::ResumeApiKey(id) | Self::Declare(Declare::EnableApiKey(id)) => configure(ObtainKey(*id), MINIMAL),
+            Self::RevokeApiKey(_) => configure(ADMIN, MINIMAL).may_skip_record(),
+            Self::AddApplication(add) | Self::Declare(Declare::Application(add)) => configure(CreateKey(&add.api_key), REWRITE),
+            Self::SetFields(set) if set.keys.revoke_logins => configure(Permission::REVOKE_EVERYONE, REWRITE),
+            Self::SetFields(_) => configure(ADMIN, REWRITE),
+            Self::AddProvider(_) => configure(Permission::ADD_PROVIDER, REWRITE),
+            Self::ChangeWebhook(webhook) => configure(webhook.change.permission(), minimal_if(!matches!(webhook.change, WebhookChange::Add(_)))),
+            Self::RemoveApplication(_) | Self::RemoveProvider(_) => configure(ADMIN, MINIMAL),
+            Self::Declare(Declare::Owner(_) | Declare::WebhookSecret(_) | Declare::EndSecret(_) | Declare::DisableApiKey(_)) => configure(ADMIN, MINIMAL),
 
             // Keys and members.
             Self::RotateSigningKey(_) => row(KEYS, FromProposal, MINIMAL, Once).tasks(&[Task::RotateSigningKeys]),
@@ -202,7 +208,7 @@ impl Command {
             Self::RewrapSigningKeys(_) => row(KEYS, FromProposal, MINIMAL, Once).tasks(&[Task::DeletePrivateKeys]),
             Self::Reseal(_) => row(KEYS, FromProposal, MINIMAL, Repeatable),
             Self::ChangeCa(_) => row(KEYS, FromProposal, MINIMAL, Once),
-            Self::RevokeExposed(_) => row(ObtainRootKey, FromProposal, MINIMAL, Once).may_skip_record(),
+            Self::RevokeExposed(_) => configure(ObtainRootKey, MINIMAL).may_skip_record(),
             Self::CreateInvitation(_) => row(ObtainRootKey, FromProposal, MINIMAL, Once),
             Self::RevokeInvitation(_) => row(AllOf(&[AdminMembers]), FromProposal, MINIMAL, Once),
             Self::Note(_) => row(Authenticated, FromProposal, MINIMAL, Repeatable).may_skip_record(),
@@ -254,6 +260,7 @@ impl<'a> CommandRules<'a> {
             is_urgent: false,
             may_skip_record: false,
             is_repair: false,
+            is_configuration: false,
         }
     }
 
@@ -360,11 +367,13 @@ impl WebhookChange {
             | Self::SetUrl(_)
             | Self::Rotate(_)
             | Self::AddSecret(_)
-            | Self::RestoreSecret(_) => Permission::RECEIVE_WEBHOOK,
+            | Self::RestoreSecret(_)
+            | Self::Enable => Permission::RECEIVE_WEBHOOK,
             Self::SetHeaders(_)
             | Self::Resume
             | Self::Skip(_)
             | Self::SkipGap(_)
+            | Self::Disable
             | Self::Remove => ADMIN,
         }
     }

@@ -22,6 +22,7 @@ pub mod audit;
 pub mod auth;
 pub mod call;
 pub mod caller;
+pub mod configuration;
 pub mod confirmation;
 pub mod consistency;
 pub mod console;

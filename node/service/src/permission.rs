@@ -14,7 +14,7 @@ use std::ops::Deref;
 
 impl ServiceCall<'_> {
     /// Checks a permission against this node's state. Every proposal does this, so call it only to
-    /// fail before other work, or for a dry run.
+    /// fail before other work.
     ///
     /// # Errors
     /// If the caller lacks the permission.
@@ -69,6 +69,11 @@ impl Caller {
             }
             Permission::ObtainRootKey => self.check_grant(ApiScopes::known().bits(), None),
             Permission::SetPolicy(new) => self.authorize_policy(state().policy(), new),
+            Permission::Configure(configure) => {
+                require(ApiScope::AdminWrite)?;
+                (configure.commands())
+                    .try_for_each(|one| self.authorize(one.rules().permission, state))
+            }
             Permission::Writes(writes) => {
                 self.authorize(Permission::Authenticated, state)?;
                 (writes.iter()).try_for_each(|write| self.authorize(write.permission(), state))
@@ -76,7 +81,7 @@ impl Caller {
         }
     }
 
-    fn authorize_policy(&self, old: &Policy, new: &Policy) -> Result<(), Problem> {
+    pub(crate) fn authorize_policy(&self, old: &Policy, new: &Policy) -> Result<(), Problem> {
         self.require_scope(ApiScope::AdminWrite)?;
         if (old.voters, old.replace_after_ms) != (new.voters, new.replace_after_ms) {
             self.require_scope(ApiScope::AdminMembers)?;

@@ -197,11 +197,12 @@ fn recover_quorum(console: &mut Console<'_>, args: &RecoverQuorumArgs) -> Result
     let flags = args.serve.for_local_node()?.to_shell_args();
     console.eprint(&root_key_hint(summary.root_key, &flags));
     console.eprint(&format!(
-        "the old data is in {}; move it elsewhere once the new cluster is working\n{}\n{}",
-        old_data_dir.display(),
-        start_instructions(&flags),
-        instructions
+        "the old data is in {}; move it elsewhere once the new cluster is working",
+        old_data_dir.display()
     ));
+    if !args.no_next_steps {
+        console.eprint(&format!("{}\n{instructions}", start_instructions(&flags)));
+    }
     Ok(())
 }
 

@@ -160,10 +160,12 @@ fn run_as_owner(
             "the old cluster {old_cluster} is not fenced by this restore, because --replace was not specified. Make sure that its nodes cannot start again"
         ));
     }
-    console.eprint(&format!(
-        "{}\nthen other machines can join: `curfew cluster invite`, or `curfew cluster admit ID` if they use cluster.peers and lack the root API key",
-        start_instructions(&flags)
-    ));
+    if !args.no_next_steps {
+        console.eprint(&format!(
+            "{}\nthen other machines can join: `curfew cluster invite`, or `curfew cluster admit ID` if they use cluster.peers and lack the root API key",
+            start_instructions(&flags)
+        ));
+    }
     Ok(())
 }
 

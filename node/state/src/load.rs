@@ -115,7 +115,6 @@ impl Loader {
             tables.cutoffs.values().next_back().map(|row| row.index),
             tables.outcomes.values().next_back().map(|row| row.index),
             tables.idempotent_writes.last_key(),
-            tables.api_keys.values().next_back().map(|row| row.index),
             tables
                 .stale_acceptances
                 .values()

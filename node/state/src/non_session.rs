@@ -97,6 +97,14 @@ pub(crate) struct NonSessionIndex {
 }
 
 impl NonSessionIndex {
+    /// Copies only the counts of each application.
+    pub(crate) fn copy_counts(&self) -> Self {
+        Self {
+            counts: self.counts.clone(),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn build(tables: &StateTables) -> Self {
         let mut index = Self::default();
         tables

@@ -96,6 +96,9 @@ rules! {
     /// Stored sessions have guessed users, a default quarantine, exact TTLs, and separate databases,
     /// and other values without a TTL are permanent.
     pub needs_no_store_settings since 27;
+    /// The configuration has a version and changes atomically, and the state records why each secret
+    /// ended.
+    pub versions_configuration since 27;
     /// A caller's reason is never mistaken for one of Curfew's own.
     pub(crate) has_typed_reasons since TYPED_REASONS_LEVEL;
 }

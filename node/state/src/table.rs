@@ -91,6 +91,15 @@ impl<R: Record> Table<R> {
     }
 }
 
+impl<R: Record<Key = LogIndex>> Table<R> {
+    /// Returns the key for a row that the entry with this index creates. It is higher than the
+    /// index only after one entry has created several rows.
+    pub(crate) fn next_key(&self, index: LogIndex) -> LogIndex {
+        let last = self.values().next_back().map(|row| row.key());
+        last.map_or(index, |last| index.max(last.saturating_add(1)))
+    }
+}
+
 impl<R: Record<Key = ()>> Table<R> {
     /// Returns the table's single row, if it exists.
     pub(crate) fn singleton(&self) -> Option<&Arc<R>> {

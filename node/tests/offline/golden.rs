@@ -1703,6 +1703,10 @@ fn level_27_matches_golden_bytes() {
         expires_at: None,
         created_by: "root".to_owned(),
     };
+    let change_webhook = |change| {
+        let name = "crm".to_owned();
+        Step::ChangeWebhook(ChangeWebhook { name, change })
+    };
     let commands = vec![
         Command::RaiseLevel(27),
         Command::CreateApiKey(key.clone()),
@@ -1761,8 +1765,38 @@ fn level_27_matches_golden_bytes() {
             is_deleted: true,
             is_stale: true,
         }),
+        Command::Configure(Box::new(Configure {
+            version: 3,
+            settings: None,
+            steps: vec![
+                Step::Declare(Declare::EndSecret((key.hash, SecretEnd::Replaced))),
+                Step::Declare(Declare::EnableApiKey(key.id)),
+                Step::Declare(Declare::DisableApiKey(key.id)),
+                change_webhook(WebhookChange::Add(NewWebhook {
+                    url: "https://crm.example".to_owned(),
+                    application: None,
+                    secret: SealedSecret {
+                        secret_id: [1; 8],
+                        nonce: [2; 12],
+                        ciphertext: vec![3],
+                    },
+                    created_by: "root".to_owned(),
+                })),
+                change_webhook(WebhookChange::Enable),
+                change_webhook(WebhookChange::Disable),
+            ],
+        })),
     ];
     let mut lines = apply_and_encode(&mut state, commands);
+    let ends = [
+        SecretEnd::Unknown,
+        SecretEnd::Expired,
+        SecretEnd::Replaced,
+        SecretEnd::Rotated,
+        SecretEnd::Revoked,
+    ];
+    assert_covers_all_variants::<SecretEnd>("end of a secret", ends.iter().map(SecretEnd::tag));
+    lines.push(golden_line("ends of secrets", &ends));
     let mut suspended = key.into_api_key(27, Timestamp(1_767_261_600_000));
     suspended.is_suspended = true;
     lines.push(golden_line("suspended API key", &suspended));

@@ -445,7 +445,7 @@ fn every_command_is_generated_and_takes_effect() {
     use proptest::strategy::ValueTree;
     /// Rows that any entry can change: outcomes, cluster time, the revocation floor, idempotency
     /// keys, and write sequence IDs.
-    const BOOKKEEPING_TAGS: [u8; 5] = [8, TIME_TAG, 11, IDEMPOTENCY_TAG, 35];
+    const BOOKKEEPING_TAGS: [u8; 6] = [8, TIME_TAG, 11, IDEMPOTENCY_TAG, 35, 42];
     const TIME_TAG: u8 = 10;
     const IDEMPOTENCY_TAG: u8 = 13;
     let mut runner = proptest::test_runner::TestRunner::deterministic();

@@ -38,6 +38,14 @@ fn operator_chooses_the_applications_of_keys_and_revocations() {
     assert_eq!(chosen, json!(expected));
     close_dialog(&browser);
 
+    open_view(&browser, "applications", "Add an application");
+    browser.click("Add an application");
+    browser.wait_for_text("Share user IDs with");
+    browser.run("document.querySelector('dialog select').focus()");
+    browser.send_keys("shop");
+    browser.wait_for_text("can revoke the users of shop");
+    close_dialog(&browser);
+
     open_view(&browser, "sessions/7", "in forum");
     browser.wait_for_text("in shop");
 

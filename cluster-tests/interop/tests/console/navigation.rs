@@ -235,6 +235,14 @@ fn check_policy_editor(browser: &Browser, client: &RecordingClient) {
     wait_for_dialog(browser, false);
     browser.type_text("session_ttl_seconds", &format!("{SELECT_ALL}8"));
     browser.wait_for_text("1 unsaved change");
+    let other_editor = json!({"session_ttl_seconds": 6 * 86_400});
+    (client.admin_write(1, "PATCH", "/admin/v1/policy", Some(&other_editor)))
+        .expect_applied("another editor's change");
+    browser.type_text("session_ttl_seconds", "\n");
+    wait_for_hint(
+        "session_ttl_seconds",
+        "Someone else has changed this to 6 days",
+    );
     browser.click("Sign out");
     browser.click("Stay");
     wait_for_dialog(browser, false);

@@ -15,7 +15,7 @@
     {{- $_ := set $object "key" ($object.key | default (dict "file" (print $name ".key"))) -}}
   {{- end -}}
 {{- end -}}
-{{- /* After the last line is removed, the Job must still run, to return the fields to their defaults. */ -}}
+{{- /* After the last line is removed, the Job must still run, to take back what it declared. */ -}}
 {{- $wasDeclared := lookup "v1" "ConfigMap" .Release.Namespace (print (include "curfew.name" .) "-declaration") -}}
 {{- if or $declaration $wasDeclared -}}
   {{- merge $declaration (dict "owner" "helm") | toJson -}}

@@ -47,7 +47,7 @@ spec:
       containers:
         - name: apply
           {{- include "curfew.commonContainerFields" . | nindent 10 }}
-          args: [apply, /run/secrets/declaration/declaration.toml, --wait, 15m, --key-file, /run/secrets/admin/root.key]
+          args: [apply, /run/secrets/declaration/declaration.toml, --wait, 15m, --key-file, /run/secrets/admin/root.key{{ if (.Values.apply).force }}, --force{{ end }}]
           env:
             - { name: CURFEW_ADMIN_URL, value: {{ include "curfew.nodeAddresses" (list . "https://%s:7401") | quote }} }
             - { name: CURFEW_CA_FILE, value: /run/secrets/admin/ca.crt }

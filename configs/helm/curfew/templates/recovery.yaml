@@ -22,10 +22,10 @@ spec: {{- include "curfew.claimSpec" . | nindent 2 }}
 
 {{- /* The volumes change only after this first Job has succeeded. */}}
 {{- if $survivor }}
-{{ include "curfew.recoveryJob" (list . "recovery" 2 $survivor "" (concat (list "recover" "quorum" "--yes") $flags)) }}
+{{ include "curfew.recoveryJob" (list . "recovery" 2 $survivor "" (concat (list "recover" "quorum" "--yes" "--no-next-steps") $flags)) }}
 {{- else }}
 {{- $source := $recovery.source | default .Values.backup.bucket | default "/backups" }}
-{{ include "curfew.recoveryJob" (list . "recovery" 2 1 $restored (concat (list "restore" $source "--yes") (ternary (list) (list "--replace") (not (empty $recovery.source))) $flags)) }}
+{{ include "curfew.recoveryJob" (list . "recovery" 2 1 $restored (concat (list "restore" $source "--yes" "--no-next-steps") (ternary (list) (list "--replace") (not (empty $recovery.source))) $flags)) }}
 {{- end }}
 
 {{- range $volumes }}

@@ -6,6 +6,7 @@ use crate::RestoreError;
 use crate::archive::{ArchiveError, ArchivedState, GapPolicy};
 use crate::destination::inventory::{Destination, Inventory, StoredCluster};
 use crate::format::BackupHeader;
+use curfew_model::command::SecretEnd;
 use curfew_model::domain::{ApiKey, ClusterId, Position, Timestamp};
 use curfew_platform::clock::Clock;
 use curfew_state::State;
@@ -327,7 +328,15 @@ impl RestorePoint {
             active_before.saturating_sub(self.active_sessions())
         ));
         let is_shared = |key: &ApiKey| {
-            key.index <= fork && discarded.is_none_or(|state| state.api_key(key.id).is_some())
+            // A key that was created together with others can have a number beyond the fork.
+            let is_known = key.index <= fork
+                || related.state.api_key(key.id).is_some()
+                || related.state.secret_end(&key.hash) == Some(SecretEnd::Revoked);
+            is_known && discarded.is_none_or(|state| state.api_key(key.id).is_some())
+        };
+        let find_related = |key: &ApiKey| {
+            let found = related.state.api_key(key.id);
+            found.filter(|related_key| key.is_disabled || !related_key.is_disabled)
         };
         for key in self
             .state
@@ -335,7 +344,7 @@ impl RestorePoint {
             .iter()
             .filter(|key| is_shared(key))
         {
-            let consequence = match related.state.api_key(key.id) {
+            let consequence = match find_related(key) {
                 None => "so the restore revokes it",
                 Some(related_key) if related_key.hash != key.hash => {
                     "so rotate it again if you rotated it there"
@@ -348,7 +357,7 @@ impl RestorePoint {
             ));
         }
         self.state
-            .retain_api_keys(|key| !is_shared(key) || related.state.api_key(key.id).is_some());
+            .retain_api_keys(|key| !is_shared(key) || find_related(key).is_some());
         let warnings = related.warnings.iter();
         self.warnings
             .extend(warnings.map(|warning| format!("related cluster {id}: {warning}")));

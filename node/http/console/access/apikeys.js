@@ -4,7 +4,7 @@ import { href } from '../frame/address.js';
 import { change, get } from '../requests/api.js';
 import { APPLICATION_SCOPES, loadApplications } from './applications.js';
 import { can } from '../requests/caller.js';
-import { secret } from '../parts/dialog.js';
+import { consequences, secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { ago, when } from '../parts/format.js';
 import { badge, check, empty, field, folded, heading, named, opens, pageQuery, pager, table } from '../parts/parts.js';
@@ -73,6 +73,8 @@ function row(key) {
     [
       h('strong', { title: id }, named(name)),
       key.suspended && [' ', badge('warn', 'Suspended')],
+      key.disabled && [' ', badge('warn', 'Disabled')],
+      key.overlap_until && h('small', {}, 'A replaced secret works until ', when(key.overlap_until)),
       h('small', {}, application !== name && ['for ', named(application), ', '], 'created by ', named(key.created_by)),
     ],
     [purposeOf(scopes)?.[0] ?? 'Other', h('small', {}, [...scopes, ...limits].filter(Boolean).join(', '))],
@@ -89,7 +91,8 @@ function row(key) {
   ];
 }
 
-const shown = (key) => secret('This key is shown only once. Save it before you close this dialog.', key);
+const shown = ({ key, warnings }) =>
+  secret('This key is shown only once. Save it before you close this dialog.', key, consequences(warnings));
 
 export async function newApiKey() {
   const applications = await loadApplications();
@@ -151,7 +154,7 @@ export async function newApiKey() {
     ],
     button: 'Create key',
     async act(form) {
-      const { key } = await change('POST', PATH, {
+      const created = await change('POST', PATH, {
         name: form.get('name').trim(),
         application: form.get('application').trim() || undefined,
         all_applications: form.has('all_applications') || undefined,
@@ -160,7 +163,7 @@ export async function newApiKey() {
         new_key_at_login: form.has('new_key_at_login'),
         expires_in_seconds: form.get('expires_in_seconds') * 86400 || undefined,
       });
-      return shown(key);
+      return shown(created);
     },
   };
 }
@@ -178,7 +181,7 @@ export const rotateApiKey = async ({ id }) => ({
   button: 'Rotate',
   danger: true,
   async act(form) {
-    return shown((await change('POST', `${pathOf(id)}/rotate`, { overlap_seconds: form.get('minutes') * 60 })).key);
+    return shown(await change('POST', `${pathOf(id)}/rotate`, { overlap_seconds: form.get('minutes') * 60 }));
   },
 });
 
@@ -199,5 +202,5 @@ export const revokeApiKey = async ({ id }) => ({
     'Sessions created with this key remain active.',
   button: 'Revoke',
   danger: true,
-  act: async () => void (await change('DELETE', pathOf(id))),
+  act: async () => consequences((await change('DELETE', pathOf(id))).warnings),
 });

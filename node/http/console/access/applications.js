@@ -2,11 +2,11 @@
 // identity providers and webhooks.
 
 import { href } from '../frame/address.js';
-import { change, get } from '../requests/api.js';
+import { ask, change, get } from '../requests/api.js';
 import { can } from '../requests/caller.js';
 import { caDownload, environmentFile, environmentLines, warnings } from './connection.js';
 import { line } from '../sessions/device.js';
-import { secret } from '../parts/dialog.js';
+import { consequences, secret } from '../parts/dialog.js';
 import { h } from '../parts/dom.js';
 import { count, number } from '../parts/format.js';
 import { icon } from '../parts/icons.js';
@@ -100,6 +100,16 @@ function otherKeys({ reached_by: reaching, audience_named_by: naming }) {
 export async function addApplication() {
   const others = (await loadApplications()).map(({ name }) => [name, name]);
   let added;
+  const effects = h('div', { 'aria-live': 'polite' });
+  // The node plans the change without making it. Its errors appear when the form is submitted.
+  const review = async ({ target }) => {
+    const other = target.value;
+    const applications = { 'new-application': { key: '', shares_users_with: other } };
+    const plan = other ? await ask('/admin/v1/apply', { applications, dry_run: true }).catch(() => ({})) : {};
+    const prefix = 'applications.new-application: shares_users_with: ';
+    const own = plan.warnings?.filter((text) => text.startsWith(prefix)).map((text) => text.slice(prefix.length));
+    if (target.value === other) effects.replaceChildren(consequences(own) || '');
+  };
   return {
     title: 'Add an application',
     content: [
@@ -111,7 +121,12 @@ export async function addApplication() {
         'The aud claim of its JWTs, which its verifiers must expect. Defaults to the application name.',
       ),
       others.length > 0 &&
-        choice('Share user IDs with', 'shares_users_with', others, 'No other application'),
+        h(
+          'div',
+          { onchange: review },
+          choice('Share user IDs with', 'shares_users_with', others, 'No other application'),
+        ),
+      effects,
       check(
         'The application generates a new session ID at each login',
         { name: 'new_key_at_login' },

@@ -70,7 +70,8 @@ function webhookRow(webhook) {
   return [
     name,
     [nameCell(webhook), h('small', {}, named(url))],
-    paused ? [badge('warn', 'Paused'), h('small', {}, withCode(PAUSES[paused] ?? paused))] : state,
+    (webhook.disabled && badge('warn', 'Disabled')) ||
+      (paused ? [badge('warn', 'Paused'), h('small', {}, withCode(PAUSES[paused] ?? paused))] : state),
     backlog > 0 ? [count(backlog, 'message'), h('small', {}, 'oldest: ', ago(since))] : 'None',
     ...attemptCells(webhook),
     can('admin:write') &&

@@ -14,7 +14,7 @@ const PATH = '/admin/v1/policy';
 
 /** The policy that the page shows, and all its settings. */
 let shown = { policy: {}, settings: [] };
-/** The operator's input, keyed by setting name. */
+/** The operator's input, keyed by setting name. `base` is the value that the operator saw while typing. */
 const entries = new Map();
 /** Validation errors, keyed by setting name. The empty key holds an error for the whole form. */
 let errors = new Map();
@@ -47,12 +47,25 @@ export const policy = {
   },
 };
 
-/** The settings whose input differs from the current value. Each has a `value` or an `error`. */
+const isSame = (one, other) => JSON.stringify(one) === JSON.stringify(other);
+
+/** The settings whose input differs from the value that it replaces. Each has a `value` or an `error`. */
 function changes() {
   const typed = shown.settings.filter(({ name }) => entries.has(name));
   return typed
     .map((setting) => ({ setting, ...valueOf(setting, entries.get(setting.name), shown.policy[setting.name]) }))
-    .filter(({ setting, value }) => JSON.stringify(value) !== JSON.stringify(shown.policy[setting.name]));
+    .filter(({ setting: { name }, value }) =>
+      [entries.get(name).base, shown.policy[name]].every((old) => !isSame(value, old)),
+    );
+}
+
+/** Returns an error for each setting that someone else has changed since the operator typed. */
+function conflicts(changed) {
+  const overtaken = changed.filter(({ name, from }) => entries.has(name) && !isSame(from, entries.get(name).base));
+  return overtaken.map(({ name, from }) => {
+    const now = inWords(shown.settings.find((one) => one.name === name), from);
+    return [name, `Someone else has changed this to ${now}. To replace their value, enter yours again.`];
+  });
 }
 
 function row(setting) {
@@ -87,11 +100,17 @@ function row(setting) {
 
 function control(setting, id, present, error) {
   const { name, label, options, unit, none } = setting;
+  // Input that changes nothing must not hide what someone else has saved since.
+  const isOutdated = entries.has(name) && !isSame(entries.get(name).base, present);
+  if (isOutdated && !changes().some((one) => one.setting === setting)) {
+    entries.delete(name);
+    queueMicrotask(() => document.querySelector('form.policy')?.reset());
+  }
   const entry = entries.get(name) ?? entryOf(setting, present);
   const edit =
     (member) =>
     ({ target }) => {
-      entries.set(name, { ...entry, [member]: member === 'size' ? Number(target.value) : target.value });
+      entries.set(name, { ...entry, base: present, [member]: member === 'size' ? Number(target.value) : target.value });
       errors.delete(name);
       isSaved = false;
       redraw();
@@ -176,15 +195,16 @@ async function check() {
   let answer = null;
   try {
     if (all.length > 0 && found.size === 0) answer = await ask(PATH, { ...wanted, dry_run: true }, { method: 'PATCH' });
+    if (answer) found = new Map(conflicts(answer.changed));
   } catch (failure) {
     if (!(failure instanceof Failure)) throw failure;
     found = refusals(failure.message, shown.settings);
   }
   // The input may have changed while the request was in flight.
-  if (JSON.stringify(changes()) !== JSON.stringify(all)) return null;
+  if (!isSame(changes(), all)) return null;
   errors = found;
   redraw();
-  return answer && { wanted, answer };
+  return answer && found.size === 0 ? { wanted, answer } : null;
 }
 
 async function review(event) {

@@ -1,11 +1,7 @@
-// Descriptions of the policy settings, grouped by purpose. The node supplies their units and bounds.
+// Descriptions of the policy settings, grouped by purpose. The node supplies their units, bounds, and effects.
 //
-// Each setting has a `label`, a description (`about`), and the `effect` of changing it. `none` is the label for an
-// unset value, and `options` lists the allowed values. A setting that is missing here appears under "Other", with the
-// help text from the node.
-
-const NEW_ONLY = 'Applies to new sessions. Existing sessions keep their expiration time.';
-const AT_ONCE = 'Applies immediately on all nodes.';
+// Each setting has a `label` and a description (`about`). `none` is the label for an unset value, and `options` lists
+// the allowed values. A setting that is missing here appears under "Other", with the help text from the node.
 
 const GROUPS = [
   [
@@ -14,35 +10,29 @@ const GROUPS = [
       session_ttl_seconds: {
         label: 'Default session lifetime',
         about: 'How long a user stays logged in, unless the application requests a different lifetime.',
-        effect: NEW_ONLY,
       },
       session_ttl_max_seconds: {
         label: 'Maximum session lifetime',
         about: 'Applications cannot request a longer lifetime.',
-        effect: 'Applies to new sessions, and to existing sessions when they are extended.',
       },
       session_max_age_seconds: {
         label: 'Maximum session age',
         about: 'Users must authenticate again after this long, even if the application keeps extending the session.',
         none: 'No limit',
-        effect: 'A lower value also applies to existing sessions, after a grace period. A higher value does not.',
       },
       idle_timeout_seconds: {
         label: 'Idle timeout',
         about: 'A session expires if it is not used for this long.',
         none: 'None',
-        effect: 'Applies to new sessions. Existing sessions keep their current idle timeout, if any.',
       },
       idle_timeout_max_seconds: {
         label: 'Maximum idle timeout',
         about: 'Applications cannot request a longer idle timeout or disable it.',
         none: 'No limit',
-        effect: 'Applies to new sessions, and to existing sessions when they are extended.',
       },
       visitor_ttl_seconds: {
         label: 'Anonymous session lifetime',
         about: 'Applies to the sessions of visitors who have not logged in.',
-        effect: NEW_ONLY,
       },
     },
   ],
@@ -52,13 +42,10 @@ const GROUPS = [
       max_staleness_ms: {
         label: 'Maximum staleness',
         about: 'All nodes and verifiers reject a revoked session within this time, even if nodes or the network fail.',
-        effect:
-          'Applies to all nodes and verifiers. A lower value makes them reject valid sessions sooner on slow networks.',
       },
       jwt_ttl_seconds: {
         label: 'JWT lifetime',
         about: 'A service without a Curfew verifier accepts a revoked session for up to this long.',
-        effect: 'Applies to the next JWT for each session. With a lower value, applications request JWTs more often.',
       },
       refresh_by_expired_jwt: {
         label: 'Refresh with an expired JWT',
@@ -68,12 +55,10 @@ const GROUPS = [
           ['within', 'Within the idle timeout'],
           ['on', 'While the session is active'],
         ],
-        effect: 'Applies immediately to all JWTs. While refresh is allowed, a JWT in a log file is a credential.',
       },
       leeway_seconds: {
         label: 'Allowed clock skew',
         about: 'How far the clocks of nodes and services may differ.',
-        effect: 'Applies immediately. A service with more clock skew than this rejects valid JWTs.',
       },
     },
   ],
@@ -84,7 +69,6 @@ const GROUPS = [
         label: 'Maximum sessions per user',
         about: 'How many active sessions a user can have at a time.',
         none: 'No limit',
-        effect: "No sessions are revoked now. The limit applies at each user's next login.",
       },
       sessions_per_user_mode: {
         label: 'When a user reaches the limit',
@@ -93,7 +77,6 @@ const GROUPS = [
           ['evict_oldest', 'Revoke the oldest session'],
           ['refuse', 'Reject the login'],
         ],
-        effect: 'Applies to the next login of each user.',
       },
       rotate_on_reauthentication: {
         label: 'Rotate the token when a factor is added',
@@ -102,12 +85,10 @@ const GROUPS = [
           [true, 'Yes'],
           [false, 'No'],
         ],
-        effect: 'Applies when a user next adds a factor to a session.',
       },
       acr: {
         label: 'Assurance levels',
         about: 'The combinations of factors that reach aal2 and aal3, as JSON.',
-        effect: 'Applies immediately. Users who no longer meet a level must log in again for pages that require it.',
       },
     },
   ],
@@ -117,12 +98,10 @@ const GROUPS = [
       key_rotation_seconds: {
         label: 'Key rotation interval',
         about: 'How long a signing key is used before the next one replaces it.',
-        effect: 'Applies to the current signing key. No one is logged out.',
       },
       key_lead_seconds: {
         label: 'Key lead time',
         about: 'How long a key is published before it is used. Services must fetch the keys at least this often.',
-        effect: 'Applies to the existing next key. Services that fetch the keys less often will reject new JWTs.',
       },
       jwt_alg: {
         label: 'Algorithm',
@@ -132,7 +111,6 @@ const GROUPS = [
           ['RS256', 'RS256'],
           ['EdDSA', 'EdDSA'],
         ],
-        effect: 'Applies to upcoming rotations. Every service must accept the new algorithm before then.',
       },
       jwt_typ: {
         label: 'JWT type',
@@ -141,12 +119,10 @@ const GROUPS = [
           ['at+jwt', 'at+jwt'],
           ['JWT', 'JWT'],
         ],
-        effect: 'Applies to new JWTs.',
       },
       issuer: {
         label: 'Issuer',
         about: 'The iss claim of every JWT.',
-        effect: 'Services that expect only the old issuer will reject all new JWTs. Have them accept both first.',
       },
     },
   ],
@@ -156,43 +132,35 @@ const GROUPS = [
       sessions_max: {
         label: 'Maximum sessions',
         about: 'Includes both active and ended sessions. Each one uses memory on every node.',
-        effect: 'No sessions are revoked. If the limit is exceeded, users cannot log in until capacity is available.',
       },
       visitors_max: {
         label: 'Maximum anonymous sessions',
         about: 'At this limit, each new anonymous session evicts an old one.',
-        effect: 'Anonymous sessions over the limit are evicted as new ones are created.',
       },
       session_data_max_bytes: {
         label: 'Maximum data per session',
         about: 'How much data an application can attach to a session.',
-        effect: 'Sessions keep their existing data, but writes that exceed the limit are rejected.',
       },
       data_total_max_bytes: {
         label: 'Maximum total session data',
         about: 'At this limit, anonymous sessions are evicted to free up space.',
-        effect: 'No data is deleted until an application stores more.',
       },
       tombstone_retention_seconds: {
         label: 'Retention of ended sessions',
         about: 'How long the console can show an ended session and the reason it ended.',
-        effect: 'Also applies to sessions that have already ended.',
       },
       idempotency_retention_seconds: {
         label: 'Idempotency key retention',
         about: 'During this time, a write that is retried with the same Idempotency-Key is applied only once.',
-        effect: AT_ONCE,
       },
       audit_entries_max: {
         label: 'Maximum audit log entries',
         about: 'The cluster keeps the most recent entries.',
-        effect: 'The oldest entries over the limit are permanently deleted within seconds.',
       },
       audit_retention_seconds: {
         label: 'Audit log retention',
         about: 'Entries contain user IDs and IP addresses.',
         none: 'No limit',
-        effect: 'Older entries are permanently deleted within seconds.',
       },
     },
   ],
@@ -203,12 +171,10 @@ const GROUPS = [
         label: 'Intended voters',
         about: 'Additional nodes wait as spares.',
         none: 'Every new node votes',
-        effect: 'Spares are promoted up to this number. Voters over it are removed once they stay unreachable.',
       },
       replace_after_seconds: {
         label: 'Wait before replacing a voter',
         about: 'How long a voter must be unreachable before a new node takes its place.',
-        effect: AT_ONCE,
       },
     },
   ],
@@ -219,7 +185,7 @@ export function grouped(known) {
   const isDescribed = ({ name }) => GROUPS.some(([, settings]) => name in settings);
   const others = known
     .filter((one) => !isDescribed(one))
-    .map((one) => ({ ...one, label: one.name, about: one.help, effect: AT_ONCE, none: 'None' }));
+    .map((one) => ({ ...one, label: one.name, about: one.help, none: 'None' }));
   const described = GROUPS.map(([title, settings]) => [
     title,
     Object.entries(settings).flatMap(([name, words]) =>

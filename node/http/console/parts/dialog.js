@@ -32,6 +32,15 @@ export const secret = (about, text, ...more) =>
     more,
   );
 
+/** The node's warnings about a change, if there are any. */
+export const consequences = (warnings) =>
+  warnings?.length > 0 &&
+  h(
+    'div',
+    {},
+    warnings.map((warning) => h('p', {}, h('strong', {}, 'Warning: '), sentence(warning))),
+  );
+
 addEventListener('beforeunload', (event) => {
   if (document.querySelector('dialog .once')) event.preventDefault();
 });

@@ -14,8 +14,8 @@ use curfew_findings::production::{ProductionChecker, replace_systemd_steps};
 use curfew_findings::{expiry, logouts, rejections};
 use curfew_model::domain::{ClusterId, NodeId, RejectionKind, Timestamp};
 use curfew_model::serde_string::AsText;
-use curfew_service::admin::applications::APPLICATION_SCOPES;
 use curfew_service::caller::Caller;
+use curfew_service::configuration::APPLICATION_SCOPES;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_state::State;
@@ -249,7 +249,7 @@ pub(super) async fn run_checks(
                 .and_then(|ring| expiry::check_ca(ring.signing.expires_at, now)),
         );
         for key in state.api_keys_after(None, usize::MAX) {
-            let expires_at = key.expires_at.filter(|at| now < *at);
+            let expires_at = key.expires_at.filter(|at| now < *at && !key.is_disabled);
             readiness_findings
                 .extend(expires_at.and_then(|at| expiry::check_key_expiry(&key.name, at, now)));
         }

@@ -16,12 +16,8 @@ use super::admin::cluster::{
     BuildSnapshotResponse, ClusterView, MembershipChangeResponse, NewMemberRequest, ReplaceRequest,
     TransferRequest,
 };
-use super::admin::declarations::ApplyDeclaration;
-use super::admin::declarations::types::{
-    Declaration, DeclarationResult, DeclaredApiKey, DeclaredApplication, DeclaredWebhook,
-    ExportedDeclaration,
-};
-use super::admin::fields::{FieldsRequest, FieldsView};
+use super::admin::configuration::{Declare, Warned, configure};
+use super::admin::fields::FieldsView;
 use super::admin::import::{ImportRequest, ImportResponse, ImportedPage};
 use super::admin::invitations::{InvitationList, InviteRequest, InviteResponse};
 use super::admin::keys::ca::CaList;
@@ -58,6 +54,10 @@ use crate::request::route::{ListenerName, Route, RouteAccess};
 use actix_web::http::Method;
 use curfew_backup::format::ExportPart;
 use curfew_service::actors::ActorStatsView;
+use curfew_service::configuration::{
+    Configuration, DeclarationResult, DeclaredApiKey, DeclaredApplication, DeclaredWebhook,
+    ExportedDeclaration, FieldsRequest,
+};
 use curfew_service::error::Kind;
 use curfew_service::json::EmptyRequest;
 use curfew_service::scope::ApiScope;
@@ -414,30 +414,30 @@ routes! {
         /// contain an ID token. If a provider with the same name, issuer, client ID, and
         /// application exists, its settings are replaced.
         "Add a provider": POST "/admin/v1/providers" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::providers::AddProvider>,
+            => configure::<admin::providers::AddProvider>,
             takes ProviderRequest, returns 201 AddProviderResponse, or [UnknownApplication];
         /// Sessions keep their links, which take effect again if you add a provider with the same
         /// issuer, client ID, and application.
         "Remove a provider": DELETE "/admin/v1/providers/{provider}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::providers::RemoveProvider>, returns 200 WritePosition, or [UnknownProvider];
+            => configure::<admin::providers::RemoveProvider>, returns 200 Warned<WritePosition>, or [UnknownProvider];
         /// Lists the webhooks, without their secrets.
         "List webhooks": GET "/admin/v1/webhooks" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::webhooks::ListWebhooks>, returns 200 WebhookList;
         /// Also requires the `revocations:read` scope. The receiver is notified of all subsequent
         /// revocations.
         "Add a webhook": POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhooks::AddWebhook>,
-            takes WebhookRequest, returns 201 WebhookSecretResponse, or [UnknownApplication];
+            => configure::<admin::webhooks::IssueSecret>,
+            takes WebhookRequest, returns 201 Warned<WebhookSecretResponse>, or [UnknownApplication];
         /// Returns a webhook, without its secret.
         "Get a webhook": GET "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminRead), Read, []
             => admin::webhooks::show, returns 200 WebhookView, or [UnknownWebhook];
         /// Creates or updates a webhook. Repeating the request changes nothing, and a secret that
         /// is no longer valid returns 409. Also requires the `revocations:read` scope.
         "Declare a webhook": PUT "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<ApplyDeclaration>, takes DeclaredWebhook, returns 200 DeclarationResult, or [UnknownApplication];
+            => configure::<Declare>, takes DeclaredWebhook, returns 200 DeclarationResult, or [UnknownApplication];
         /// Removes a webhook and its queued messages.
         "Remove a webhook": DELETE "/admin/v1/webhooks/{webhook}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhooks::RemoveWebhook>, returns 200 WritePosition, or [UnknownWebhook];
+            => configure::<admin::webhooks::ResumeOrRemoveWebhook<false>>, returns 200 Warned<WritePosition>, or [UnknownWebhook];
         /// Sends a `webhook.test` message from the node that handles the request.
         "Test a webhook": POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Immediate, []
             => admin::webhooks::test,
@@ -445,10 +445,10 @@ routes! {
         /// Also requires the `revocations:read` scope. For one day, messages are also signed with
         /// the previous secret.
         "Rotate a webhook secret": POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhooks::RotateWebhookSecret>, may take EmptyRequest, returns 200 WebhookSecretResponse, or [UnknownWebhook];
+            => configure::<admin::webhooks::IssueSecret>, may take EmptyRequest, returns 200 Warned<WebhookSecretResponse>, or [UnknownWebhook];
         /// Replaces a webhook's custom headers, such as `Authorization`.
         "Set webhook headers": POST "/admin/v1/webhooks/{webhook}/headers" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhook_messages::SetWebhookHeaders>, takes WebhookHeadersRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
+            => configure::<admin::webhook_messages::SetWebhookHeaders>, takes WebhookHeadersRequest, returns 200 Warned<WritePosition>, or [UnknownWebhook Conflict];
         /// Returns the next messages that a webhook will deliver.
         ///
         /// Also requires the `revocations:read` scope.
@@ -462,7 +462,7 @@ routes! {
             => write::<admin::webhook_messages::SkipMessage>, takes SkipRequest, returns 200 WritePosition, or [UnknownWebhook Conflict];
         /// Resumes a webhook that is paused or waiting to retry.
         "Resume a webhook": POST "/admin/v1/webhooks/{webhook}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::webhooks::ResumeWebhook>, may take EmptyRequest, returns 200 WritePosition, or [UnknownWebhook];
+            => configure::<admin::webhooks::ResumeOrRemoveWebhook<true>>, may take EmptyRequest, returns 200 Warned<WritePosition>, or [UnknownWebhook];
     }
 
     /// Probes, findings, metrics, and this reference.
@@ -644,7 +644,7 @@ routes! {
         /// until the leases and JWTs that rely on it expire. In the meantime, the response shows
         /// that value under `lingering`.
         "Get the policy": GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::policy::ShowPolicy>, returns 200 PolicyResponse<PolicyView<'static>>;
+            => read::<admin::policy::ShowPolicy>, returns 200 PolicyResponse<PolicyView>;
 
         /// Lists each setting's purpose, unit, bounds, and whether it can be `null`.
         "List policy settings": GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
@@ -655,8 +655,8 @@ routes! {
         /// With `dry_run`, the response shows what would change without applying it. Lowering a
         /// maximum lifetime or `sessions_per_user_max` also requires `sessions:revoke`.
         "Update the policy": PATCH "/admin/v1/policy" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::policy::ChangePolicy>,
-            takes PolicyRequest, returns 200 PolicyResponse<PolicyView<'static>>, or [VersionMismatch];
+            => configure::<admin::policy::ChangePolicy>,
+            takes PolicyRequest, returns 200 PolicyResponse<PolicyView>, or [VersionMismatch];
     }
 
     /// Register the applications that share the cluster, and configure their stored sessions.
@@ -669,28 +669,28 @@ routes! {
         /// Your key must also have the four scopes that are granted to the new key:
         /// `sessions:read`, `sessions:write`, `sessions:revoke`, and `revocations:read`.
         "Register an application": POST "/admin/v1/applications" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::applications::CreateApplication>,
-            takes ApplicationRequest, returns 201 ApplicationResponse, or [UnknownApplication];
+            => configure::<admin::applications::CreateApplication>,
+            takes ApplicationRequest, returns 201 Warned<ApplicationResponse>, or [UnknownApplication];
 
         /// Creates or updates an application and the API key that has its name.
         ///
         /// Repeating the request changes nothing, and a secret that is no longer valid returns
         /// 409. Your key needs the same scopes as for registering an application.
         "Declare an application": PUT "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<ApplyDeclaration>, takes DeclaredApplication, returns 200 DeclarationResult, or [UnknownApplication];
+            => configure::<Declare>, takes DeclaredApplication, returns 200 DeclarationResult, or [UnknownApplication];
 
         /// Declares the policy, applications, API keys, providers, and webhooks together.
         ///
-        /// Everything is validated before anything changes, and nothing is deleted. If the request
-        /// is interrupted, send it again. A dry run needs only `admin:read`. Otherwise, your key also
-        /// needs `admin:write`, and the scopes that the route of each changed object requires.
+        /// All changes are applied together, or none are. A dry run needs only `admin:read`.
+        /// Otherwise, your key also needs `admin:write`, and the scopes that the route of each changed
+        /// object requires. Changing a field that another owner sets returns 409, unless you set `force`.
         "Apply a configuration": POST "/admin/v1/apply" ADMIN Needs(AdminRead), StrictWrite, []
-            => write::<ApplyDeclaration>, takes Declaration, up to Batch, returns 200 DeclarationResult, or [UnknownApplication];
+            => configure::<Declare>, takes Configuration, up to Batch, returns 200 DeclarationResult, or [UnknownApplication];
 
-        /// Returns a declaration that matches the cluster. It omits secrets, and fields that have
-        /// their default value.
+        /// Returns a declaration that matches the cluster. It has no owner, and omits secrets,
+        /// disabled objects, and fields that have their default value.
         "Export the configuration": GET "/admin/v1/apply" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::declarations::ExportDeclaration>, returns 200 ExportedDeclaration;
+            => read::<admin::configuration::Export>, returns 200 ExportedDeclaration;
 
         /// The response's `connection` contains `YOUR_API_KEY` in place of the key.
         "Get an application": GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
@@ -700,8 +700,8 @@ routes! {
         /// The response is 409 while the application has API keys, providers, webhooks or active
         /// sessions.
         "Remove an application": DELETE "/admin/v1/applications/{application}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::applications::DeleteApplication>,
-            returns 200 WritePosition, or [UnknownApplication];
+            => configure::<admin::applications::DeleteApplication>,
+            returns 200 Warned<WritePosition>, or [UnknownApplication];
 
         /// Returns an application's field settings and the field names found in its stored
         /// sessions.
@@ -717,8 +717,8 @@ routes! {
         /// and returns the same response as `GET`.
         "Update field settings": POST "/admin/v1/applications/{application}/fields" ADMIN Needs(AdminWrite), StrictWrite,
             []
-            => write::<admin::fields::ChangeFields>,
-            takes FieldsRequest, returns 200 FieldsView, or [UnknownApplication];
+            => configure::<admin::fields::ChangeFields>,
+            takes FieldsRequest, returns 200 Warned<FieldsView>, or [UnknownApplication];
     }
 
     /// An API key authenticates a caller, and its scopes determine what the caller can do.
@@ -729,7 +729,7 @@ routes! {
         /// Your key must also have every scope that is granted to the new key. The new key is
         /// returned only in this response.
         "Create an API key": POST "/admin/v1/api-keys" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::api_keys::CreateKey>, takes NewKeyRequest, returns 201 ApiKeySecretResponse,
+            => configure::<admin::api_keys::IssueKey>, takes NewKeyRequest, returns 201 Warned<ApiKeySecretResponse>,
             or [UnknownApplication];
 
         /// Creates or updates the API key whose name is in the path.
@@ -737,29 +737,29 @@ routes! {
         /// Repeating the request changes nothing, and a secret that is no longer valid returns
         /// 409. Your key must also have the key's current and new scopes.
         "Declare an API key": PUT "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<ApplyDeclaration>, takes DeclaredApiKey, returns 200 DeclarationResult, or [UnknownApplication];
+            => configure::<Declare>, takes DeclaredApiKey, returns 200 DeclarationResult, or [UnknownApplication];
 
         /// Returns an API key by ID or name, without its secret.
         "Get an API key": GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
             => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 
         "Revoke an API key": DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
-            => write::<admin::api_keys::ResumeOrRevokeKey<false>>,
-            returns 200 WritePosition, or [UnknownApiKey];
+            => configure::<admin::api_keys::ResumeOrRevokeKey<false>>,
+            returns 200 Warned<WritePosition>, or [UnknownApiKey];
 
         /// Rotates an API key's secret.
         ///
         /// Your key must also have every scope of the rotated key.
         "Rotate an API key": POST "/admin/v1/api-keys/{key_id}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::api_keys::RotateKey>,
-            may take RotateKeyRequest, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
+            => configure::<admin::api_keys::IssueKey>,
+            may take RotateKeyRequest, returns 200 Warned<ApiKeySecretResponse>, or [UnknownApiKey];
 
         /// Makes an API key that a restore has suspended valid again.
         ///
         /// Your key must also have every scope of the resumed key.
         "Resume an API key": POST "/admin/v1/api-keys/{key_id}/resume" ADMIN Needs(AdminWrite), StrictWrite, []
-            => write::<admin::api_keys::ResumeOrRevokeKey<true>>,
-            may take EmptyRequest, returns 200 WritePosition, or [UnknownApiKey];
+            => configure::<admin::api_keys::ResumeOrRevokeKey<true>>,
+            may take EmptyRequest, returns 200 Warned<WritePosition>, or [UnknownApiKey];
     }
 
     /// Manage the keys that sign JWTs.

@@ -73,7 +73,8 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
     (
         SUSPENDED_KEYS_LEVEL,
-        "suspended API keys, typed revocation reasons, provisional sessions",
+        "suspended API keys, typed revocation reasons, provisional sessions, \
+         atomic configuration changes, disabled API keys and webhooks",
     ),
 ];
 

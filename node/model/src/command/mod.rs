@@ -3,6 +3,7 @@
 //! The explicit tags define the persisted format, so the order of the variants does not matter.
 //! Tags are never reused: a new variant gets a new tag.
 
+mod configuration;
 mod counter;
 mod float;
 mod hash;
@@ -12,6 +13,7 @@ mod stored_session;
 mod task;
 mod webhook;
 
+pub use configuration::*;
 pub use counter::*;
 pub use float::Float;
 pub use hash::*;
@@ -31,7 +33,6 @@ use crate::domain::{
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A command, plus the metadata that makes it safe to retry.
@@ -198,29 +199,9 @@ tagged! {
         67 => NoteClosedKey(ClosedKey) since 26,
         /// Makes an API key that a restore suspended valid again.
         68 => ResumeApiKey(ApiKeyId) since 27,
+        69 => Configure(Box<Configure>) since 27,
     }
 }
-
-tagged! {
-    /// A change with a secret that the caller chose. The state remembers the secret permanently, so
-    /// that repeating the change can't undo a revocation or a rotation.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub enum Declare {
-        1 => Application(AddApplication),
-        2 => ApiKey(CreateApiKey),
-        /// Replaces the secret, scopes, and expiry of the key with this ID. The number is how long
-        /// the replaced secret stays valid, in milliseconds. If the secret is unchanged, the number
-        /// limits the secrets that were replaced earlier. 0 always ends all of them.
-        3 => ApiKeyUpdate((CreateApiKey, u64)),
-        /// Only remembers the secret.
-        4 => WebhookSecret(SecretHash),
-        /// Replaces the fields that the owner with this name has set.
-        5 => Owner((String, OwnedFields)) since 26,
-    }
-}
-
-/// The names of the fields that a declaration sets, by object, such as `applications.shop`.
-pub type OwnedFields = BTreeMap<String, BTreeSet<String>>;
 
 impl From<StoredWrite> for Command {
     fn from(write: StoredWrite) -> Self {
@@ -657,6 +638,7 @@ impl CreateApiKey {
         ApiKey {
             earlier: Vec::new(),
             is_suspended: false,
+            is_disabled: false,
             index,
             id,
             name,

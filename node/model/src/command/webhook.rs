@@ -36,6 +36,9 @@ tagged! {
         9 => AddSecret(SealedSecret) since 26,
         /// Like `AddSecret`, for one of the webhook's replaced secrets, which must not have expired.
         10 => RestoreSecret(SealedSecret) since 26,
+        /// Stops delivery until `Enable`. Messages are still queued.
+        11 => Disable since 27,
+        12 => Enable since 27,
     }
 }
 

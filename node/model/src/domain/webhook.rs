@@ -33,6 +33,9 @@ pub struct Webhook {
     pub created_by: String,
     #[serde(with = "Since::<22>")]
     pub headers: WebhookHeaders,
+    /// Set while the file that created the webhook no longer declares it.
+    #[serde(with = "Since::<27>")]
+    pub is_disabled: bool,
 }
 
 /// Custom headers to send with each message, such as `Authorization`.
@@ -66,6 +69,12 @@ tagged! {
 }
 
 impl Webhook {
+    /// Returns whether the leader sends the queued messages.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.pause.is_none() && !self.is_disabled
+    }
+
     /// Returns the signing secrets that are valid at `now`.
     pub fn active_secrets(&self, now: Timestamp) -> impl Iterator<Item = &SealedSecret> {
         let secrets = self.secrets.iter();

@@ -401,7 +401,7 @@ fn describe_type(expected: &str) -> &str {
 mod tests {
     use super::*;
     use crate::config::{ListenAddress, LogFormat, NodeAddress};
-    use curfew_http::{Exchange, LimitName};
+    use curfew_service::configuration::{Exchange, LimitName};
     use proptest::prelude::*;
 
     fn load(

@@ -1,8 +1,8 @@
 //! `[policy]`: the initial policy of a new cluster. Once the cluster has formed, only the
 //! replicated policy applies.
 
-use curfew_http::{AlgName, Exchange, LimitName, PolicyOverrides, diff_policies};
 use curfew_model::domain::{Policy, Preset, SETTINGS, find_setting};
+use curfew_service::configuration::{AlgName, Exchange, LimitName, PolicyOverrides, diff_settings};
 use curfew_state::State;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -55,7 +55,8 @@ impl PolicySettings {
         let Some(current_issuer) = state.issuer() else {
             return Vec::new();
         };
-        let changes = diff_policies(state.policy(), &self.policy()).into_iter();
+        let changes =
+            diff_settings(&(&**state.policy()).into(), &(&self.policy()).into()).into_iter();
         let arguments = changes
             .filter(|change| self.1.contains(&change.name))
             .map(|change| match change.to {
@@ -83,7 +84,7 @@ impl PolicySettings {
         if is_explicit("preset") {
             let [weakest, strictest] = [Preset::Aal1, Preset::Aal3].map(Policy::from_preset);
             self.1.extend(
-                diff_policies(&weakest, &strictest)
+                diff_settings(&(&weakest).into(), &(&strictest).into())
                     .into_iter()
                     .map(|change| change.name),
             );

@@ -136,7 +136,7 @@ fn record_providers_and_webhooks(cluster: &Cluster, reported: &Mutex<BTreeMap<Se
         reported.insert(series, entry.attempts.is_failing.into());
         counter!(names::PROVIDER_TOKENS_TOTAL, "provider" => entry.provider.name.clone(), "result" => "failed").increment(0);
     }
-    for webhook in state.webhooks() {
+    for webhook in state.webhooks().filter(|webhook| !webhook.is_disabled) {
         let backlog = state.backlog(webhook);
         let attempts = &webhook.attempts;
         for (name, value) in [

@@ -1,13 +1,6 @@
-//! The operations of the admin API. Entry points parse a request and describe the result, and these
-//! operations build and propose the commands.
+//! The operations of the admin API that don't change the [configuration](crate::configuration).
 
-pub mod api_keys;
-pub mod applications;
-pub mod draft;
-mod integrations;
+mod applications;
 mod members;
-mod policy;
 pub mod secrets;
 mod signing_keys;
-
-pub use integrations::{SecretHashes, hash_webhook_secret};

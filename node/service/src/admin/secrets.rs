@@ -2,7 +2,9 @@
 //! after a leak.
 
 use super::signing_keys::{ATTEMPTS_MAX, is_keyring_conflict};
+use crate::audit::AuditContext;
 use crate::call::ServiceCall;
+use crate::configuration::Change;
 use crate::error::{Problem, problems};
 use crate::rewrap;
 use crate::write::AppliedWrite;
@@ -84,9 +86,18 @@ impl ServiceCall<'_> {
 
     /// Revokes everything that an attacker could use with a copy of the data and the old secret.
     pub async fn revoke_exposed(self, revoke: RevokeExposed) -> Result<AppliedWrite, Problem> {
-        let webhooks: Vec<_> = self.state().webhooks().cloned().collect();
-        for webhook in webhooks {
-            self.remember_webhook_secrets(&webhook).await;
+        // A failure doesn't stop the recovery, because deleting the leaked secrets matters more.
+        let audit = AuditContext::default();
+        let call = ServiceCall {
+            audit: &audit,
+            ..self.without_idempotency()
+        };
+        if let Err(problem) = call.configure(&Change::RevokeWebhookSecrets, false).await {
+            let error = problem.detail();
+            tracing::warn!(
+                error,
+                "a file could restore the old secrets of the webhooks"
+            );
         }
         let secret = hex(&revoke.secret_id);
         let write = self.write(Command::RevokeExposed(revoke), None).await?;

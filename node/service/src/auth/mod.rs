@@ -263,6 +263,10 @@ fn validate_api_key(
             "the API key was suspended when the cluster was restored; unless it had been revoked, run `curfew api-keys resume {}`",
             key.id
         ),
+        ApiKeyStatus::Disabled => {
+            "the API key is disabled, because the file that created it no longer declares it"
+                .to_owned()
+        }
         ApiKeyStatus::Expired(at) => format!("the API key expired at {at}"),
         ApiKeyStatus::Replaced(until) => {
             format!("the API key was replaced, and was valid until {until}; use the new one")

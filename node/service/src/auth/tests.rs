@@ -70,6 +70,7 @@ fn expired_and_replaced_keys_are_rejected() {
         }),
         earlier: Vec::new(),
         is_suspended: false,
+        is_disabled: false,
         created_at: Timestamp(500),
         rotated_at: Some(Timestamp(1_000)),
         expires_at: Some(Timestamp(9_000)),

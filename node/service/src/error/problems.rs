@@ -473,7 +473,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         ),
         Rejection::SecretReused => Problem::new(
             Kind::Conflict,
-            "this secret was revoked or replaced, has expired, or belongs to another key; supply a new secret",
+            "this secret has been used before; supply a new secret",
         ),
         Rejection::PreviousSecretValid => Problem::new(
             Kind::Conflict,

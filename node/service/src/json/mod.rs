@@ -20,6 +20,7 @@ use serde::de::{
 };
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Number, Value};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Maximum nesting depth of arrays and objects.
@@ -124,6 +125,16 @@ impl JsonObject {
 
     pub fn has_field(&self, field: &str) -> bool {
         self.fields.contains_key(field)
+    }
+
+    /// Removes a field that the request type doesn't have, and deserializes it.
+    ///
+    /// # Errors
+    /// Same as [`Self::deserialize`].
+    pub fn take_field<T: DeserializeOwned>(&mut self, field: &str) -> Result<Option<T>, Problem> {
+        let only = self.fields.remove_entry(field).into_iter().collect();
+        let mut values: BTreeMap<String, Option<T>> = deserializer::from_fields(only)?;
+        Ok(values.remove(field).flatten())
     }
 
     /// Returns the byte length of a string field, or 0 if it is missing or not a string.

@@ -14,6 +14,11 @@ pub fn normalize_url(text: &str) -> String {
     Url::parse(text.trim()).map_or_else(|_| text.to_owned(), String::from)
 }
 
+/// Returns a header's name in lowercase, or `None` if HTTP doesn't allow it.
+pub(crate) fn normalize_header_name(name: &str) -> Option<String> {
+    HeaderName::try_from(name).ok().map(|name| name.to_string())
+}
+
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +27,7 @@ pub(crate) use error::OutboundError;
 use addresses::{AddressFilter, DnsLookup};
 use error::{DOCUMENT_MAX_BYTES, URL_MAX_BYTES};
 use network::IpNetwork;
-use reqwest::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use reqwest::{Client, RequestBuilder, Response, Url, redirect};
 use serde_json::Value;
 use std::error::Error;

@@ -9,7 +9,7 @@ use arc_swap::ArcSwapOption;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
-use curfew_model::domain::{LogIndex, SecretHash, TokenHash};
+use curfew_model::domain::{LogIndex, NodeTiming, SecretHash, TokenHash};
 use curfew_platform::clock::{BootTime, Clock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,6 +31,12 @@ pub struct Service {
     pub configured_root_key: Option<SecretHash>,
     /// Default paths to the user ID in stored values, for applications that configure none.
     pub user_fields: Arc<[String]>,
+    /// This node's timers, which limit the policy.
+    pub timing: NodeTiming,
+    /// Whether `cluster.voters_file` is set.
+    pub has_voters_file: bool,
+    /// Makes the configuration changes that have lost a race take turns.
+    pub configuration_retries: tokio::sync::Mutex<()>,
     /// Limits how many calls with an unknown API key can wait for a barrier.
     pub unknown_key_permits: Semaphore,
     /// The (application, setting) pairs for which a capped lifetime has already been logged.

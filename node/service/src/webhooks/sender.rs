@@ -28,7 +28,7 @@ pub async fn send_while_leading(node: Weak<Service>) {
     let mut tasks = BTreeMap::<LogIndex, JoinHandle<Option<()>>>::new();
     while let Some(node) = node.upgrade() {
         let mut active: Vec<_> = node.cluster.view().read().webhooks().cloned().collect();
-        active.retain(|webhook| webhook.pause.is_none() && !node.is_draining() && may_send(&node));
+        active.retain(|webhook| webhook.is_active() && !node.is_draining() && may_send(&node));
         tasks.retain(|changed_at, task| {
             let should_keep = !task.is_finished()
                 && active
@@ -139,7 +139,7 @@ impl WebhookSender {
         let state = self.service.cluster.view().read();
         let webhook = state.webhook(&self.webhook.name);
         self.webhook = webhook
-            .filter(|webhook| webhook.index == self.progress.webhook && webhook.pause.is_none())?
+            .filter(|webhook| webhook.index == self.progress.webhook && webhook.is_active())?
             .clone();
         let next = OutgoingMessage::next((cluster, now), &state, &self.webhook, &self.progress);
         Some(next.map(|(step, messages)| {

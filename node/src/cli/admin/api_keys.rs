@@ -106,6 +106,7 @@ fn revoke(
 ) -> Result<(), CliError> {
     let client = admin_client(target)?;
     let response = client.delete(&resolve_key_path(&client, id_or_name)?)?;
+    response.print_warnings(console);
     if target.json {
         return console.print(&response.text);
     }
@@ -171,6 +172,9 @@ fn format_scopes(key: &ApiKeyView) -> String {
     }
     if key.new_key_at_login {
         text.push_str(" (new key at login)");
+    }
+    if key.disabled {
+        text.push_str(" (disabled)");
     }
     if key.suspended {
         text.push_str(" (suspended)");
@@ -292,6 +296,7 @@ fn deliver_key(
             console.eprint(recovery_hint);
         }
     })?;
+    response.print_warnings(console);
     let key = issued_key.key.as_deref();
     let key =
         key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;

@@ -59,6 +59,7 @@ pub(crate) fn run(
     } else {
         client.get(&path)?
     };
+    response.print_warnings(console);
     if target.json {
         return console.print(&response.text);
     }

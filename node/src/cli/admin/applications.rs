@@ -31,6 +31,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
             admin_client(&target)?.delete(&application_path(name)?)?
         }
     };
+    response.print_warnings(console);
     let text = match command {
         _ if target.json => response.text.clone(),
         ApplicationsCommand::Remove { name } => {
@@ -94,6 +95,7 @@ fn add(
             console.eprint("the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`");
         }
     })?;
+    response.print_warnings(console);
     let key = details.key.as_deref();
     let key =
         key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;

@@ -19,7 +19,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), Cli
         return export(console, args);
     };
     match apply(console, args, path) {
-        Ok(result) if args.exit_code && !result.changes.is_empty() => {
+        Ok(result) if args.exit_code && !(result.changes.is_empty() && result.drift.is_empty()) => {
             Err(CliError::DifferencesFound)
         }
         Err(error) if args.exit_code => Err(error.into_diff_error()),
@@ -54,6 +54,7 @@ fn apply(
     let mut lines = Vec::new();
     for (objects, note) in [
         (&result.changes, ""),
+        (&result.drift, "drift: "),
         (&result.kept, "not declared, keeps "),
     ] {
         for (object, fields) in objects {
@@ -76,16 +77,19 @@ fn apply(
     for line in lines {
         console.print(&escape_text(&line))?;
     }
-    for warning in &result.warnings {
-        console.eprint(&escape_text(&format!("warning: {warning}")));
+    for effect in &result.effects {
+        console.eprint(&escape_text(&format!("note: {effect}")));
     }
+    response.print_warnings(console);
     console.print(match (result.changes.is_empty(), args.dry_run) {
+        (true, _) if !result.drift.is_empty() => "no changes can be made, but the drift remains",
         (true, _) if !result.not_compared.is_empty() => {
             "no changes are needed, unless a secret that was not compared has changed"
         }
         (true, _) => "no changes are needed",
         (false, true) => "dry run: no changes were made",
-        (false, false) => "the changes were applied",
+        (false, false) if result.drift.is_empty() => "the changes were applied",
+        (false, false) => "the changes were applied, but the drift remains",
     })?;
     Ok(result)
 }
@@ -98,6 +102,7 @@ fn send(
 ) -> Result<NodeResponse, CliError> {
     if let Some(fields) = file.body.as_object_mut() {
         fields.insert("dry_run".to_owned(), is_dry_run.into());
+        fields.extend(args.force.then(|| ("force".to_owned(), true.into())));
     }
     let deadline = Deadline::after(Duration::from_secs(args.wait));
     // A node that is starting may not have written its CA file or root API key yet.

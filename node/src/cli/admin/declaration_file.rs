@@ -94,6 +94,7 @@ impl DeclarationFile {
                 return Ok(Value::Null);
             }
             ["dry_run"] => return Err("use the --dry-run flag instead".to_owned()),
+            ["force"] => return Err("use the --force flag instead".to_owned()),
             _ => {}
         }
         if let Some(table) = item.as_table_like() {
@@ -148,15 +149,17 @@ impl DeclarationFile {
 
 /// Formats an exported declaration. A comment shows where each secret belongs.
 pub(super) fn to_toml(declaration: &ExportedDeclaration) -> Result<String, CliError> {
-    let mut text = format!("owner = {}\n", Toml::from(&declaration.owner));
+    let mut text =
+        "# To manage these settings with this file, give it an owner.\n# owner = \"NAME\"\n"
+            .to_owned();
     text += &format!("\n[policy]\n{}", format_fields(&declaration.policy)?);
-    for (section, secret) in [
-        ("applications", Some("key")),
-        ("api_keys", Some("key")),
-        ("providers", None),
-        ("webhooks", Some("secret")),
+    for (section, objects, secret) in [
+        ("applications", &declaration.applications, Some("key")),
+        ("api_keys", &declaration.api_keys, Some("key")),
+        ("providers", &declaration.providers, None),
+        ("webhooks", &declaration.webhooks, Some("secret")),
     ] {
-        for (name, fields) in declaration.objects.get(section).into_iter().flatten() {
+        for (name, fields) in objects {
             text += &format!("\n[{section}.{}]\n", Key::new(name));
             if let Some(field) = secret {
                 let file = Toml::from(format!("{name}.{field}"));

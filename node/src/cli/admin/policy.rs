@@ -165,6 +165,9 @@ pub(super) fn confirm_shortening(
 }
 
 fn show_warnings(console: &mut Console<'_>, response: &PolicyResponse) {
+    for effect in &response.effects {
+        console.eprint(&escape_text(&format!("note: {effect}")));
+    }
     for warning in &response.warnings {
         console.eprint(&escape_text(&format!("warning: {warning}")));
     }

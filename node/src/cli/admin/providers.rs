@@ -7,7 +7,8 @@ use crate::cli::client::http::{NodeClient, encode_segment};
 use crate::cli::error::CliError;
 use crate::cli::terminal::render::{self, escape_text, format_value};
 use curfew_http::types::{
-    AddProviderResponse, DeliveryStatus, ProviderList, ProviderRequest, ProviderView,
+    AddProviderResponse, DeclaredProvider, DeliveryStatus, ProviderList, ProviderRequest,
+    ProviderView,
 };
 
 const PATH: &str = "/admin/v1/providers";
@@ -23,15 +24,13 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
             client.delete(&format!("{PATH}/{}", encode_segment(name)))?
         }
     };
+    response.print_warnings(console);
     match command {
         _ if target.json => console.print(&response.text),
         ProvidersCommand::Add(_) => {
-            let AddProviderResponse { provider, warnings } = response.parse()?;
+            let AddProviderResponse { provider, .. } = response.parse()?;
             console.print(&render::optional_fields(url_rows(&provider)))?;
             console.eprint("enter the logout URL as the client's back-channel logout URL at the identity provider. Then log in, log out on the provider's page, and run `curfew doctor`");
-            for warning in warnings {
-                console.eprint(&format!("warning: {}", escape_text(&warning)));
-            }
             Ok(())
         }
         ProvidersCommand::List => {
@@ -48,8 +47,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
 }
 
 fn build_request(args: &AddProviderArgs) -> ProviderRequest {
-    ProviderRequest {
-        name: args.name.clone(),
+    let settings = DeclaredProvider {
         issuer: args.issuer.clone(),
         client_id: args.client_id.clone(),
         application: args.application.clone(),
@@ -61,7 +59,9 @@ fn build_request(args: &AddProviderArgs) -> ProviderRequest {
         keys_url: args.keys_url.clone(),
         cluster_url: args.cluster_url.clone(),
         max_session_lifetime_seconds: args.max_session_lifetime.map(|lifetime| lifetime.seconds()),
-    }
+    };
+    let name = args.name.clone();
+    ProviderRequest { name, settings }
 }
 
 type Row = (&'static str, Option<String>);

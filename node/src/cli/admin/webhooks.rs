@@ -112,6 +112,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
             format!("{} is removed", escape_text(&name)),
         ),
     };
+    response.print_warnings(console);
     console.print(if target.json { &response.text } else { &text })
 }
 
@@ -195,6 +196,7 @@ fn deliver_secret(
             ));
         }
     })?;
+    response.print_warnings(console);
     let secret = response.parse::<WebhookSecretResponse>()?.secret;
     match output {
         KeyOutput::Json => return console.print(&response.text),
@@ -215,6 +217,7 @@ fn deliver_secret(
 
 fn describe_webhook(webhook: &WebhookView) -> String {
     let state = match &webhook.paused {
+        _ if webhook.disabled => "disabled".to_owned(),
         Some(reason) => format!("paused ({})", format_value(reason)),
         None if webhook.attempts.is_failing => "failing".to_owned(),
         None => "active".to_owned(),

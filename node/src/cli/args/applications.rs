@@ -11,11 +11,14 @@ pub(crate) struct ApplyArgs {
     /// Show the changes without making them; needs only admin:read, and no secrets
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// With --dry-run, exit with status 0 for no changes, 1 for changes, and 2 for an error
+    /// With --dry-run, exit with status 0 for no changes, 1 for changes or drift, and 2 for an error
     #[arg(long, requires = "dry_run")]
     pub(crate) exit_code: bool,
+    /// Take over the fields of other owners that the file changes, instead of failing
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Print the cluster's configuration as a file, without its secrets
-    #[arg(long, conflicts_with_all = ["file", "dry_run", "yes", "wait"])]
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "force", "yes", "wait"])]
     pub(crate) export: bool,
     /// Don't ask for confirmation before the policy shortens existing sessions
     #[arg(long)]

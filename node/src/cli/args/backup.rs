@@ -168,6 +168,9 @@ pub(crate) struct RestoreArgs {
     /// Skip the confirmation prompt
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Omit the steps for starting the nodes, because a tool such as Helm starts them
+    #[arg(long)]
+    pub(crate) no_next_steps: bool,
 }
 
 #[derive(Debug, Args)]
@@ -217,6 +220,9 @@ pub(crate) struct RecoverQuorumArgs {
     /// Skip the confirmation prompt
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Omit the steps for starting the nodes, because a tool such as Helm starts them
+    #[arg(long)]
+    pub(crate) no_next_steps: bool,
     /// Keep the sessions and signing keys. A session whose revocation reached only the lost nodes
     /// becomes active again, which the node logs on its first start
     #[arg(long)]

@@ -3,9 +3,11 @@
 use super::target::ListenerUrl;
 use super::trust::ServerTrust;
 use crate::cli::error::CliError;
+use crate::cli::terminal::console::Console;
 use crate::cli::terminal::render::escape_text;
 use bytes::{Buf as _, Bytes};
 pub(crate) use curfew_http::percent_encode as encode_segment;
+use curfew_http::types::Warned;
 use curfew_http::types::{Checkup, Finding, ProblemDocument};
 use curfew_platform::random;
 use curfew_verifier::{TlsFault, tls_fault};
@@ -79,6 +81,14 @@ pub(crate) struct NodeResponse {
 impl NodeResponse {
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, CliError> {
         read_json(&self.text)
+    }
+
+    /// Prints the warnings about a change to the configuration.
+    pub(crate) fn print_warnings(&self, console: &mut Console<'_>) {
+        let warned = self.parse::<Warned<Map<String, Value>>>();
+        for warning in warned.iter().flat_map(|warned| &warned.warnings) {
+            console.eprint(&escape_text(&format!("warning: {warning}")));
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
     API_KEY_OVERLAP_MAX_MS, API_KEY_USAGE_BATCH_MAX, API_KEY_USAGE_INTERVAL_MS, API_KEYS_MAX, State,
 };
 use curfew_model::command::{
-    CreateApiKey, Event, NoteApiKeys, Outcome, Rejection, RevokeApiKey, RotateApiKey,
+    CreateApiKey, Event, NoteApiKeys, Outcome, Rejection, RevokeApiKey, RotateApiKey, SecretEnd,
 };
 use curfew_model::domain::{ApiKey, ApiKeyId, ROOT_KEY_NAME, SecretHash, StateLimit, Timestamp};
 use std::sync::Arc;
@@ -31,7 +31,8 @@ impl State {
             Some(_) => command.for_application(),
             None => command,
         };
-        self.put_api_key(command.into_api_key(entry.index, entry.at));
+        let index = self.tables.api_keys.next_key(entry.index);
+        self.put_api_key(command.into_api_key(index, entry.at));
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
@@ -49,6 +50,7 @@ impl State {
         }
         let rotated = command.apply_to(&old, entry.at);
         let invalidates_secret = rotated.previous.is_none() || old.hashes().count() > 1;
+        self.end_secrets(&old, SecretEnd::Rotated);
         self.put_api_key(rotated);
         if invalidates_secret {
             self.ledger.emit(Event::ApiKeyRevoked(old.id));
@@ -61,7 +63,7 @@ impl State {
         command: &RevokeApiKey,
     ) -> Result<CommandResult, Rejection> {
         let key = self.require_api_key(command.id)?;
-        self.remove_api_key(&key);
+        self.remove_api_key(&key, SecretEnd::Revoked);
         self.ledger.emit(Event::ApiKeyRevoked(key.id));
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
@@ -77,6 +79,17 @@ impl State {
                 ..ApiKey::clone(&key)
             });
         }
+        Ok(CommandResult::applied(StoredOutcome::Done))
+    }
+
+    pub(super) fn set_api_key_disabled(
+        &mut self,
+        id: ApiKeyId,
+        is_disabled: bool,
+    ) -> Result<CommandResult, Rejection> {
+        let key = ApiKey::clone(&*self.require_api_key(id)?);
+        self.put_api_key(ApiKey { is_disabled, ..key });
+        self.ledger.emit(Event::ApiKeyRevoked(id));
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
@@ -120,7 +133,7 @@ impl State {
         while pruned < max as u64
             && let Some(key) = self.prunable_api_key(now).cloned()
         {
-            self.remove_api_key(&key);
+            self.remove_api_key(&key, SecretEnd::Expired);
             pruned += 1;
         }
         pruned
@@ -131,7 +144,8 @@ impl State {
     }
 
     /// Whether any API key, including the root key, has this hash.
-    pub(super) fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
+    #[must_use]
+    pub fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
         self.root_key() == Some(hash) || self.api_key_by_hash(hash).is_some()
     }
 
@@ -139,15 +153,25 @@ impl State {
         if let Some(old) = self.tables.api_keys.get(key.index).cloned() {
             self.indexes.api_keys.remove(&old);
             if old.hash != key.hash {
-                self.retire_secret(&old.hash);
+                self.end_secret(&old.hash, SecretEnd::Expired);
             }
         }
         self.indexes.api_keys.insert(&key);
         self.tables.api_keys.put(key, &mut self.ledger);
     }
 
-    pub(super) fn remove_api_key(&mut self, key: &ApiKey) {
-        self.retire_secret(&key.hash);
+    /// Also covers the replaced secrets, because a file can otherwise return to them.
+    pub(super) fn end_secrets(&mut self, key: &ApiKey, end: SecretEnd) {
+        for hash in key.hashes() {
+            if hash == key.hash || self.versions_configuration() {
+                self.end_secret(&hash, end);
+            }
+        }
+    }
+
+    pub(super) fn remove_api_key(&mut self, key: &ApiKey, end: SecretEnd) {
+        self.end_secrets(key, end);
+        self.disown("api_keys", &key.name);
         self.indexes.api_keys.remove(key);
         self.tables.api_keys.remove(key.index, &mut self.ledger);
     }

@@ -33,8 +33,9 @@ impl State {
         if self.tables.applications.len() >= APPLICATIONS_MAX {
             return Err(Rejection::Overloaded(StateLimit::Applications));
         }
+        let index = self.tables.applications.next_key(entry.index);
         let users = match &add.shares_users_with {
-            None => UserGroup(entry.index),
+            None => UserGroup(index),
             Some(other) => {
                 let other = self.application(other);
                 other.ok_or(Rejection::UnknownApplication)?.users
@@ -42,9 +43,9 @@ impl State {
         };
         let created_by = add.api_key.created_by.clone();
         let result = self.create_api_key(entry, add.api_key.for_application())?;
-        self.indexes.applications.insert(name.clone(), entry.index);
+        self.indexes.applications.insert(name.clone(), index);
         let application = Application {
-            index: entry.index,
+            index,
             name,
             audience: add.audience,
             users,
@@ -80,6 +81,7 @@ impl State {
         if let Some(store) = self.indexes.stores.remove(name) {
             self.tables.stores.remove(store, &mut self.ledger);
         }
+        self.disown("applications", name);
         self.indexes.applications.remove(name);
         self.tables.applications.remove(index, &mut self.ledger);
         Ok(CommandResult::applied(StoredOutcome::Done))

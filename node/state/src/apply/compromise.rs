@@ -14,7 +14,7 @@ use super::sessions::termination::OPERATOR;
 use crate::State;
 use crate::rows::{CompromiseRecovery, IdempotentWrite, RootKey, StoredOutcome, Watermarks};
 use curfew_model::command::{
-    Event, ExposedSessions, LISTED_SESSIONS_MAX, Rejection, RevokeExposed, RotateApiKey,
+    Event, ExposedSessions, LISTED_SESSIONS_MAX, Rejection, RevokeExposed, RotateApiKey, SecretEnd,
 };
 use curfew_model::domain::{
     ApiKey, EncryptedKind, EndCause, LogIndex, RevocationDetails, SecretHash, Session, SessionEnd,
@@ -190,6 +190,7 @@ impl State {
         for key in &keys {
             let mut hash = filler;
             hash.0[..size_of::<LogIndex>()].copy_from_slice(&key.index.to_be_bytes());
+            self.end_secrets(key, SecretEnd::Rotated);
             self.put_api_key(
                 RotateApiKey {
                     id: key.id,

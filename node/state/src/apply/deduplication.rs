@@ -55,7 +55,9 @@ impl State {
         meta: CommandMeta,
         command: Command,
     ) -> (LogIndex, Outcome) {
-        let is_repeatable = command.rules().deduplication == Deduplication::Repeatable;
+        let rules = command.rules();
+        let is_configuration = rules.is_configuration;
+        let is_repeatable = rules.deduplication == Deduplication::Repeatable;
         if !is_repeatable && let Some(original) = self.find_outcome(meta) {
             return original;
         }
@@ -65,6 +67,9 @@ impl State {
         } else {
             self.dispatch(entry, meta, command)
         };
+        if is_configuration && result.is_ok() {
+            self.increment_configuration_version();
+        }
         let outcome = match result {
             Ok(CommandResult::Applied(outcome)) => {
                 if stores_outcome {

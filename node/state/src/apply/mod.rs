@@ -8,7 +8,7 @@ mod ca;
 mod clock_recovery;
 mod cluster;
 mod compromise;
-mod declaration;
+mod configuration;
 mod deduplication;
 mod invitation;
 mod policy;
@@ -240,6 +240,7 @@ impl State {
                 unrecorded(self.record_key_read(entry, &read.token, Some(&read.client_id)))
             }
             Command::AddApplication(add) => self.add_application(entry, add),
+            Command::Configure(configure) => self.configure(entry, meta, &configure),
             Command::Declare(declare) => self.declare(entry, declare),
             Command::RemoveApplication(name) => self.remove_application(&name),
             Command::AddProvider(provider) => self.add_provider(entry, *provider),

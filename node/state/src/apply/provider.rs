@@ -56,7 +56,7 @@ impl State {
             old.is_untested || old.is_awaiting_first_logout() || old.provider.urls != provider.urls
         });
         let record = ProviderRecord {
-            index: old.map_or(entry.index, |old| old.index),
+            index: old.map_or(self.tables.providers.next_key(entry.index), |old| old.index),
             created_at: old.map_or(entry.at, |old| old.created_at),
             provider: Arc::new(provider),
             attempts: old.map_or_else(AttemptHistory::default, |old| old.attempts.clone()),
@@ -76,6 +76,7 @@ impl State {
     pub(super) fn remove_provider(&mut self, name: &str) -> Result<CommandResult, Rejection> {
         let record = self.provider(name).ok_or(Rejection::UnknownProvider)?;
         self.tables.providers.remove(record.index, &mut self.ledger);
+        self.disown("providers", name);
         self.indexes.providers.set_providers(&self.tables);
         Ok(CommandResult::applied(StoredOutcome::Done))
     }

@@ -15,7 +15,7 @@ use crate::rows::{ClusterMetadata, Cutoff, SessionData, UsedSecret};
 use crate::table::Record as _;
 use crate::{LoadError, State};
 use curfew_model::codec::{self, DecodeError, NEWEST_LEVEL};
-use curfew_model::command::ResetRoot;
+use curfew_model::command::{ResetRoot, SecretEnd};
 use curfew_model::domain::{
     ApiKey, AuditRecord, ClusterId, EndCause, Fingerprint, Keyring, LogIndex, RevocationDetails,
     RevocationScope, SecretHash, Session, SessionEnd, SessionId, SessionStatus, Timestamp,
@@ -216,7 +216,7 @@ impl State {
         self.retain_api_keys(|key| {
             later
                 .api_key(key.id)
-                .is_some_and(|new| new.hash == key.hash)
+                .is_some_and(|new| new.still_accepts(key))
         });
     }
 
@@ -258,8 +258,9 @@ impl State {
             }
             (ApiKey::TAG, _) => {
                 let new = value.map(codec::decode::<ApiKey>).transpose()?;
-                let hash = new.map(|key| key.hash);
-                self.retain_api_keys(|key| key.index != index || Some(key.hash) == hash);
+                self.retain_api_keys(|key| {
+                    key.index != index || new.as_ref().is_some_and(|new| new.still_accepts(key))
+                });
             }
             (UsedSecret::TAG, Some(value)) => self.restore_used_secret(codec::decode(value)?),
             (LogoutRecord::TAG, Some(value)) => self.restore_provider_logout(value)?,
@@ -427,7 +428,9 @@ impl State {
             .filter(|key| !keep(key))
             .cloned()
             .collect();
-        revoked.iter().for_each(|key| self.remove_api_key(key));
+        for key in &revoked {
+            self.remove_api_key(key, SecretEnd::Revoked);
+        }
         revoked.len() as u64
     }
 

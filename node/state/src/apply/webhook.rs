@@ -34,6 +34,7 @@ impl State {
             (WebhookChange::Remove, Some(webhook)) => {
                 self.tables.webhooks.remove(webhook.index, &mut self.ledger);
                 self.indexes.outbox.backlogs.remove(&webhook.index);
+                self.disown("webhooks", &name);
                 return Ok(result);
             }
             (WebhookChange::Resume, Some(webhook)) if webhook.secrets.is_empty() => {
@@ -41,6 +42,10 @@ impl State {
             }
             (WebhookChange::Resume, Some(webhook)) => Webhook {
                 pause: None,
+                ..webhook
+            },
+            (change @ (WebhookChange::Disable | WebhookChange::Enable), Some(webhook)) => Webhook {
+                is_disabled: change == WebhookChange::Disable,
                 ..webhook
             },
             (WebhookChange::SetHeaders(headers), Some(webhook)) => Webhook { headers, ..webhook },
@@ -94,10 +99,10 @@ impl State {
             None => Err(Rejection::UnknownApplication),
         });
         let application = application.transpose()?;
-        let backlogs = &mut self.indexes.outbox.backlogs;
-        backlogs.insert(entry.index, BTreeSet::new());
+        let index = self.tables.webhooks.next_key(entry.index);
+        self.indexes.outbox.backlogs.insert(index, BTreeSet::new());
         Ok(Webhook {
-            index: entry.index,
+            index,
             name,
             url: new.url,
             application,
@@ -113,6 +118,7 @@ impl State {
             created_at: entry.at,
             created_by: new.created_by,
             headers: WebhookHeaders::default(),
+            is_disabled: false,
         })
     }
 

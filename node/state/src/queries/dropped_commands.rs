@@ -69,6 +69,12 @@ impl State {
             Command::Declare(Declare::ApiKeyUpdate((key, _))) => {
                 single_line(format!("update of {}", self.describe_api_key(key.id)))
             }
+            Command::Declare(Declare::DisableApiKey(id)) => {
+                single_line(format!("disabling of {}", self.describe_api_key(*id)))
+            }
+            Command::Configure(configure) => (configure.commands())
+                .flat_map(|command| self.describe_revocations(&command))
+                .collect(),
             Command::ResetRoot(_) => single_line("reset of the root API key".to_owned()),
             Command::WithdrawSigningKey(withdraw) => {
                 single_line(format!("withdrawal of the signing key {}", withdraw.kid))
@@ -110,7 +116,11 @@ impl State {
                 WebhookChange::SetHeaders(_) => {
                     single_line(format!("new headers for the webhook {}", command.name))
                 }
+                WebhookChange::Disable => {
+                    single_line(format!("disabling of the webhook {}", command.name))
+                }
                 WebhookChange::Add(_)
+                | WebhookChange::Enable
                 | WebhookChange::Resume
                 | WebhookChange::Skip(_)
                 | WebhookChange::SkipGap(_) => Vec::new(),
@@ -136,6 +146,8 @@ impl State {
                 Declare::Application(_)
                 | Declare::ApiKey(_)
                 | Declare::WebhookSecret(_)
+                | Declare::EndSecret(_)
+                | Declare::EnableApiKey(_)
                 | Declare::Owner(_),
             )
             | Command::NoteApiKeys(_)

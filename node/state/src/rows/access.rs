@@ -4,7 +4,7 @@
 use crate::AUDIT_ENTRIES_DEFAULT;
 use crate::table::Record;
 use curfew_model::codec::Since;
-use curfew_model::command::{ExposedSessionCounts, OwnedFields};
+use curfew_model::command::{ExposedSessionCounts, OwnedFields, SecretEnd};
 use curfew_model::domain::{
     AUDIT_KIND_COUNT, ApiKey, AuditEntry, AuditHash, AuditKind, Invitation, LogIndex, SecretHash,
     Timestamp,
@@ -25,15 +25,17 @@ impl Record for ApiKey {
 
 // Key space 38: secrets that can't be declared again. Rows are never removed.
 
-/// The first 64 bits of a secret's hash. A collision can only cause a new secret to be rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct UsedSecret(pub(crate) u64);
+pub(crate) struct UsedSecret {
+    pub(crate) prefix: u64,
+    #[serde(with = "Since::<27>")]
+    pub(crate) end: SecretEnd,
+}
 
-impl From<&SecretHash> for UsedSecret {
-    fn from(hash: &SecretHash) -> Self {
-        Self(u64::from_be_bytes(std::array::from_fn(|index| {
-            hash.0[index]
-        })))
+impl UsedSecret {
+    /// The first 64 bits of the hash. A collision can only cause a new secret to be rejected.
+    pub(crate) fn prefix(hash: &SecretHash) -> u64 {
+        u64::from_be_bytes(std::array::from_fn(|index| hash.0[index]))
     }
 }
 
@@ -42,8 +44,20 @@ impl Record for UsedSecret {
     type Key = u64;
 
     fn key(&self) -> u64 {
-        self.0
+        self.prefix
     }
+}
+
+// Key space 42: the version of the configuration (a single row).
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct ConfigurationVersion(#[serde(with = "Since::<27>")] pub(crate) u64);
+
+impl Record for ConfigurationVersion {
+    const TAG: u8 = 42;
+    type Key = ();
+
+    fn key(&self) {}
 }
 
 // Key space 41: the owners of declarations, keyed by the log index of their first declaration.

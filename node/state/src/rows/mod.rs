@@ -10,7 +10,7 @@ mod outcomes;
 mod sessions;
 
 pub use access::{AuditChain, CompromiseRecovery, ExposedCredentials};
-pub(crate) use access::{AuditCounts, DeclarationOwner, RootKey, UsedSecret};
+pub(crate) use access::{AuditCounts, ConfigurationVersion, DeclarationOwner, RootKey, UsedSecret};
 pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
 pub(crate) use application_stores::{BulkRevocation, Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
@@ -76,6 +76,7 @@ pub(crate) struct StateTables {
     pub(crate) voter_memory: Table<VoterMemory>,
     pub(crate) retired_browsers: Table<RetiredBrowsers>,
     pub(crate) owners: Table<DeclarationOwner>,
+    pub(crate) configuration_version: Table<ConfigurationVersion>,
 }
 
 impl StateTables {
@@ -122,6 +123,7 @@ impl StateTables {
             .chain(self.voter_memory.rows())
             .chain(self.retired_browsers.rows())
             .chain(self.owners.rows())
+            .chain(self.configuration_version.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -192,6 +194,7 @@ impl StateTables {
             VoterMemory::TAG => self.voter_memory.load(key, value),
             RetiredBrowsers::TAG => self.retired_browsers.load(key, value),
             DeclarationOwner::TAG => self.owners.load(key, value),
+            ConfigurationVersion::TAG => self.configuration_version.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -147,13 +147,14 @@ fn omitted_field_returns_to_its_default_only_when_its_last_owner_drops_it() {
     for owner in ["git", "helm"] {
         apply(node, &json!({"owner": owner, "policy": limit}));
     }
-    for (file, owner) in [
-        (json!({}), "git"),
-        (json!({"owner": "other"}), "git"),
-        (json!({"owner": "git"}), "helm"),
+    let released = json!({"policy": ["no longer set by this owner: sessions_per_user_max"]});
+    for (file, owner, changes) in [
+        (json!({"policy": {}}), "git", json!({})),
+        (json!({"owner": "other"}), "git", json!({})),
+        (json!({"owner": "git"}), "helm", released),
     ] {
         let result = apply(node, &file);
-        assert_eq!(result["changes"], json!({}));
+        assert_eq!(result["changes"], changes);
         let kept =
             format!("sessions_per_user_max: 1 (the default is none; the owner {owner} sets it)");
         assert!(
@@ -171,14 +172,12 @@ fn omitted_field_returns_to_its_default_only_when_its_last_owner_drops_it() {
     let key = json!({"key": secret("edge"), "scopes": ["sessions:read"], "own_sessions": true});
     apply(node, &json!({"owner": "git", "api_keys": {"edge": key}}));
     let removed = apply(node, &json!({"owner": "git"}));
-    assert_eq!(
-        (&removed["changes"], &removed["undeclared"]),
-        (&json!({}), &json!(["api_keys.edge"]))
-    );
+    assert_eq!(removed["changes"], json!({"api_keys.edge": ["disable"]}));
     let widened = json!({"owner": "git", "api_keys": {"edge": {"scopes": ["sessions:read"]}}});
     assert_eq!(
         apply(node, &widened)["changes"]["api_keys.edge"],
         json!([
+            "restore",
             r#"access: "only the sessions of edge" -> "every application""#,
             "own_sessions: true -> false"
         ])
@@ -255,10 +254,10 @@ fn unchanged_entries_block_nothing_and_the_audit_log_has_only_the_plan() {
         targets.iter().any(|target| target == last)
     });
     targets.retain(|target| target != last);
-    let mut recorded: Vec<_> = targets
-        .iter()
-        .flat_map(|target| target.split("; "))
-        .collect();
+    let (ids, mut recorded): (Vec<_>, Vec<_>) =
+        (targets.iter().flat_map(|target| target.split("; ")))
+            .partition(|line| line.starts_with("key_id "));
+    assert_eq!(ids.len(), 2, "each new key has its ID");
     let changes = created["changes"].as_object().expect("changes").iter();
     let lines = changes.flat_map(|(object, lines)| {
         let lines = lines.as_array().expect("lines").iter();
@@ -309,19 +308,227 @@ fn plan_says_that_a_new_expiry_shortens_the_overlap() {
 }
 
 #[test]
-fn plan_warns_before_it_changes_a_field_of_another_owner() {
+fn reader_cannot_test_guesses_of_a_webhooks_secrets() {
+    let (node, _stop) = start_with_receivers("plans-guesses");
+    let webhook = |token: &str| {
+        let url = format!("http://{}", node.api);
+        json!({"webhooks": {"crm": {"url": url, "secret": secret(token), "headers": {"X-Token": token}}}})
+    };
+    apply(node, &webhook("right"));
+    let reader = node.create_api_key("reader", &["admin:read"]).key;
+    let [right, wrong] = ["right", "wrong"].map(|token| {
+        let guess = with(webhook(token), "dry_run", json!(true));
+        node.request_as(&reader, "POST", APPLY, Some(&guess))
+            .expect(200, "")
+            .body
+    });
+    assert_eq!(right, wrong);
+}
+
+fn key_file(owner: &str, scope: &str) -> Value {
+    json!({"owner": owner, "api_keys": {"edge": {"key": secret("edge"), "scopes": [scope]}}})
+}
+
+#[test]
+fn field_of_another_owner_changes_only_by_force_or_by_hand() {
     let (node, _stop) = start_with_receivers("plans-conflict");
+    let shop = json!({"owner": "git", "policy": {"leeway_seconds": 7}, "applications": {"shop": {"key": secret("shop")}}});
+    apply(node, &shop);
+    let leeway = json!({"owner": "helm", "policy": {"leeway_seconds": 8}});
+    for file in [
+        &leeway,
+        &json!({"policy": {"preset": "aal1", "leeway_seconds": 8}}),
+        &json!({"owner": "helm", "api_keys": {"shop": {"scopes": ["sessions:read"]}}}),
+        &json!({"owner": "helm", "applications": {"shop": {"key": secret("other")}}}),
+    ] {
+        let conflict = node.post(APPLY, file).expect(409, "conflict");
+        assert!(
+            conflict.detail().contains("is set by the owner git"),
+            "{file}"
+        );
+    }
+    let by_hand = node.request(
+        "PATCH",
+        "/admin/v1/policy",
+        Some(&json!({"leeway_seconds": 9})),
+    );
+    assert!(
+        by_hand
+            .json_string("/warnings/0")
+            .contains("the owner git sets leeway_seconds")
+    );
+    assert_eq!(
+        apply(node, &with(leeway, "force", json!(true)))["changes"]["policy"],
+        json!([
+            "leeway_seconds: 9 -> 8",
+            "leeway_seconds: taken over from the owner git"
+        ])
+    );
+    node.post(APPLY, &shop).expect(409, "conflict");
+}
+
+#[test]
+fn export_takes_nothing_and_an_empty_file_is_an_error() {
+    let (node, _stop) = start_with_receivers("plans-export");
     apply(
         node,
-        &json!({"owner": "git", "policy": {"leeway_seconds": 7}}),
+        &with(
+            key_file("git", "sessions:read"),
+            "policy/leeway_seconds",
+            json!(7),
+        ),
     );
-    let result = apply(
+    assert_eq!(apply(node, &node.get(APPLY).body)["changes"], json!({}));
+    node.post(APPLY, &json!({})).expect(400, "invalid_field");
+    assert_eq!(
+        apply(node, &json!({"owner": "git"}))["changes"],
+        json!({"api_keys.edge": ["disable"], "policy": ["leeway_seconds: 7 -> 5"]})
+    );
+}
+
+#[test]
+fn undeclared_objects_are_disabled_until_they_are_declared_again() {
+    let (node, _stop) = start_with_receivers("plans-disable");
+    let file = base(&format!("http://{}", node.api));
+    let state = || {
+        let [shop, edge] = ["shop", "edge"].map(|name| read_status(node, &secret(name)));
+        let providers = node.get("/admin/v1/providers").body["providers"].clone();
+        let is_disabled = node.get("/admin/v1/webhooks/crm").body["disabled"].clone();
+        json!([shop, edge, providers[0]["name"], is_disabled])
+    };
+    apply(node, &file);
+    let removed = apply(node, &json!({"owner": "git"}));
+    assert_eq!(removed["undeclared"], json!(["applications.shop"]));
+    assert_eq!(state(), json!([401, 401, null, true]));
+    assert_eq!(apply(node, &json!({"owner": "git"}))["changes"], json!({}));
+    apply(node, &file);
+    assert_eq!(state(), json!([200, 200, "sso", false]));
+
+    apply(node, &json!({"owner": "git"}));
+    let id = node
+        .get("/admin/v1/api-keys/edge")
+        .json_string("/api_key/id");
+    node.request("DELETE", &format!("/admin/v1/api-keys/{id}"), None)
+        .expect(200, "");
+    node.post("/admin/v1/webhooks/crm/rotate", &json!({}))
+        .expect(200, "");
+    assert_eq!(
+        apply(node, &file)["drift"],
+        json!({
+            "api_keys.edge": ["key: this secret was revoked by hand; declare a different one"],
+            "webhooks.crm": ["secret: this secret was rotated by hand; declare a different one"],
+        })
+    );
+    assert_eq!(state(), json!([200, 401, "sso", true]));
+
+    apply(node, &json!({"owner": "git"}));
+    node.request("DELETE", "/admin/v1/applications/shop", None)
+        .expect(200, "");
+}
+
+#[test]
+fn last_owner_disables_a_shared_key_and_the_others_take_back_only_their_fields() {
+    let (node, _stop) = start_with_receivers("plans-shared");
+    apply(node, &key_file("git", "sessions:read"));
+    let restricted = with(
+        key_file("helm", "sessions:read"),
+        "api_keys/edge/own_sessions",
+        json!(true),
+    );
+    apply(node, &restricted);
+    apply(node, &json!({"owner": "helm"}));
+    assert_eq!(
+        node.get("/admin/v1/api-keys/edge").body["api_key"]["own_sessions"],
+        false
+    );
+    apply(node, &restricted);
+    for (owner, status) in [("git", 200), ("helm", 401)] {
+        apply(node, &json!({"owner": owner}));
+        assert_eq!(read_status(node, &secret("edge")), status);
+    }
+}
+
+#[test]
+fn key_that_no_file_created_is_drift_once_it_is_undeclared() {
+    let (node, _stop) = start_with_receivers("plans-adopted");
+    let key = node.create_api_key("edge", &["sessions:read"]);
+    apply(
         node,
-        &json!({"owner": "helm", "policy": {"leeway_seconds": 8}}),
+        &json!({"owner": "git", "api_keys": {"edge": {"scopes": ["sessions:read"]}}}),
+    );
+    let drift = || apply(node, &json!({"owner": "git"}))["drift"].to_string();
+    assert!(drift().contains("curfew api-keys revoke edge"));
+    assert_eq!(read_status(node, &key.key), 200);
+    node.request("DELETE", &format!("/admin/v1/api-keys/{}", key.id), None)
+        .expect(200, "");
+    assert_eq!(drift(), "null");
+}
+
+#[test]
+fn file_cannot_roll_back_a_put_and_a_review_sees_a_rotation_by_hand() {
+    let (node, _stop) = start_with_receivers("plans-by-hand");
+    let file = key_file("git", "sessions:read");
+    apply(node, &file);
+    let replacement = json!({"key": secret("put"), "scopes": ["sessions:read"]});
+    node.request("PUT", "/admin/v1/api-keys/edge", Some(&replacement))
+        .expect(200, "");
+    assert!(
+        apply(node, &file)["drift"]
+            .to_string()
+            .contains("rotated by hand")
+    );
+
+    let id = node
+        .get("/admin/v1/api-keys/edge")
+        .json_string("/api_key/id");
+    let rotated = node.post(&format!("/admin/v1/api-keys/{id}/rotate"), &json!({}));
+    assert!(
+        rotated
+            .json_string("/warnings/0")
+            .contains("the owner git sets key")
+    );
+    let review = with(
+        with(file.clone(), "api_keys/edge/key", json!("")),
+        "dry_run",
+        json!(true),
+    );
+    assert!(
+        apply(node, &review)["drift"]
+            .to_string()
+            .contains("rotated by hand")
+    );
+    apply(
+        node,
+        &with(file, "api_keys/edge/key", rotated.body["key"].clone()),
+    );
+    assert_eq!(apply(node, &review)["drift"], Value::Null);
+}
+
+#[test]
+fn plan_shows_the_consequences() {
+    let (node, _stop) = start_with_receivers("plans-consequences");
+    let file = json!({
+        "policy": {"session_ttl_seconds": 3600, "session_ttl_max_seconds": 3600},
+        "applications": {"shop": {"key": secret("shop")}, "blog": {"key": secret("blog"), "shares_users_with": "shop"}},
+    });
+    let result = apply(node, &file);
+    assert!(
+        result["effects"]
+            .to_string()
+            .contains("longer lifetime are rejected")
     );
     assert!(
         result["warnings"]
             .to_string()
-            .contains("the owner git also sets leeway_seconds")
+            .contains("can revoke the users of shop")
+    );
+    let added = node.post(
+        "/admin/v1/applications",
+        &json!({"name": "wiki", "shares_users_with": "shop"}),
+    );
+    assert!(
+        added
+            .json_string("/warnings/0")
+            .contains("can revoke the users of")
     );
 }

@@ -245,7 +245,12 @@ fn configuration_is_validated_as_a_whole_and_written_once() {
     );
     node.post("/admin/v1/webhooks/crm/rotate", &json!({}))
         .expect(200, "");
-    apply_with("/webhooks/crm/secret", json!(secret("next"))).expect(409, "conflict");
+    let drift = apply_with("/webhooks/crm/secret", json!(secret("next")));
+    assert!(
+        drift
+            .json_string("/drift/webhooks.crm/0")
+            .contains("rotated by hand")
+    );
 }
 
 #[test]
@@ -309,4 +314,51 @@ fn omitted_options_keep_their_values() {
     let cleared = json!({"scopes": scopes, "own_sessions": false, "all_applications": true, "new_key_at_login": false, "expires_at": null});
     put(node, "api-keys/video", &cleared).expect(200, "");
     assert_eq!(options("video"), [false; 3]);
+}
+
+#[test]
+fn error_identifies_the_invalid_field_of_a_new_key() {
+    let valid =
+        json!({"name": "invalid-fields", "scopes": ["sessions:read"], "own_sessions": true});
+    for (field, invalid) in [
+        ("name", Value::Null),
+        ("name", json!("")),
+        ("name", json!("n".repeat(65))),
+        ("name", json!("a\nb")),
+        ("own_sessions", json!(1)),
+        ("application", json!("")),
+        ("application", json!(7)),
+        ("scopes", Value::Null),
+        ("scopes", json!([])),
+        ("scopes", json!("sessions:read")),
+        ("scopes", json!(["admin:*"])),
+        ("expires_in_seconds", json!(0)),
+        ("expires_in_seconds", json!(10 * 365 * 86_400 + 1)),
+        ("expires_at", json!("2020-01-01T10:00:00.000Z")),
+        ("expires_at", json!("tomorrow")),
+        ("hash", json!("x")),
+    ] {
+        let mut body = valid.clone();
+        body[field] = invalid;
+        let response = node().post("/admin/v1/api-keys", &body);
+        assert!(
+            response.status == 400 && response.detail().contains(field),
+            "{body}"
+        );
+    }
+    let both = json!({"name": "n", "scopes": ["admin:read"], "expires_in_seconds": 1, "expires_at": "2100-01-01T00:00:00Z"});
+    assert!(
+        node()
+            .post("/admin/v1/api-keys", &both)
+            .detail()
+            .contains("only one")
+    );
+    let id = node()
+        .post("/admin/v1/api-keys", &valid)
+        .json_string("/api_key/id");
+    for (seconds, status) in [(2_592_000, 200), (2_592_001, 400), (u64::MAX, 400)] {
+        let body = json!({"overlap_seconds": seconds});
+        let rotated = node().post(&format!("/admin/v1/api-keys/{id}/rotate"), &body);
+        assert_eq!(rotated.status, status);
+    }
 }

@@ -70,6 +70,7 @@ impl ApiKeys {
             created_by,
             earlier: Vec::new(),
             is_suspended: false,
+            is_disabled: false,
         });
         Outcome::Done
     }

@@ -46,7 +46,7 @@ commands! {
         RotateApiKey 1, RevokeApiKey 1, NoteApiKeys 1, CreateInvitation 2, UseInvitation 2,
         RevokeInvitation 1, Patch 2, Extend 2, Touch 3, Refresh 4, RetireSigningKeys 4,
         Revoke 2, BeginTimeline 2, ConfirmArchive 2, Declare 3, SetMemory 1, NoteClosedKey 1,
-        ResumeApiKey 1;
+        ResumeApiKey 1, Configure 4;
 }
 
 pub(crate) fn user_id(user: u8) -> String {
@@ -127,6 +127,7 @@ impl<'a> Generator<'a> {
             Kind::ResumeApiKey => {
                 Command::ResumeApiKey(self.pick(state.api_keys_after(None, usize::MAX))?.id)
             }
+            Kind::Configure => Command::Configure(self.configure()?.into()),
             Kind::ShareAuditLog => Command::ShareAuditLog,
             Kind::BeginTimeline => Command::BeginTimeline(self.random_below(4)),
             Kind::Revoke => Command::Revoke(Revoke {
@@ -561,6 +562,29 @@ impl Generator<'_> {
             audience: name,
             shares_users_with: self.registered_application().filter(|_| self.one_in(2)),
         }
+    }
+
+    /// Only level 27 lets one entry create several rows.
+    fn configure(&self) -> Option<Configure> {
+        let step = || {
+            let key = self.pick(self.state.api_keys_after(None, usize::MAX));
+            Some(match self.random_below(8) {
+                0 => Step::Declare(Declare::DisableApiKey(key?.id)),
+                1 => Step::Declare(Declare::EnableApiKey(key?.id)),
+                2 => Step::Declare(Declare::EndSecret((key?.hash, SecretEnd::Replaced))),
+                3 => Step::ChangeWebhook(ChangeWebhook {
+                    name: self.pick(self.state.webhooks())?.name.clone(),
+                    change: WebhookChange::Disable,
+                }),
+                4 => Step::CreateApiKey(self.add_application().api_key),
+                _ => Step::Declare(self.declare()?),
+            })
+        };
+        self.state.has_level(27).then(|| Configure {
+            version: self.maybe_stale(self.state.configuration_version()),
+            settings: None,
+            steps: (0..3).filter_map(|_| step()).collect(),
+        })
     }
 
     fn declare(&self) -> Option<Declare> {

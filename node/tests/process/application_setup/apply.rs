@@ -32,7 +32,7 @@ fn file_is_applied_once_and_mistakes_name_their_line() {
         (reference, &format!("'{KEY}'"), 5),
         (reference, &format!("{{ env = '{KEY}' }}"), 5),
         ("}", "}\n[api_keys.'a.b']\nscopes = ['all']", 7),
-        ("}", "}\n[api_keys.shop]\nscopes = ['sessions:read']", 6),
+        ("}", "}\n[api_keys.shop]\nscopes = ['sessions:read']", 4),
     ] {
         let output = apply(&FILE.replace(from, to), &["--wait", "1h"], 2);
         assert!(output.contains(&format!("line {line}: ")), "{output}");
@@ -50,9 +50,16 @@ fn file_is_applied_once_and_mistakes_name_their_line() {
         apply(FILE, &[], 0),
         "policy: not declared, keeps max_staleness_ms: 10000 (the default is 2000)\nno changes are needed\n"
     );
-    assert!(apply("", &[], 0).contains("applications.shop: not declared"));
+    assert!(apply("", &[], 2).contains("the file is empty"));
+    assert!(apply("owner = 'git'", &[], 0).contains("applications.shop: not declared"));
+    apply("owner = 'git'\npolicy.jwt_ttl_seconds = 60", &[], 0);
+    assert!(
+        apply(FILE, &[], 1).contains("line 2: policy: jwt_ttl_seconds is set by the owner git")
+    );
     node.run(&["api-keys", "revoke", "shop"], 0);
-    assert!(apply(FILE, &[], 1).contains("line 4: applications.shop: this secret was revoked"));
+    let drift = "applications.shop: drift: key: this secret was revoked by hand";
+    assert!(apply(FILE, &["--force"], 0).contains(drift));
+    assert!(apply(FILE, &["--dry-run", "--exit-code"], 1).contains(drift));
 }
 
 #[test]

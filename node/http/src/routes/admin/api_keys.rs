@@ -1,29 +1,27 @@
 //! Routes to create, list, rotate, resume, and revoke API keys. A secret is returned only when it is
 //! created, or in a retry with the same `Idempotency-Key`.
 
+use super::configuration::{Done, Translation};
 use crate::format::cursor::CursorKind;
 use crate::format::pagination::{parse_page_params, truncate_to_page};
 use crate::request::call::{Call, HandlerResult, set_log_subject};
-use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
-use crate::request::position::WritePosition;
-use actix_web::http::header::{CACHE_CONTROL, LOCATION};
-use actix_web::{HttpResponse, HttpResponseBuilder};
+use crate::request::handler::ReadRequest;
+use actix_web::HttpResponse;
+use actix_web::http::header::LOCATION;
 use curfew_crypto::tokens;
 use curfew_model::command::Rejection;
-use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, Timestamp, check_name};
+use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, Timestamp};
 use curfew_model::serde_string::AsText;
-use curfew_service::admin::api_keys::NewApiKey;
+use curfew_service::configuration::{Change, Configuration, DeclaredApiKey, Method};
 use curfew_service::error::{Kind, Problem, problems};
-use curfew_service::json::{DateTime, JsonObject, check_count, contains_credential, sanitize_name};
-use curfew_service::scope::{ApiScope, ApiScopes};
-use curfew_service::write::{AppliedWrite, require_for_replay};
-use curfew_state::{API_KEY_OVERLAP_MAX_MS, State};
+use curfew_service::json::DateTime;
+use curfew_service::scope::ApiScopes;
+use curfew_service::write::require_for_replay;
+use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Maximum number of scopes in a request.
-const SCOPES_MAX: usize = 32;
 /// Ten years. Callers can use `expires_at` for a longer lifetime.
 const EXPIRES_IN_MAX_SECONDS: u64 = 10 * 365 * 86_400;
 
@@ -88,116 +86,72 @@ impl ReadRequest for ShowApiKey {
     }
 }
 
-/// `POST /admin/v1/api-keys`
-pub(crate) struct CreateKey {
-    request: NewKeyRequest,
-    created_key: Option<ApiKey>,
-}
+/// `POST /admin/v1/api-keys` or `POST /admin/v1/api-keys/{key_id}/rotate`
+pub(crate) struct IssueKey;
 
-impl WriteRequest for CreateKey {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+impl Translation for IssueKey {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
+        if call.has_path_param("key_id") {
+            let id = parse_key_id(call)?;
+            let RotateKeyRequest { overlap_seconds } = call.optional_body().await?.deserialize()?;
+            return Ok((Self, Change::RotateApiKey(id, overlap_seconds.unwrap_or(0))));
+        }
         let request: NewKeyRequest = call.body().await?.deserialize()?;
-        // Validate at time 0 to skip the expiry check, because a retry may arrive after the key has
-        // expired.
-        call.caller
-            .require_scopes(validate_key(request.clone(), Timestamp::default())?.scopes)?;
-        Ok(Self {
-            request,
-            created_key: None,
-        })
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let new_key = validate_key(self.request.clone(), call.shared.cluster.now())?;
-        let (write, key) = call.service().create_api_key(new_key).await?;
-        self.created_key = Some(key);
-        Ok(write)
-    }
-
-    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let rows = call
-            .shared
-            .cluster
-            .view()
-            .read()
-            .api_keys_after(write.index.checked_sub(1), 1);
-        let row = rows
-            .first()
-            .map(|row| &**row)
-            .filter(|row| row.index == write.index);
-        // If this node hasn't applied the entry yet, use the key built from the request. Otherwise,
-        // the secret would be lost.
-        let row = require_for_replay("the API key", row.or(self.created_key.as_ref()))?;
-        let mut builder = HttpResponse::Created();
-        builder.insert_header((LOCATION, format!("/admin/v1/api-keys/{}", row.id)));
-        respond_with_secret(call, builder, &write, row)
-    }
-}
-
-/// `POST /admin/v1/api-keys/{key_id}/rotate`
-pub(crate) struct RotateKey {
-    id: ApiKeyId,
-    overlap_ms: u64,
-    rotated_key: Option<ApiKey>,
-}
-
-impl WriteRequest for RotateKey {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let id = parse_key_id(call)?;
-        Ok(Self {
-            id,
-            overlap_ms: parse_overlap_ms(call.optional_body().await?)?,
-            rotated_key: None,
-        })
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let service = call.service();
-        let (write, key) = service.rotate_api_key(self.id, self.overlap_ms).await?;
-        self.rotated_key = Some(key);
-        Ok(write)
-    }
-
-    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let current_key = call.service().state().api_key(self.id).cloned();
-        let has_new_secret = |row: &&ApiKey| {
-            self.rotated_key
-                .as_ref()
-                .is_none_or(|rotated| row.hash == rotated.hash)
+        let key = DeclaredApiKey {
+            expires_at: Some(resolve_expiry(&request, call.service().now())?),
+            application: request.application,
+            all_applications: request.all_applications,
+            scopes: request.scopes,
+            own_sessions: request.own_sessions,
+            new_key_at_login: request.new_key_at_login,
+            ..DeclaredApiKey::default()
         };
-        let row = require_for_replay(
-            "the API key",
-            current_key
-                .as_deref()
-                .filter(has_new_secret)
-                .or(self.rotated_key.as_ref()),
-        )?;
-        respond_with_secret(call, HttpResponse::Ok(), &write, row)
+        let declared = Configuration {
+            api_keys: Some([(request.name, key)].into()),
+            ..Configuration::default()
+        };
+        Ok((Self, Change::Declare(Method::Create, declared.into())))
     }
+
+    async fn respond(&self, call: &Call, done: Done<'_>) -> HandlerResult {
+        let (api_key, key) = find_issued_key(call, &done)?;
+        let (id, mut builder) = (api_key.id.0, HttpResponse::Ok());
+        if !call.has_path_param("key_id") {
+            builder = HttpResponse::Created();
+            builder.insert_header((LOCATION, format!("/admin/v1/api-keys/{id}")));
+        }
+        let key = Some(key);
+        let mut response = done.respond(builder, ApiKeySecretResponse { api_key, key });
+        set_log_subject(&mut response, &id.0);
+        Ok(response)
+    }
+}
+
+/// Returns the key whose secret the write generated, and that secret. A retry fails if the secret
+/// has since been replaced, or the caller has lost one of its scopes.
+pub(super) fn find_issued_key(call: &Call, done: &Done) -> Result<(ApiKeyView, String), Problem> {
+    let secret = tokens::encode_api_key(done.write.issued_secret()?);
+    let hash = tokens::hash_api_key(&secret);
+    let find = |state: &State| state.api_key_by_hash(&hash).cloned();
+    let key = done
+        .read(call, find)
+        .or_else(|| find(&done.configured?.state));
+    let key = require_for_replay("the secret in that response", key)?;
+    call.caller
+        .require_scopes(ApiScopes::from_bits(key.scopes))?;
+    Ok((ApiKeyView::new(&key, call.service().now()), secret))
 }
 
 /// `POST /admin/v1/api-keys/{key_id}/resume` or `DELETE /admin/v1/api-keys/{key_id}`
-pub(crate) struct ResumeOrRevokeKey<const RESUMES: bool>(ApiKeyId);
+pub(crate) struct ResumeOrRevokeKey<const RESUMES: bool>;
 
-impl<const RESUMES: bool> WriteRequest for ResumeOrRevokeKey<RESUMES> {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        if RESUMES {
-            call.require_empty_body().await?;
+impl<const RESUMES: bool> Translation for ResumeOrRevokeKey<RESUMES> {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
+        if !RESUMES {
+            return Ok((Self, Change::RevokeApiKey(parse_key_id(call)?)));
         }
-        parse_key_id(call).map(Self)
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        Ok(match RESUMES {
-            true => call.service().resume_api_key(self.0).await?,
-            false => call.service().revoke_api_key(self.0).await?,
-        })
-    }
-
-    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let mut response = WritePosition::response(call, write.index)?;
-        set_log_subject(&mut response, &self.0.0);
-        Ok(response)
+        call.require_empty_body().await?;
+        Ok((Self, Change::ResumeApiKey(parse_key_id(call)?)))
     }
 }
 
@@ -212,31 +166,6 @@ fn parse_key_id(call: &Call) -> Result<ApiKeyId, Problem> {
 
 fn unknown_key_error() -> Problem {
     problems::from_rejection(Rejection::UnknownApiKey)
-}
-
-/// Builds the response that contains the secret. A retry fails if the secret has since been
-/// replaced.
-fn respond_with_secret(
-    call: &Call,
-    mut builder: HttpResponseBuilder,
-    write: &AppliedWrite,
-    row: &ApiKey,
-) -> HandlerResult {
-    let key = tokens::encode_api_key(write.issued_secret()?);
-    let hash = tokens::hash_api_key(&key);
-    let is_valid = row.hashes().any(|known| known == hash);
-    require_for_replay("the secret in that response", is_valid.then_some(()))?;
-    call.set_audit_target(Some(format!("key_id {} ({})", row.id, row.name)), None);
-    let api_key = ApiKeyView::new(row, call.shared.cluster.now());
-    let mut response =
-        builder
-            .insert_header((CACHE_CONTROL, "no-store"))
-            .json(ApiKeySecretResponse {
-                api_key,
-                key: Some(key),
-            });
-    set_log_subject(&mut response, &row.id.0);
-    Ok(response)
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -265,6 +194,10 @@ pub struct ApiKeyView {
     #[serde(default)]
     #[schemars(!default)]
     pub suspended: bool,
+    /// Whether the file that created it no longer declares it. It is rejected until it is declared again.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub disabled: bool,
     pub created_at: AsText<Timestamp>,
     /// The name of the API key that created this one.
     pub created_by: String,
@@ -292,6 +225,7 @@ impl ApiKeyView {
             own_sessions: key.is_limited_to_own_sessions(),
             new_key_at_login: key.uses_new_key_at_login(),
             suspended: key.is_suspended,
+            disabled: key.is_disabled,
             created_at: AsText(key.created_at),
             created_by: key.created_by.clone(),
             expires_at: key.expires_at.map(AsText),
@@ -300,30 +234,6 @@ impl ApiKeyView {
             last_used_at: key.last_used_at.map(AsText),
         }
     }
-}
-
-pub(super) fn validate_key(body: NewKeyRequest, now: Timestamp) -> Result<NewApiKey, Problem> {
-    let name = validate_name("name", body.name)?;
-    let application = body
-        .application
-        .map(|text| validate_name("application", text))
-        .transpose()?;
-    let scopes = parse_scopes(body.scopes)?;
-    let own_sessions = body.own_sessions.unwrap_or(false);
-    if own_sessions && scopes.has_admin() {
-        return Err(Problem::invalid_field(
-            "own_sessions cannot be combined with admin scopes; remove one or the other",
-        ));
-    }
-    Ok(NewApiKey {
-        expires_at: resolve_expiry(body.expires_in_seconds, body.expires_at, now)?,
-        application: application.unwrap_or_else(|| name.clone()),
-        name,
-        scopes,
-        own_sessions,
-        all_applications: body.all_applications,
-        new_key_at_login: body.new_key_at_login.unwrap_or(false),
-    })
 }
 
 /// The API key to create.
@@ -366,72 +276,18 @@ pub struct RotateKeyRequest {
     pub overlap_seconds: Option<u64>,
 }
 
-pub(super) fn validate_name(field: &str, text: String) -> Result<String, Problem> {
-    if contains_credential(&text) {
-        return Err(Problem::invalid_field(format!(
-            "{field} contains a credential, and names appear in logs; choose a different name"
-        )));
-    }
-    check_name(field, &text).map_err(|error| Problem::invalid_field(error.to_string()))?;
-    Ok(text)
-}
-
-fn parse_scopes(names: Vec<String>) -> Result<ApiScopes, Problem> {
-    check_count("scopes", names.len(), SCOPES_MAX)?;
-    let valid_names = || ApiScopes::ALL.names().join(", ");
-    if names.is_empty() {
-        return Err(Problem::invalid_field(format!(
-            "scopes must include at least one of {}",
-            valid_names()
-        )));
-    }
-    let mut scopes = ApiScopes::NONE;
-    for name in names {
-        let unknown = || {
-            Problem::invalid_field(format!(
-                "scopes: {} is not a scope; choose from {}",
-                sanitize_name(&name),
-                valid_names()
-            ))
-        };
-        scopes = scopes.with(ApiScope::from_name(&name).ok_or_else(unknown)?);
-    }
-    Ok(scopes)
-}
-
-fn resolve_expiry(
-    in_seconds: Option<u64>,
-    at: Option<DateTime>,
-    now: Timestamp,
-) -> Result<Option<Timestamp>, Problem> {
-    match (in_seconds, at.map(|DateTime(at)| at)) {
+fn resolve_expiry(request: &NewKeyRequest, now: Timestamp) -> Result<Option<DateTime>, Problem> {
+    match (request.expires_in_seconds, request.expires_at) {
+        (None, at) => Ok(at),
         (Some(_), Some(_)) => Err(Problem::invalid_field(
             "expires_in_seconds and expires_at are mutually exclusive; send only one of them",
         )),
-        (Some(seconds), None) if (1..=EXPIRES_IN_MAX_SECONDS).contains(&seconds) => {
-            Ok(Some(now.plus_ms(seconds * 1000)))
+        (Some(seconds @ 1..=EXPIRES_IN_MAX_SECONDS), None) => {
+            Ok(Some(DateTime(now.plus_ms(seconds * 1000))))
         }
         (Some(_), None) => Err(Problem::invalid_field(format!(
             "expires_in_seconds must be 1 to {EXPIRES_IN_MAX_SECONDS}"
         ))),
-        (None, Some(at)) if at <= now => Err(Problem::invalid_field(format!(
-            "expires_at must be in the future; cluster time is {now}"
-        ))),
-        (None, at) => Ok(at),
-    }
-}
-
-fn parse_overlap_ms(body: JsonObject) -> Result<u64, Problem> {
-    validate_overlap(body.deserialize::<RotateKeyRequest>()?.overlap_seconds)
-}
-
-pub(super) fn validate_overlap(seconds: Option<u64>) -> Result<u64, Problem> {
-    const MAX_SECONDS: u64 = API_KEY_OVERLAP_MAX_MS / 1000;
-    match seconds {
-        Some(seconds) if seconds > MAX_SECONDS => Err(Problem::invalid_field(format!(
-            "overlap_seconds must be at most {MAX_SECONDS}"
-        ))),
-        seconds => Ok(seconds.unwrap_or(0) * 1000),
     }
 }
 
@@ -440,117 +296,10 @@ mod tests {
     use super::*;
     use curfew_model::domain::{PreviousApiKey, SecretHash};
     use curfew_service::caller::Caller;
-    use curfew_service::json;
+    use curfew_service::scope::ApiScope;
     use serde_json::{Value, json};
 
     const NOW: Timestamp = Timestamp(1_767_261_600_000);
-
-    fn json_object(body: &Value) -> JsonObject {
-        json::parse_object(body.to_string().as_bytes()).expect("an object")
-    }
-
-    fn parse_request(body: &Value) -> Result<NewApiKey, Problem> {
-        validate_key(json_object(body).deserialize()?, NOW)
-    }
-
-    #[test]
-    fn new_key_request_applies_defaults() {
-        let new_key = parse_request(&json!({"name": "billing", "scopes": ["sessions:read", "sessions:write", "sessions:read"]})).expect("a key");
-        assert_eq!(
-            (
-                new_key.name.as_str(),
-                new_key.application.as_str(),
-                new_key.expires_at
-            ),
-            ("billing", "billing", None)
-        );
-        assert_eq!(new_key.scopes.names(), ["sessions:read", "sessions:write"]);
-        let parse_with = |extra_fields: Value| {
-            let mut body =
-                json!({"name": "billing", "application": "shop", "scopes": ["admin:read"]});
-            body.as_object_mut()
-                .expect("an object")
-                .extend(extra_fields.as_object().expect("an object").clone());
-            parse_request(&body).expect("a key")
-        };
-        assert_eq!(parse_with(json!({})).application, "shop");
-        assert_eq!(
-            parse_with(json!({"expires_in_seconds": 60})).expires_at,
-            Some(NOW.plus_ms(60_000))
-        );
-        assert_eq!(
-            parse_with(json!({"expires_at": "2026-01-01T10:00:00.001Z"})).expires_at,
-            Some(NOW.plus_ms(1))
-        );
-    }
-
-    #[test]
-    fn error_identifies_the_invalid_field() {
-        let valid = json!({"name": "billing", "scopes": ["sessions:read"]});
-        for (field, invalid) in [
-            ("name", Value::Null),
-            ("name", json!("")),
-            ("name", json!("n".repeat(65))),
-            ("name", json!("a\nb")),
-            ("own_sessions", json!(1)),
-            ("application", json!("")),
-            ("application", json!(7)),
-            ("scopes", Value::Null),
-            ("scopes", json!([])),
-            ("scopes", json!("sessions:read")),
-            ("scopes", json!(["admin:*"])),
-            ("expires_in_seconds", json!(0)),
-            ("expires_in_seconds", json!(EXPIRES_IN_MAX_SECONDS + 1)),
-            ("expires_at", json!("2026-01-01T10:00:00.000Z")),
-            ("expires_at", json!("tomorrow")),
-            ("hash", json!("x")),
-        ] {
-            let mut body = valid.clone();
-            body[field] = invalid.clone();
-            assert!(
-                parse_request(&body)
-                    .expect_err(field)
-                    .detail()
-                    .contains(field),
-                "{field}: {invalid}"
-            );
-        }
-        let error = parse_request(&json!({"name": "n", "scopes": ["sessions:admin"]}))
-            .expect_err("no such scope");
-        for scope in ApiScope::ALL {
-            assert!(error.detail().contains(scope.name()), "{}", error.detail());
-        }
-        let result = parse_request(
-            &json!({"name": "n", "scopes": ["admin:read"], "expires_in_seconds": 1, "expires_at": "2027-01-01T00:00:00.000Z"}),
-        );
-        assert!(
-            result
-                .expect_err("conflicting fields")
-                .detail()
-                .contains("only one")
-        );
-    }
-
-    #[test]
-    fn overlap_is_bounded_and_defaults_to_zero() {
-        let parse = |body: Value| parse_overlap_ms(json_object(&body));
-        assert_eq!(parse(json!({})).expect("none"), 0);
-        assert_eq!(
-            parse(json!({"overlap_seconds": 3600})).expect("an hour"),
-            3_600_000
-        );
-        assert_eq!(
-            parse(json!({"overlap_seconds": 2_592_000})).expect("30 days"),
-            API_KEY_OVERLAP_MAX_MS
-        );
-        assert!(
-            parse(json!({"overlap_seconds": 2_592_001}))
-                .expect_err("over the limit")
-                .detail()
-                .contains("overlap_seconds")
-        );
-        assert!(parse(json!({"overlap_seconds": u64::MAX})).is_err());
-    }
 
     #[test]
     fn api_key_response_omits_secret_and_hash() {
@@ -568,6 +317,7 @@ mod tests {
             }),
             earlier: Vec::new(),
             is_suspended: false,
+            is_disabled: false,
             created_at: Timestamp(0),
             rotated_at: Some(Timestamp(1)),
             expires_at: None,
@@ -575,7 +325,7 @@ mod tests {
             created_by: "root".to_owned(),
         };
         let to_json = |now| serde_json::to_value(ApiKeyView::new(&key, now)).expect("serializable");
-        let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false, "suspended": false,
+        let expected = json!({"id": "key_AQEBAQEBAQEBAQEB", "name": "billing", "application": "shop", "scopes": ["sessions:read", "sessions:write"], "own_sessions": false, "new_key_at_login": false, "suspended": false, "disabled": false,
             "created_at": "1970-01-01T00:00:00.000Z", "created_by": "root", "expires_at": null, "rotated_at": "1970-01-01T00:00:00.001Z",
             "overlap_until": "2026-01-01T10:00:00.001Z", "last_used_at": "1970-01-01T00:00:00.002Z"});
         assert_eq!(to_json(NOW), expected);

@@ -1,30 +1,26 @@
 //! Routes to add, list, show, and remove applications. An application's API keys can access only
 //! its own sessions.
 
-use super::api_keys::{ApiKeyView, validate_name};
+use super::api_keys::{ApiKeyView, find_issued_key};
+use super::configuration::{Done, Translation};
 use super::connection::{ClusterEndpoints, ConnectionView, KEY_PLACEHOLDER};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
-use crate::request::position::WritePosition;
+use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
-use curfew_crypto::tokens;
 use curfew_model::command::Rejection;
-use curfew_model::domain::{Application, ROOT_KEY_NAME, Timestamp};
-use curfew_service::admin::applications::{APPLICATION_SCOPES, NewApplication};
+use curfew_model::domain::{Application, Timestamp};
 use curfew_service::caller::{Access, Caller};
+use curfew_service::configuration::{
+    APPLICATION_SCOPES, Change, Configuration, DeclaredApplication, Method,
+};
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::console;
-use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
-use curfew_service::write::{AppliedWrite, require_for_replay};
+use curfew_service::write::require_for_replay;
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::slice;
-
-/// Verifiers accept the `curfew` audience by default, and the other one belongs to the console.
-const RESERVED_AUDIENCES: [&str; 2] = ["curfew", console::AUDIENCE];
-const AUDIENCE_MAX_BYTES: usize = 255;
 
 /// An application.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -74,7 +70,8 @@ impl ApplicationView {
             created_at: application.created_at.to_string(),
             created_by: application.created_by.clone(),
         };
-        for key in state.api_keys_after(None, usize::MAX) {
+        let keys = state.api_keys_after(None, usize::MAX);
+        for key in keys.into_iter().filter(|key| !key.is_disabled) {
             let has_expired = key.expires_at.is_some_and(|at| now >= at);
             let caller = Caller::with_api_key(key);
             let name = || caller.name().to_owned();
@@ -206,97 +203,55 @@ pub struct ApplicationRequest {
 }
 
 /// `POST /admin/v1/applications`
-pub(crate) struct CreateApplication(NewApplication);
+pub(crate) struct CreateApplication;
 
-impl WriteRequest for CreateApplication {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let request = validate_application(call.body().await?.deserialize()?)?;
-        call.set_audit_target(Some(format!("application {}", request.name)), None);
-        Ok(Self(request))
+impl Translation for CreateApplication {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
+        let request: ApplicationRequest = call.body().await?.deserialize()?;
+        let application = DeclaredApplication {
+            audience: request.audience,
+            shares_users_with: request.shares_users_with,
+            new_key_at_login: request.new_key_at_login,
+            ..DeclaredApplication::default()
+        };
+        let declared = Configuration {
+            applications: Some([(request.name, application)].into()),
+            ..Configuration::default()
+        };
+        Ok((Self, Change::Declare(Method::Create, declared.into())))
     }
 
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        Ok(call.service().add_application(self.0.clone()).await?)
-    }
-
-    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let key = tokens::encode_api_key(write.issued_secret()?);
+    async fn respond(&self, call: &Call, done: Done<'_>) -> HandlerResult {
         let endpoints = ClusterEndpoints::fetch(&call.shared).await;
-        let now = call.shared.cluster.now();
-        let state = call.service().state();
-        if state.last_applied() < write.index {
-            let detail = "the application was added, but this node has not applied the change \
-                          yet. Retry with the same Idempotency-Key, or get a new secret with \
-                          `curfew api-keys rotate`";
-            return Err(Problem::new(Kind::OutcomeUnknown, detail));
-        }
-        let api_key = require_for_replay(
-            "the API key",
-            state.api_key_by_hash(&tokens::hash_api_key(&key)),
-        )?;
-        let application = require_for_replay("the application", state.application(&self.0.name))?;
-        Ok(HttpResponse::Created().json(ApplicationResponse {
-            application: ApplicationView::new(&state, application, now),
-            api_key: Some(ApiKeyView::new(api_key, now)),
+        let (api_key, key) = find_issued_key(call, &done)?;
+        let now = call.service().now();
+        let application = done.read(call, |state| {
+            Some(ApplicationView::new(
+                state,
+                state.application(&api_key.application)?,
+                now,
+            ))
+        });
+        let application = require_for_replay("the application", application)?;
+        let body = ApplicationResponse {
             connection: endpoints.connection_settings(&application.audience, &key),
+            application,
+            api_key: Some(api_key),
             key: Some(key),
-        }))
+        };
+        Ok(done.respond(HttpResponse::Created(), body))
     }
-}
-
-/// Validates the name and the audience, and fills in the default audience.
-pub(super) fn validate_application(
-    mut request: ApplicationRequest,
-) -> Result<NewApplication, Problem> {
-    request.name = validate_name("name", request.name)?;
-    // The root key creates sessions under its own name, and `.` and `..` can't be used in a URL
-    // path.
-    if [ROOT_KEY_NAME, ".", ".."].contains(&request.name.as_str()) {
-        return Err(Problem::invalid_field(format!(
-            "name must not be {}; choose a different name",
-            request.name
-        )));
-    }
-    if request.name.trim() != request.name {
-        return Err(Problem::invalid_field(
-            "name begins or ends with whitespace; remove it",
-        ));
-    }
-    let audience = request.audience.unwrap_or_else(|| request.name.clone());
-    if audience.is_empty()
-        || audience.len() > AUDIENCE_MAX_BYTES
-        || !audience.bytes().all(|byte| byte.is_ascii_graphic())
-    {
-        // The audience must be valid in the `Curfew-Audience` header.
-        return Err(Problem::invalid_field(format!(
-            "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
-        )));
-    }
-    if RESERVED_AUDIENCES.contains(&audience.as_str()) {
-        return Err(problems::audience_taken());
-    }
-    Ok(NewApplication {
-        name: request.name,
-        audience,
-        shares_users_with: request.shares_users_with,
-        new_key_at_login: request.new_key_at_login.unwrap_or(false),
-    })
 }
 
 /// `DELETE /admin/v1/applications/{application}`
-pub(crate) struct DeleteApplication(String);
+pub(crate) struct DeleteApplication;
 
-impl WriteRequest for DeleteApplication {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        call.path_param("application").map(Self)
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        Ok(call.service().remove_application(&self.0).await?)
-    }
-
-    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        WritePosition::response(call, write.index)
+impl Translation for DeleteApplication {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
+        Ok((
+            Self,
+            Change::RemoveApplication(call.path_param("application")?),
+        ))
     }
 }
 

@@ -1,7 +1,6 @@
-//! Name validation and delivery status, which providers and webhooks share.
+//! The delivery status, which providers and webhooks share.
 
 use curfew_model::domain::AttemptHistory;
-use curfew_service::error::Problem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,17 +27,4 @@ impl From<&AttemptHistory> for DeliveryStatus {
             is_failing: attempts.is_failing,
         }
     }
-}
-
-/// Checks that `name` is safe to use in a URL path and as a metric label.
-pub(super) fn check_name(name: &str) -> Result<(), Problem> {
-    let has_valid_chars = name
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    if has_valid_chars && name.len() <= 64 && name.starts_with(char::is_alphanumeric) {
-        return Ok(());
-    }
-    Err(Problem::invalid_field(
-        "name must be 1 to 64 letters, digits, dots, hyphens, or underscores, and must begin with a letter or digit",
-    ))
 }

@@ -222,6 +222,7 @@ impl ExportSnapshot {
             api_keys: state
                 .api_keys_after(None, usize::MAX)
                 .iter()
+                .filter(|key| !key.is_disabled)
                 .map(|key| existing_api_key(key))
                 .collect(),
             policy: ExportedPolicy {

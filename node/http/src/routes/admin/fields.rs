@@ -1,86 +1,22 @@
 //! Reports the keys and fields in an application's stored sessions. Also configures which fields
 //! identify the user and the device, and which keys are non-session keys.
 
+use super::configuration::{Done, Translation};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{EarlyReturn, WriteRequest};
-use crate::request::position;
 use crate::routes::sessions::store_report::StoreReport;
 use actix_web::HttpResponse;
 use curfew_findings::logouts::linking_command;
-use curfew_model::command::{SetFields, SetKeyRules};
-use curfew_model::domain::NonSessionPatterns;
 use curfew_platform::clock::wait::{self, Deadline};
+use curfew_service::configuration::{Change, FieldsRequest, NonSessionKeysView};
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::error::{Kind, Problem};
-use curfew_service::stored::ConversionCounts;
-use curfew_service::write::AppliedWrite;
-use curfew_values::check_path;
+use curfew_service::error::Problem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Maximum number of paths per list.
-const PATHS_MAX: usize = 16;
-/// Patterns are limited in number and size, because every command matches its key against them.
-const PATTERNS_MAX: usize = 32;
-const PATTERN_MAX_BYTES: usize = 128;
-/// Maximum quota for non-session keys, which every node holds in memory.
-const QUOTA_MAX_BYTES: u64 = 16 << 30;
-/// Must be much shorter than the lifetime of a tombstone.
-const QUARANTINE_MAX_MS: u64 = 600_000;
 /// How long an update waits for the leader to reindex before responding.
 const REINDEX_TIMEOUT: Duration = Duration::from_secs(2);
 const REINDEX_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Omitted settings are left unchanged. Each list can contain up to 16 paths or 32 patterns.
-#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FieldsRequest {
-    /// The paths to the user ID in a session value.
-    pub user: Option<Vec<String>>,
-    /// The paths to the browser's `User-Agent`.
-    pub browser: Option<Vec<String>>,
-    /// The paths to the browser's IP address.
-    pub address: Option<Vec<String>>,
-    /// The non-session keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub plain: Option<NonSessionKeysView>,
-    /// If `true`, sessions that have a user and match `plain` are treated as logins: they are
-    /// revoked, and their values are deleted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_logins: Option<bool>,
-    /// The maximum total size of the non-session keys, in bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub plain_quota_bytes: Option<u64>,
-    /// Whether each login gets a new session ID. Overrides the option on the API keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub new_key_at_login: Option<bool>,
-    /// For this long after a login ends, reading its key does not allow the same user to log in under
-    /// that key again. The default is 2000.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = QUARANTINE_MAX_MS))]
-    pub quarantine_ms: Option<u64>,
-    /// If `true`, the application's stored sessions contain no logins. Curfew then guesses no users,
-    /// and a revocation succeeds although Curfew has found none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub no_logins: Option<bool>,
-    /// If `true`, nothing is changed, and the response includes `moves`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub dry_run: Option<bool>,
-}
-
-/// A key is a non-session key if it matches one of the patterns and none of the exceptions. A
-/// pattern that falls within an exception overrides that exception. Both use the syntax of `KEYS`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "PlainKeysShape")]
-pub struct NonSessionKeysView {
-    /// The patterns that match non-session keys.
-    pub patterns: Vec<String>,
-    /// The patterns of keys that are sessions even if they match `patterns` or have no TTL.
-    #[serde(default)]
-    pub exceptions: Vec<String>,
-}
 
 /// An application's keys and how Curfew treats them.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -197,190 +133,55 @@ pub(crate) async fn show(call: Call) -> HandlerResult {
     ReadConsistency::PreferStrict
         .ensure_readable(call.service())
         .await?;
-    let application = application_from_path(&call)?;
+    let application = call.path_param("application")?;
+    call.service().require_application(&application)?;
     Ok(HttpResponse::Ok().json(build_view(&call, &application).await?))
 }
 
 /// `POST /admin/v1/applications/{application}/fields`
 pub(crate) struct ChangeFields {
-    pub(super) command: SetFields,
+    application: String,
     is_dry_run: bool,
-    moves: ConversionCounts,
 }
 
-impl ChangeFields {
-    pub(super) fn new(application: String, request: FieldsRequest) -> Result<Self, Problem> {
-        let FieldsRequest {
-            user,
-            browser,
-            address,
-            plain,
-            end_logins,
-            plain_quota_bytes,
-            new_key_at_login,
-            quarantine_ms,
-            no_logins,
-            dry_run,
-        } = request;
-        for (field, paths) in [
-            ("user", &user),
-            ("browser", &browser),
-            ("address", &address),
-        ] {
-            check_paths(field, paths.as_deref().unwrap_or_default())?;
-        }
-        if plain_quota_bytes.is_some_and(|quota| quota > QUOTA_MAX_BYTES) {
-            return Err(Problem::invalid_field(format!(
-                "plain_quota_bytes must be at most {QUOTA_MAX_BYTES}"
-            )));
-        }
-        if quarantine_ms > Some(QUARANTINE_MAX_MS) {
-            return Err(Problem::invalid_field(format!(
-                "quarantine_ms must be at most {QUARANTINE_MAX_MS}, which is 10 minutes"
-            )));
-        }
-        let keys = SetKeyRules {
-            non_session: plain.map(validate_patterns).transpose()?,
-            revoke_logins: end_logins == Some(true),
-            plain_quota_bytes,
-            new_key_at_login,
-            quarantine_ms,
-            resets_new_key_at_login: false,
-            has_no_logins: no_logins,
-        };
-        Ok(Self {
-            command: SetFields {
-                application,
-                user,
-                browser,
-                address,
-                keys,
-            },
-            is_dry_run: dry_run == Some(true),
-            moves: ConversionCounts::default(),
-        })
-    }
-
-    /// Checks the change against the format level and the stored keys.
-    pub(super) async fn check(&mut self, call: &Call) -> Result<(), Problem> {
-        let service = call.service();
-        let application = &self.command.application;
-        let keys = &self.command.keys;
-        if let Some(patterns) = keys.non_session.clone() {
-            self.moves = service.count_conversions(application, patterns).await?;
-        }
-        let quota = (keys.plain_quota_bytes)
-            .unwrap_or_else(|| service.state().non_session_quota(application));
-        if self.moves.to_non_session > 0 && self.moves.non_session_bytes > quota {
-            return Err(Problem::new(
-                Kind::Conflict,
-                format!(
-                    "the non-session keys would use {} bytes, which exceeds their quota of {quota}; raise the quota with --quota-mib, or narrow the patterns",
-                    self.moves.non_session_bytes
-                ),
-            ));
-        }
-        Ok(())
-    }
-}
-
-impl WriteRequest for ChangeFields {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let request = call.body().await?.deserialize()?;
+impl Translation for ChangeFields {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
+        let mut request: FieldsRequest = call.body().await?.deserialize()?;
         let application = call.path_param("application")?;
-        call.set_audit_target(Some(format!("application {application}")), None);
-        Self::new(application, request)
+        let is_dry_run = request.dry_run.take() == Some(true);
+        let change = Change::Fields(application.clone(), request.into());
+        Ok((
+            Self {
+                application,
+                is_dry_run,
+            },
+            change,
+        ))
     }
 
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let service = call.service();
-        service.catch_up().await?;
-        application_from_path(call)?;
-        self.check(call).await?;
-        if self.is_dry_run {
-            return Ok(AppliedWrite::at_index(call.shared.cluster.last_applied()));
-        }
-        Ok(service.set_fields(self.command.clone()).await?)
+    fn is_dry_run(&self) -> bool {
+        self.is_dry_run
     }
 
-    async fn respond(&self, call: &Call, write: AppliedWrite) -> HandlerResult {
-        let application = &self.command.application;
+    async fn respond(&self, call: &Call, done: Done<'_>) -> HandlerResult {
         let deadline = Deadline::after(REINDEX_TIMEOUT);
         let is_pending = || {
             let state = call.service().state();
-            state.last_applied() < write.index
-                || StoreReport::new(&state, application).reading_again
+            state.last_applied() < done.write.index
+                || StoreReport::new(&state, &self.application).reading_again
         };
         while !self.is_dry_run && is_pending() && !deadline.has_passed() {
             wait::sleep(REINDEX_CHECK_INTERVAL).await;
         }
-        let mut view = build_view(call, application).await?;
-        view.keys.moves = self.is_dry_run.then_some(KeyMovesView {
-            to_plain: self.moves.to_non_session,
-            logins_to_plain: self.moves.logins_to_non_session,
-            to_sessions: self.moves.to_sessions,
+        let mut view = build_view(call, &self.application).await?;
+        let dry_run = done.configured.filter(|_| self.is_dry_run);
+        view.keys.moves = dry_run.map(|planned| KeyMovesView {
+            to_plain: planned.conversions.to_non_session,
+            logins_to_plain: planned.conversions.logins_to_non_session,
+            to_sessions: planned.conversions.to_sessions,
         });
-        let mut response = HttpResponse::Ok().json(view);
-        position::set_header(
-            &mut response,
-            position::from_index(&call.shared, write.index)?,
-        );
-        Ok(response)
+        Ok(done.respond(HttpResponse::Ok(), view))
     }
-}
-
-fn validate_patterns(
-    NonSessionKeysView {
-        patterns,
-        exceptions,
-    }: NonSessionKeysView,
-) -> Result<NonSessionPatterns, Problem> {
-    let is_invalid = |pattern: &String| {
-        pattern.is_empty()
-            || pattern.len() > PATTERN_MAX_BYTES
-            || pattern.trim() != pattern
-            || pattern.contains(char::is_control)
-    };
-    if patterns.len().max(exceptions.len()) > PATTERNS_MAX {
-        Err(Problem::invalid_field(format!(
-            "plain can have at most {PATTERNS_MAX} patterns and the same number of exceptions"
-        )))
-    } else if patterns.iter().chain(&exceptions).any(is_invalid) {
-        Err(Problem::invalid_field(format!(
-            "a pattern must be 1 to {PATTERN_MAX_BYTES} bytes, without control characters or leading or trailing spaces"
-        )))
-    } else if exceptions.is_empty()
-        && patterns
-            .iter()
-            .any(|pattern| pattern.bytes().all(|byte| byte == b'*'))
-    {
-        Err(Problem::invalid_field(
-            "the pattern * leaves no keys for sessions; add the session keys as an exception",
-        ))
-    } else {
-        Ok(NonSessionPatterns {
-            patterns,
-            exceptions,
-        })
-    }
-}
-
-pub(super) fn check_paths(field: &str, paths: &[String]) -> Result<(), Problem> {
-    if paths.len() > PATHS_MAX {
-        return Err(Problem::invalid_field(format!(
-            "{field} can have at most {PATHS_MAX} paths"
-        )));
-    }
-    let check = |path: &String| {
-        check_path(path).map_err(|error| Problem::invalid_field(format!("{field}: {error}")))
-    };
-    paths.iter().try_for_each(check)
-}
-
-/// Returns the application named in the path, which must exist.
-fn application_from_path(call: &Call) -> Result<String, Problem> {
-    let name = call.path_param("application")?;
-    call.service().require_application(&name).map(|()| name)
 }
 
 async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Problem> {

@@ -1,15 +1,14 @@
 //! Routes for troubleshooting a receiver that rejects messages: set custom headers, inspect the
 //! next message, and skip it.
 
+use super::configuration::Translation;
 use super::webhooks::find_webhook;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position::WritePosition;
 use actix_web::HttpResponse;
-use actix_web::http::header::HeaderName;
 use curfew_model::command::{NoteDelivery, WebhookChange};
-use curfew_model::domain::{Owner, WebhookHeaders};
-use curfew_platform::random;
+use curfew_service::configuration::{Change, Secret};
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_service::webhooks::message::{NextDelivery, OutgoingMessage};
@@ -17,18 +16,6 @@ use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-const HEADERS_MAX: usize = 16;
-/// Most HTTP servers reject requests with larger headers.
-const HEADERS_MAX_BYTES: usize = 8 * 1024;
-/// Headers that users cannot override. `webhook-*` and `content-*` are also reserved.
-const RESERVED_HEADERS: [&str; 5] = [
-    "host",
-    "connection",
-    "transfer-encoding",
-    "upgrade",
-    "expect",
-];
 
 /// The custom headers to send with each message. They replace all existing custom headers.
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -40,91 +27,17 @@ pub struct WebhookHeadersRequest {
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/headers`
-pub(crate) struct SetWebhookHeaders(String, BTreeMap<String, String>);
+pub(crate) struct SetWebhookHeaders;
 
-impl WriteRequest for SetWebhookHeaders {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+impl Translation for SetWebhookHeaders {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
         let WebhookHeadersRequest { headers } = call.body().await?.deserialize()?;
-        Ok(Self(
-            call.path_param("webhook")?,
-            validate_headers(headers)?,
-        ))
+        let headers = headers
+            .into_iter()
+            .map(|(name, value)| (name, Secret(value)));
+        let name = call.path_param("webhook")?;
+        Ok((Self, Change::WebhookHeaders(name, headers.collect())))
     }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let Self(name, headers) = self;
-        find_webhook(call, name)?;
-        let headers = encrypt_headers(call, name, headers);
-        Ok(call
-            .service()
-            .change_webhook(name, WebhookChange::SetHeaders(headers), None)
-            .await?)
-    }
-
-    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::response(call, written.index)
-    }
-}
-
-pub(super) fn encrypt_headers(
-    call: &Call,
-    name: &str,
-    headers: &BTreeMap<String, String>,
-) -> WebhookHeaders {
-    let values: Vec<_> = headers.values().map(String::as_str).collect();
-    let owner = Owner::WebhookSecret(name.to_owned());
-    let values = values.join("\n");
-    let encrypt = || (call.shared.secrets).encrypt(&owner, values.as_bytes(), random::bytes());
-    WebhookHeaders {
-        names: headers.keys().cloned().collect(),
-        values: (!headers.is_empty()).then(encrypt),
-    }
-}
-
-/// Validates the headers and lowercases their names. Errors don't echo the input, because it may
-/// contain a secret.
-pub(super) fn validate_headers(
-    headers: BTreeMap<String, String>,
-) -> Result<BTreeMap<String, String>, Problem> {
-    let invalid = |reason: &str| Problem::invalid_field(format!("headers: {reason}"));
-    let total_bytes: usize = headers
-        .iter()
-        .map(|(name, value)| name.len() + value.len())
-        .sum();
-    if headers.len() > HEADERS_MAX || total_bytes > HEADERS_MAX_BYTES {
-        return Err(invalid(
-            "a webhook can have at most 16 headers, totaling 8 KiB",
-        ));
-    }
-    let mut normalized = BTreeMap::new();
-    for (name, value) in headers {
-        let name = HeaderName::try_from(name);
-        let name =
-            name.map_err(|_| invalid("a name contains a character that HTTP does not allow"))?;
-        let name = name.as_str();
-        let value = value.trim();
-        if RESERVED_HEADERS.contains(&name)
-            || ["webhook-", "content-"]
-                .iter()
-                .any(|prefix| name.starts_with(prefix))
-        {
-            return Err(invalid(&format!("Curfew sets {name} itself")));
-        }
-        if value.is_empty()
-            || !value
-                .bytes()
-                .all(|byte| byte == b' ' || byte.is_ascii_graphic())
-        {
-            return Err(invalid("a value must be one line of visible ASCII"));
-        }
-        if normalized
-            .insert(name.to_owned(), value.to_owned())
-            .is_some()
-        {
-            return Err(invalid("two names differ only in case"));
-        }
-    }
-    Ok(normalized)
 }
 
 /// The next delivery to the receiver: either the messages for one log entry or a message that
@@ -205,43 +118,13 @@ impl WriteRequest for SkipMessage {
                 return Err(Problem::new(Kind::Conflict, detail).into());
             }
         };
+        let change = Change::Webhook(name.clone(), skip);
+        let (write, _) = call.service().configure(&change, false).await?;
         call.set_audit_target(Some(format!("webhook {name}, message {id}")), None);
-        Ok(call.service().change_webhook(name, skip, None).await?)
+        Ok(write)
     }
 
     async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         WritePosition::response(call, written.index)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn invalid_headers_are_rejected_without_leaking_secrets() {
-        let check = |name: &str, value: &str| {
-            let headers = [("X-Team", "7"), (name, value)];
-            validate_headers(
-                headers
-                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                    .into(),
-            )
-        };
-        let headers = check("Authorization", " Bearer s3cret ").unwrap();
-        assert_eq!(headers["authorization"], "Bearer s3cret");
-        for (name, value) in [
-            ("Bearer s3cret", "x"),
-            ("Webhook-Id", "s3cret"),
-            ("Content-Length", "s3cret"),
-            ("Host", "s3cret"),
-            ("x-team", "s3cret"),
-            ("a", "s3cret\r\nb: c"),
-            ("a", " "),
-            ("a", &"s3cret".repeat(2_000)),
-        ] {
-            let problem = check(name, value).unwrap_err();
-            assert!(!problem.detail().contains("s3cret"), "{name}");
-        }
     }
 }

@@ -1,18 +1,18 @@
 //! Routes to add, list, test, rotate, resume, and remove webhooks.
 
-use super::delivery_status::{DeliveryStatus, check_name};
+use super::configuration::{Done, Translation};
+use super::delivery_status::DeliveryStatus;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
-use crate::request::position::WritePosition;
+use crate::request::handler::ReadRequest;
+use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
-use actix_web::{HttpResponse, HttpResponseBuilder};
-use curfew_model::command::{NewWebhook, Rejection, WebhookChange};
+use curfew_model::command::{Rejection, WebhookChange};
 use curfew_model::command_rules::Permission;
-use curfew_model::domain::{NodeId, Owner, SealedSecret, Timestamp, Webhook, WebhookPause};
-use curfew_platform::random;
+use curfew_model::domain::{NodeId, Timestamp, Webhook, WebhookPause};
+use curfew_service::configuration::{Change, Configuration, DeclaredWebhook, Method};
 use curfew_service::error::{Problem, problems};
 use curfew_service::webhooks::message::{OutgoingMessage, encode_secret};
-use curfew_service::write::{AppliedWrite, require_for_replay};
+use curfew_service::write::require_for_replay;
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,10 @@ pub struct WebhookView {
     /// Why delivery is paused: `gone` (after a 410 response), `restored`, or `stolen`. `null` if
     /// delivery is not paused.
     pub paused: Option<String>,
+    /// Whether the file that created it no longer declares it. Nothing is sent until it is declared again.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub disabled: bool,
     /// The number of queued messages. The leader records its progress once per second.
     pub backlog: u64,
     /// The timestamp of the oldest queued message.
@@ -60,6 +64,7 @@ impl WebhookView {
             },
             application: webhook.application.as_ref().map(|(name, _)| name.clone()),
             paused: paused.map(str::to_owned),
+            disabled: webhook.is_disabled,
             backlog: backlog.messages,
             backlog_since: backlog.since.map(|since| since.to_string()),
             has_dropped: webhook.dropped_through.is_some(),
@@ -142,92 +147,63 @@ pub struct WebhookRequest {
     pub application: Option<String>,
 }
 
-/// `POST /admin/v1/webhooks`
-pub(crate) struct AddWebhook(WebhookRequest);
+/// `POST /admin/v1/webhooks` or `POST /admin/v1/webhooks/{webhook}/rotate`
+pub(crate) struct IssueSecret(String);
 
-impl WriteRequest for AddWebhook {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let request: WebhookRequest = call.body().await?.deserialize()?;
-        check_name(&request.name)?;
-        call.set_audit_target(Some(format!("webhook {}", request.name)), None);
+impl Translation for IssueSecret {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
+        // A replay returns the secret without a plan.
         call.service().authorize(Permission::RECEIVE_WEBHOOK)?;
-        Ok(Self(request))
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let url = call.shared.outbound.check_url(&self.0.url).await;
-        let hint = match self.0.url.contains('@') {
-            true => "; set the username and password with `curfew webhooks headers`",
-            false => "",
+        if call.has_path_param("webhook") {
+            call.require_empty_body().await?;
+            let name = call.path_param("webhook")?;
+            return Ok((Self(name.clone()), Change::RotateWebhook(name)));
+        }
+        let WebhookRequest {
+            name,
+            url,
+            application,
+        } = call.body().await?.deserialize()?;
+        let webhook = DeclaredWebhook {
+            url,
+            application,
+            ..DeclaredWebhook::default()
         };
-        let url = url.map_err(|error| Problem::invalid_field(format!("url: {error}{hint}")))?;
-        let (plaintext, secret) = generate_secret(call, &self.0.name);
-        let webhook = NewWebhook {
-            url: url.into(),
-            application: self.0.application.clone(),
-            secret,
-            created_by: call.caller.name().to_owned(),
+        let declared = Configuration {
+            webhooks: Some([(name.clone(), webhook)].into()),
+            ..Configuration::default()
         };
-        Ok(call
-            .service()
-            .change_webhook(&self.0.name, WebhookChange::Add(webhook), Some(plaintext))
-            .await?)
+        Ok((Self(name), Change::Declare(Method::Create, declared.into())))
     }
 
-    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        let mut response = HttpResponse::Created();
-        response.insert_header((LOCATION, format!("/admin/v1/webhooks/{}", self.0.name)));
-        respond_with_secret(call, response, &self.0.name, &written)
-    }
-}
-
-/// `POST /admin/v1/webhooks/{webhook}/rotate`
-pub(crate) struct RotateWebhookSecret(String);
-
-impl WriteRequest for RotateWebhookSecret {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        call.require_empty_body().await?;
-        call.service().authorize(Permission::RECEIVE_WEBHOOK)?;
-        call.path_param("webhook").map(Self)
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        find_webhook(call, &self.0)?;
-        let (plaintext, secret) = generate_secret(call, &self.0);
-        Ok(call
-            .service()
-            .change_webhook(&self.0, WebhookChange::Rotate(secret), Some(plaintext))
-            .await?)
-    }
-
-    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        respond_with_secret(call, HttpResponse::Ok(), &self.0, &written)
+    async fn respond(&self, call: &Call, done: Done<'_>) -> HandlerResult {
+        let webhook = done.read(call, |state| {
+            Some(WebhookView::new(state, state.webhook(&self.0)?))
+        });
+        let body = WebhookSecretResponse {
+            webhook: require_for_replay("the webhook", webhook)?,
+            secret: encode_secret(&done.write.issued_secret()?),
+        };
+        let mut response = HttpResponse::Ok();
+        if !call.has_path_param("webhook") {
+            response = HttpResponse::Created();
+            response.insert_header((LOCATION, format!("/admin/v1/webhooks/{}", self.0)));
+        }
+        Ok(done.respond(response, body))
     }
 }
 
 /// `POST /admin/v1/webhooks/{webhook}/resume` or `DELETE /admin/v1/webhooks/{webhook}`
-pub(crate) struct ResumeOrRemoveWebhook<const RESUMES: bool>(String);
+pub(crate) struct ResumeOrRemoveWebhook<const RESUMES: bool>;
 
-pub(crate) type RemoveWebhook = ResumeOrRemoveWebhook<false>;
-pub(crate) type ResumeWebhook = ResumeOrRemoveWebhook<true>;
-
-impl<const RESUMES: bool> WriteRequest for ResumeOrRemoveWebhook<RESUMES> {
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
+impl<const RESUMES: bool> Translation for ResumeOrRemoveWebhook<RESUMES> {
+    async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
         call.require_empty_body().await?;
-        call.path_param("webhook").map(Self)
-    }
-
-    async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        find_webhook(call, &self.0)?;
         let change = match RESUMES {
             true => WebhookChange::Resume,
             false => WebhookChange::Remove,
         };
-        Ok(call.service().change_webhook(&self.0, change, None).await?)
-    }
-
-    async fn respond(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        WritePosition::response(call, written.index)
+        Ok((Self, Change::Webhook(call.path_param("webhook")?, change)))
     }
 }
 
@@ -250,31 +226,4 @@ pub(super) fn find_webhook(call: &Call, name: &str) -> Result<Arc<Webhook>, Prob
     let webhook = webhook.ok_or_else(|| problems::from_rejection(Rejection::UnknownWebhook))?;
     call.set_audit_target(Some(format!("webhook {name}")), None);
     Ok(webhook)
-}
-
-fn generate_secret(call: &Call, name: &str) -> ([u8; 32], SealedSecret) {
-    let plaintext = random::token_bytes();
-    let owner = Owner::WebhookSecret(name.to_owned());
-    (
-        plaintext,
-        call.shared
-            .secrets
-            .encrypt(&owner, &plaintext, random::bytes()),
-    )
-}
-
-fn respond_with_secret(
-    call: &Call,
-    mut response: HttpResponseBuilder,
-    name: &str,
-    written: &AppliedWrite,
-) -> HandlerResult {
-    let state = call.service().state();
-    Ok(response.json(WebhookSecretResponse {
-        webhook: WebhookView::new(
-            &state,
-            require_for_replay("the webhook", state.webhook(name))?,
-        ),
-        secret: encode_secret(&written.issued_secret()?),
-    }))
 }

@@ -21,8 +21,8 @@ public_id!(
 /// An API key in the replicated state. The state holds only the hash of the key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ApiKey {
-    /// The log index of the entry that created this API key. The state stores the API key under
-    /// this index.
+    /// The key's row number. It is the log index of the entry that created the key, or a little
+    /// higher if an entry created several keys.
     pub index: LogIndex,
     pub id: ApiKeyId,
     /// A unique, operator-chosen name, which appears in audit records.
@@ -48,6 +48,9 @@ pub struct ApiKey {
     /// Set by a restore that can't know whether the key was revoked after the backup.
     #[serde(with = "Since::<27>")]
     pub is_suspended: bool,
+    /// Set while the file that created the key no longer declares it.
+    #[serde(with = "Since::<27>")]
+    pub is_disabled: bool,
 }
 
 /// The most replaced secrets that an API key or a webhook keeps valid at the same time.
@@ -88,6 +91,8 @@ pub enum ApiKeyStatus {
     Replaced(Timestamp),
     /// The secret will be valid once an operator resumes the key.
     Suspended,
+    /// The secret will be valid once the key is declared again.
+    Disabled,
 }
 
 impl ApiKey {
@@ -120,6 +125,12 @@ impl ApiKey {
     #[must_use]
     pub fn is_widened_by(&self, scopes: u32) -> bool {
         limit_scopes(scopes, self.scopes) != scopes
+    }
+
+    /// Returns whether this later version of `old` has neither replaced nor disabled its secret.
+    #[must_use]
+    pub fn still_accepts(&self, old: &Self) -> bool {
+        self.hash == old.hash && (old.is_disabled || !self.is_disabled)
     }
 
     /// Returns the replaced secrets, newest first. Some of them may have expired.
@@ -160,6 +171,7 @@ impl ApiKey {
             return ApiKeyStatus::Expired(at);
         }
         let accepted = match self.is_suspended {
+            _ if self.is_disabled => ApiKeyStatus::Disabled,
             true => ApiKeyStatus::Suspended,
             false => ApiKeyStatus::Valid,
         };
@@ -195,4 +207,13 @@ pub struct PreviousApiKey {
     /// have not changed.
     #[serde(with = "Since::<26>")]
     pub scopes: Option<u32>,
+}
+
+impl PreviousApiKey {
+    /// Whether a rotation replaced the secret, and no declaration has updated the key since. Below
+    /// level 27, nothing else records that.
+    #[must_use]
+    pub fn was_rotated_by_hand(&self) -> bool {
+        self.scopes.is_none()
+    }
 }

@@ -10,8 +10,9 @@
 //!    session field (`model/src/codec/level.rs`). `SinceOr` supplies a number's value in old
 //!    records.
 //! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `PolicyOverrides` in
-//!    `http/src/routes/admin/policy/settings.rs`. Rules that compare settings are in
-//!    `model/src/domain/rules/validation.rs`.
+//!    `service/src/configuration/settings.rs`. Rules that compare settings are in
+//!    `model/src/domain/rules/validation.rs`, and its effect is in
+//!    `service/src/configuration/consequences.rs`.
 //! 3. Describe it in `configs/reference.toml`.
 
 use crate::domain::{LimitMode, Policy, SessionLimit};

@@ -6,9 +6,9 @@ use super::Config;
 use super::error::SettingProblem;
 use super::limits::AUDIENCE_MAX_BYTES;
 use curfew_backup::bucket::{S3Address, is_s3};
-use curfew_http::LimitName;
 use curfew_model::domain::check_issuer;
 use curfew_platform::open_files::WORKERS_MAX;
+use curfew_service::configuration::LimitName;
 use std::ops::RangeInclusive;
 
 /// Returns all problems in `config`. `key_source` describes where a key was set.

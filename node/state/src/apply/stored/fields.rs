@@ -106,7 +106,7 @@ impl State {
                 return Err(Rejection::Overloaded(StateLimit::Applications));
             }
             None => ApplicationStore {
-                index: entry.index,
+                index: self.tables.stores.next_key(entry.index),
                 application: application.to_owned(),
                 ..ApplicationStore::default()
             },

@@ -5,7 +5,9 @@ use crate::{
     API_KEY_OVERLAP_MAX_MS, API_KEY_USAGE_INTERVAL_MS, API_KEYS_MAX, EXPIRED_API_KEY_RETENTION_MS,
     LoadError, Loader,
 };
-use curfew_model::command::{CreateApiKey, Declare, NoteApiKeys, RevokeApiKey, RotateApiKey};
+use curfew_model::command::{
+    Configure, CreateApiKey, Declare, NoteApiKeys, RevokeApiKey, RotateApiKey, SecretEnd, Step,
+};
 use curfew_model::domain::{ApiKey, ApiKeyId, ApiKeyStatus, ROOT_KEY_NAME};
 
 fn secret_hash(n: u8) -> SecretHash {
@@ -423,8 +425,11 @@ fn restore_to_an_earlier_time_remembers_later_revocations() {
     env.run(revoke_key(1));
     earlier.retain_still_valid(&env.state);
     earlier.assert_consistent();
-    assert!(earlier.is_secret_used(&secret_hash(1)));
-    assert!(!earlier.is_secret_used(&secret_hash(2)));
+    assert_eq!(
+        earlier.secret_end(&secret_hash(1)),
+        Some(SecretEnd::Revoked)
+    );
+    assert_eq!(earlier.secret_end(&secret_hash(2)), None);
 }
 
 #[test]
@@ -434,7 +439,10 @@ fn generated_secrets_are_remembered_only_after_an_upgrade() {
             env.run(command);
         }
         for n in [1, 2] {
-            assert_eq!(env.state.is_secret_used(&secret_hash(n)), is_remembered);
+            assert_eq!(
+                env.state.secret_end(&secret_hash(n)).is_some(),
+                is_remembered
+            );
         }
     }
 }
@@ -445,10 +453,13 @@ fn limit_on_used_secrets_rejects_declarations_but_not_revocations() {
     env.run(declare(new_key(1)));
     let state = &mut env.state;
     for n in 1..crate::limits::USED_SECRETS_MAX as u64 {
-        state
-            .tables
-            .used_secrets
-            .put(crate::rows::UsedSecret(n), &mut state.ledger);
+        state.tables.used_secrets.put(
+            crate::rows::UsedSecret {
+                prefix: n,
+                end: SecretEnd::Unknown,
+            },
+            &mut state.ledger,
+        );
     }
     let mut run = |command| {
         let request = Request {
@@ -471,4 +482,57 @@ fn limit_on_used_secrets_rejects_declarations_but_not_revocations() {
         expect_rejection(run(declare(new_key(1)))),
         Rejection::SecretReused
     );
+}
+
+fn configure(version: u64, steps: Vec<Step>) -> Command {
+    Command::Configure(Box::new(Configure {
+        version,
+        settings: None,
+        steps,
+    }))
+}
+
+#[test]
+fn configuration_changes_completely_and_only_at_its_version() {
+    let mut env = TestEnv::at_newest_level();
+    let create = |keys: &[u8]| {
+        keys.iter()
+            .map(|n| Step::CreateApiKey(new_key(*n)))
+            .collect()
+    };
+    let duplicate = env.run(configure(0, create(&[1, 2, 1])));
+    assert_eq!(expect_rejection(duplicate), Rejection::AlreadyInUse);
+    assert!(!env.is_secret_valid(1));
+    assert_eq!(env.run(configure(0, create(&[1, 2, 3]))), Outcome::Done);
+    // This key's entry has an index that the previous entry has already used for a row.
+    env.run(create_key(4));
+    assert!((1..=4).all(|n| env.is_secret_valid(n)));
+
+    let outdated = env.run(configure(1, create(&[5])));
+    assert_eq!(expect_rejection(outdated), Rejection::VersionConflict(2));
+    let revoke = Step::RevokeApiKey(RevokeApiKey { id: new_key(2).id });
+    assert_eq!(env.run(configure(0, vec![revoke])), Outcome::Done);
+    assert!(!env.is_secret_valid(2));
+}
+
+#[test]
+fn secret_that_was_rotated_by_hand_cannot_be_declared_during_its_overlap() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(declare(new_key(1)));
+    env.run(rotate_key(1, 2, 60_000));
+    let rollback = env.run(Command::Declare(Declare::ApiKeyUpdate((
+        new_key(1),
+        60_000,
+    ))));
+    assert_eq!(expect_rejection(rollback), Rejection::SecretReused);
+}
+
+#[test]
+fn restore_to_an_earlier_time_revokes_a_key_that_was_disabled_later() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(declare(new_key(1)));
+    let mut earlier = env.state.clone();
+    env.run(Command::Declare(Declare::DisableApiKey(new_key(1).id)));
+    earlier.retain_still_valid(&env.state);
+    assert!(!earlier.is_api_key_valid(&secret_hash(1), env.now));
 }

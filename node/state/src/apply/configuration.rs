@@ -1,20 +1,23 @@
-//! Changes whose secret the caller chose, and drafts for validating several changes together.
+//! Changes the configuration atomically, and remembers its owners and its used secrets.
 
 use super::Entry;
-use super::deduplication::CommandResult;
+use super::deduplication::{CommandMeta, CommandResult};
 use crate::limits::{OWNERS_MAX, USED_SECRETS_MAX};
-use crate::rows::{DeclarationOwner, StoredOutcome, UsedSecret};
+use crate::rows::{ConfigurationVersion, DeclarationOwner, StoredOutcome, UsedSecret};
 use crate::{API_KEY_OVERLAP_MAX_MS, State};
 use curfew_model::codec::NEWEST_LEVEL;
-use curfew_model::command::{CreateApiKey, Declare, Event, OwnedFields, Rejection, RotateApiKey};
+use curfew_model::command::{
+    Configure, CreateApiKey, Declare, Event, OwnedFields, Rejection, RotateApiKey, SecretEnd, Step,
+};
 use curfew_model::domain::{
-    ApiKey, ApiKeyStatus, PreviousApiKey, SecretHash, StateLimit, limit_scopes,
+    ApiKey, ApiKeyStatus, CommandId, PreviousApiKey, SecretHash, StateLimit, Timestamp,
+    limit_scopes,
 };
 use std::collections::BTreeSet;
 
 impl State {
-    /// Returns a throwaway copy of the applications, API keys, providers, and webhooks. Applying
-    /// commands to it shows whether the cluster would accept them.
+    /// Returns a throwaway copy of the applications, API keys, providers, and webhooks. It has
+    /// everything that can make a [`Step`] fail.
     #[must_use]
     pub fn configuration_draft(&self) -> Self {
         let mut draft = Self {
@@ -31,6 +34,7 @@ impl State {
         draft.tables.providers = self.tables.providers.clone();
         draft.tables.webhooks = self.tables.webhooks.clone();
         draft.tables.owners = self.tables.owners.clone();
+        draft.indexes.non_session = self.indexes.non_session.copy_counts();
         draft.indexes.api_keys = self.indexes.api_keys.clone();
         draft.indexes.applications = self.indexes.applications.clone();
         draft.indexes.stores = self.indexes.stores.clone();
@@ -38,13 +42,60 @@ impl State {
         draft
     }
 
-    /// Returns whether this secret has been declared, revoked, or replaced.
+    /// Applies a step to a [draft](Self::configuration_draft).
+    ///
+    /// # Errors
+    /// If the cluster would reject the step.
+    pub fn try_step(&mut self, at: Timestamp, step: Step) -> Result<(), Rejection> {
+        let index = self.last_applied + 1;
+        let meta = CommandMeta {
+            id: CommandId([0; 16]),
+            created_at: at,
+            should_store_outcome: false,
+        };
+        self.dispatch(Entry { index, at }, meta, step.into())?;
+        Ok(())
+    }
+
     #[must_use]
-    pub fn is_secret_used(&self, hash: &SecretHash) -> bool {
-        self.tables
-            .used_secrets
-            .get(UsedSecret::from(hash).0)
-            .is_some()
+    pub fn configuration_version(&self) -> u64 {
+        let row = self.tables.configuration_version.singleton();
+        row.map_or(0, |version| version.0)
+    }
+
+    pub(super) fn increment_configuration_version(&mut self) {
+        if self.versions_configuration() {
+            let version = ConfigurationVersion(self.configuration_version() + 1);
+            (self.tables.configuration_version).put(version, &mut self.ledger);
+        }
+    }
+
+    pub(super) fn configure(
+        &mut self,
+        entry: Entry,
+        meta: CommandMeta,
+        configure: &Configure,
+    ) -> Result<CommandResult, Rejection> {
+        let version = self.configuration_version();
+        if configure.version != version && !configure.is_revocation() {
+            return Err(Rejection::VersionConflict(version));
+        }
+        let mut draft = self.configuration_draft();
+        for step in &configure.steps {
+            draft.try_step(entry.at, step.clone())?;
+        }
+        // Only the settings can still be rejected, and they come first.
+        for command in configure.commands() {
+            self.dispatch(entry, meta, command)?;
+        }
+        Ok(CommandResult::applied(StoredOutcome::Done))
+    }
+
+    /// Returns `None` unless this secret has been declared, revoked, or replaced.
+    #[must_use]
+    pub fn secret_end(&self, hash: &SecretHash) -> Option<SecretEnd> {
+        let row = self.tables.used_secrets.get(UsedSecret::prefix(hash));
+        row.map(|secret| secret.end)
     }
 
     /// Returns the name of each owner of a declaration, with the fields that it has set.
@@ -69,7 +120,9 @@ impl State {
                 let old = self.require_api_key(key.id)?;
                 let status = old.status(&key.hash, entry.at);
                 let is_valid = matches!(status, ApiKeyStatus::Valid | ApiKeyStatus::Suspended)
-                    && (old.hash == key.hash || self.allows_key_rollback());
+                    && (old.hash == key.hash
+                        || self.allows_key_rollback()
+                            && self.secret_end(&key.hash) < Some(SecretEnd::Rotated));
                 self.use_secret(key.hash, is_valid, |state| {
                     state.update_api_key(entry, &key, overlap_ms)
                 })
@@ -78,6 +131,12 @@ impl State {
                 Ok(CommandResult::applied(StoredOutcome::Done))
             }),
             Declare::Owner((name, fields)) => self.set_owner(entry, name, fields),
+            Declare::EndSecret((hash, end)) => {
+                self.end_secret(&hash, end);
+                Ok(CommandResult::applied(StoredOutcome::Done))
+            }
+            Declare::DisableApiKey(id) => self.set_api_key_disabled(id, true),
+            Declare::EnableApiKey(id) => self.set_api_key_disabled(id, false),
         }
     }
 
@@ -88,7 +147,7 @@ impl State {
         is_valid: bool,
         change: impl FnOnce(&mut Self) -> Result<CommandResult, Rejection>,
     ) -> Result<CommandResult, Rejection> {
-        let is_used = self.is_secret_used(&hash);
+        let is_used = self.secret_end(&hash).is_some();
         if !is_valid && (is_used || self.is_hash_in_use(&hash)) {
             return Err(Rejection::SecretReused);
         }
@@ -96,9 +155,7 @@ impl State {
             return Err(Rejection::Overloaded(StateLimit::UsedSecrets));
         }
         let result = change(self)?;
-        self.tables
-            .used_secrets
-            .put(UsedSecret::from(&hash), &mut self.ledger);
+        self.remember_secret(UsedSecret::prefix(&hash), SecretEnd::Unknown);
         Ok(result)
     }
 
@@ -110,7 +167,7 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let owners = &mut self.tables.owners;
         let old = owners.values().find(|owner| owner.name == name);
-        let index = old.map_or(entry.index, |owner| owner.index);
+        let index = old.map_or(owners.next_key(entry.index), |owner| owner.index);
         if fields.is_empty() {
             owners.remove(index, &mut self.ledger);
         } else if old.is_none() && owners.len() >= OWNERS_MAX {
@@ -126,6 +183,22 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
+    /// Makes the owners forget a removed object, so that none of them disables a later one that has
+    /// its name.
+    pub(super) fn disown(&mut self, table: &str, name: &str) {
+        let object = format!("{table}.{name}");
+        let owners = self.tables.owners.values();
+        let owners = owners.filter(|owner| owner.fields.contains_key(&object));
+        let owners = owners.filter(|_| self.versions_configuration());
+        for mut owner in Vec::from_iter(owners.map(|owner| DeclarationOwner::clone(owner))) {
+            owner.fields.remove(&object);
+            match owner.fields.is_empty() {
+                true => drop(self.tables.owners.remove(owner.index, &mut self.ledger)),
+                false => self.tables.owners.put(owner, &mut self.ledger),
+            }
+        }
+    }
+
     /// A replaced secret never gains lifetime or permissions, because whoever holds it may not be
     /// entitled to them.
     fn update_api_key(
@@ -137,6 +210,11 @@ impl State {
         let old = self.require_api_key(key.id)?;
         if overlap_ms > API_KEY_OVERLAP_MAX_MS {
             return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
+        }
+        for secret in old.previous_secrets() {
+            if secret.was_rotated_by_hand() && self.versions_configuration() {
+                self.end_secret(&secret.hash, SecretEnd::Rotated);
+            }
         }
         let CreateApiKey { id, hash, .. } = *key;
         let is_rotated = hash != old.hash;
@@ -182,21 +260,27 @@ impl State {
 
     /// Remembers a secret that is being revoked or replaced. Even if it was never declared, it may
     /// have been saved to a file that a declaration refers to.
-    pub(super) fn retire_secret(&mut self, hash: &SecretHash) {
-        if self.remembers_used_secrets() && self.tables.used_secrets.len() < USED_SECRETS_MAX / 2 {
-            self.tables
-                .used_secrets
-                .put(UsedSecret::from(hash), &mut self.ledger);
+    pub(super) fn end_secret(&mut self, hash: &SecretHash, end: SecretEnd) {
+        let has_room = self.tables.used_secrets.len() < USED_SECRETS_MAX / 2;
+        if self.remembers_used_secrets() && (has_room || self.secret_end(hash).is_some()) {
+            let end = Some(end).filter(|_| self.versions_configuration());
+            self.remember_secret(UsedSecret::prefix(hash), end.unwrap_or_default());
         }
+    }
+
+    fn remember_secret(&mut self, prefix: u64, end: SecretEnd) {
+        let secrets = &mut self.tables.used_secrets;
+        let end = secrets.get(prefix).map_or(end, |old| old.end.max(end));
+        secrets.put(UsedSecret { prefix, end }, &mut self.ledger);
     }
 
     /// Carries the used secrets of a later state into a restore. API keys that are still current in
     /// that state can be declared again.
     pub(super) fn merge_used_secrets(&mut self, later: &Self) {
         let keys = later.tables.api_keys.values();
-        let current: BTreeSet<_> = keys.map(|key| UsedSecret::from(&key.hash).0).collect();
+        let current: BTreeSet<_> = keys.map(|key| UsedSecret::prefix(&key.hash)).collect();
         for secret in later.tables.used_secrets.values() {
-            if !current.contains(&secret.0) {
+            if !current.contains(&secret.prefix) {
                 self.restore_used_secret(**secret);
             }
         }
@@ -204,7 +288,7 @@ impl State {
 
     pub(super) fn restore_used_secret(&mut self, secret: UsedSecret) {
         self.raise_format_level(NEWEST_LEVEL);
-        self.tables.used_secrets.put(secret, &mut self.ledger);
+        self.remember_secret(secret.prefix, secret.end);
         self.ledger.take();
     }
 }

@@ -1,0 +1,266 @@
+//! Checks a plan against the stored sessions and the network, and proposes it.
+
+use super::declaration::{DeclarationResult, DeclaredProvider, DeclaredWebhook, FieldsRequest};
+use super::draft::{Context, Current, Plan};
+use super::plan::{Change, plan};
+use super::providers::discover;
+use super::settings::{DeclaredPolicy, Settings};
+use crate::call::ServiceCall;
+use crate::error::{Kind, Problem, problems};
+use crate::stored::ConversionCounts;
+use crate::write::AppliedWrite;
+use curfew_model::command::{
+    ChangeWebhook, Command, Declare, NewWebhook, Outcome, Rejection, Selector, SetFields, Step,
+    WebhookChange,
+};
+use curfew_platform::random;
+use curfew_state::State;
+use serde_json::json;
+
+/// Maximum attempts at a change that conflicts with changes through other nodes.
+const ATTEMPTS_MAX: usize = 64;
+
+/// A change that was made, or that a dry run would make.
+pub struct Configured {
+    pub result: DeclarationResult,
+    /// The configuration after the change, because this node may not have applied it yet.
+    pub state: State,
+    /// The settings before and after the change.
+    pub settings: [Settings; 2],
+    /// How new patterns affect the stored keys.
+    pub conversions: ConversionCounts,
+}
+
+impl ServiceCall<'_> {
+    /// Plans a change with the caller's permissions, and makes it unless this is a dry run.
+    ///
+    /// # Errors
+    /// If the change is invalid or not allowed, it was not applied, or its outcome is unknown.
+    pub async fn configure(
+        self,
+        change: &Change,
+        is_dry_run: bool,
+    ) -> Result<(AppliedWrite, Configured), Problem> {
+        let mut turn = None;
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(done) = Box::pin(self.attempt(change, is_dry_run)).await? {
+                return Ok(done);
+            }
+            if turn.is_none() {
+                turn = Some(self.service.configuration_retries.lock().await);
+            }
+            self.catch_up().await?;
+        }
+        let detail = "other requests changed the configuration at the same time, so this change was not applied. Retry";
+        Err(Problem::new(Kind::Overloaded, detail).mark_final())
+    }
+
+    /// Returns `None` if the configuration changed after it was read.
+    async fn attempt(
+        self,
+        change: &Change,
+        is_dry_run: bool,
+    ) -> Result<Option<(AppliedWrite, Configured)>, Problem> {
+        let known_applications = self.known_applications();
+        let (version, current) = {
+            let state = self.state();
+            state.cluster().ok_or_else(problems::not_formed)?;
+            let current = Current {
+                state: state.configuration_draft(),
+                settings: Settings::from(&*state),
+                known_applications,
+            };
+            (state.configuration_version(), current)
+        };
+        // The copy may already contain an earlier attempt with the caller's idempotency key.
+        if self.find_previous_write()?.is_some() {
+            return Err(problems::already_applied());
+        }
+        let context = Context {
+            caller: self.caller,
+            now: self.now(),
+            secrets: &self.service.secrets,
+            timing: &self.service.timing,
+            random: random::token_bytes,
+            is_dry_run,
+        };
+        let old = current.settings.clone();
+        let mut plan = plan(current, change, context)?;
+        plan.command.version = version;
+        self.record_plan(&plan);
+        let inspected = self.inspect(&mut plan, &old).await;
+        let conversions = inspected.map_err(|problem| plan.locate_problem(problem))?;
+        let is_empty = plan.command.settings.is_none() && plan.command.steps.is_empty();
+        let write = if is_dry_run || is_empty {
+            AppliedWrite::at_index(plan.draft.state.last_applied())
+        } else if plan.draft.state.versions_configuration() {
+            // Contacting a provider may have taken a while.
+            self.revalidate_caller()?;
+            let command = Command::Configure(Box::new(plan.command));
+            match self.propose(command, plan.secret.as_ref()).await {
+                Err(problem) if problem.kind() == Kind::UnknownApiKey => return Ok(None),
+                Ok(applied) if is_outdated(&applied.outcome) => return Ok(None),
+                applied => AppliedWrite::from_applied(applied?)?.with_secret(plan.secret),
+            }
+        } else {
+            match self
+                .propose_separately(&plan.command, plan.secret, is_outdated)
+                .await?
+            {
+                Some(write) => write,
+                None => return Ok(None),
+            }
+        };
+        let configured = Configured {
+            result: plan.result,
+            state: plan.draft.state,
+            settings: [old, plan.draft.settings],
+            conversions,
+        };
+        Ok(Some((write, configured)))
+    }
+
+    /// Makes the plan the target of the call's audit record.
+    fn record_plan(self, plan: &Plan) {
+        let mut lines = Vec::new();
+        for (object, changes) in &plan.result.changes {
+            lines.extend(changes.iter().map(|change| format!("{object}: {change}")));
+        }
+        if lines.is_empty() && plan.is_declaration() {
+            self.audit.discard();
+        }
+        lines.extend(
+            plan.command
+                .steps
+                .iter()
+                .filter_map(|step| match step {
+                    Step::CreateApiKey(key) | Step::Declare(Declare::ApiKey(key)) => Some(key),
+                    Step::AddApplication(add) | Step::Declare(Declare::Application(add)) => {
+                        Some(&add.api_key)
+                    }
+                    _ => None,
+                })
+                .map(|key| format!("key_id {} ({})", key.id, key.name)),
+        );
+        lines.extend(
+            plan.owners
+                .name
+                .iter()
+                .map(|owner| format!("owner: {}", json!(owner))),
+        );
+        lines.extend(plan.context.is_dry_run.then(|| "(dry run)".to_owned()));
+        self.audit.set_target_lines(lines.into_iter());
+    }
+
+    /// Does what a plan can't do without I/O. Only the objects that change are checked, so an
+    /// unreachable provider doesn't block the other entries of a file.
+    async fn inspect(
+        self,
+        plan: &mut Plan<'_>,
+        old: &Settings,
+    ) -> Result<ConversionCounts, Problem> {
+        plan.begin::<DeclaredPolicy>("");
+        self.predict_consequences(plan, &old.policy).await;
+        if let Some(settings) = &mut plan.command.settings
+            && settings.policy.policy.jwt_alg != old.policy.jwt_alg
+            && !plan.context.is_dry_run
+        {
+            let actors = &self.service.actors;
+            let next = actors.generate_next_key_with_alg(settings.policy.policy.jwt_alg);
+            settings.policy.next = Some(next.await?.key);
+        }
+        let (outbound, is_review) = (&self.service.outbound, plan.context.is_review());
+        let mut conversions = ConversionCounts::default();
+        let mut steps = std::mem::take(&mut plan.command.steps);
+        for step in &mut steps {
+            match step {
+                Step::SetFields(set) => {
+                    plan.begin::<FieldsRequest>(&set.application);
+                    conversions = self.check_conversions(plan, set).await?;
+                }
+                Step::RemoveApplication(name) => self.require_no_sessions(name)?,
+                Step::AddProvider(provider) => {
+                    plan.begin::<DeclaredProvider>(&provider.name);
+                    if is_review {
+                        plan.warn(
+                            "the provider was not contacted, because that requires admin:write",
+                        );
+                    } else if !discover(outbound, provider).await? {
+                        plan.warn("the provider does not advertise back-channel logout. Glewlwyd supports it anyway, but Entra, Google, and Okta do not. Test a logout");
+                    }
+                }
+                Step::ChangeWebhook(ChangeWebhook {
+                    name,
+                    change: WebhookChange::Add(NewWebhook { url, .. }) | WebhookChange::SetUrl(url),
+                }) if !is_review => {
+                    plan.begin::<DeclaredWebhook>(name);
+                    let hint = match url.contains('@') {
+                        true => "; set the username and password with `curfew webhooks headers`",
+                        false => "",
+                    };
+                    let checked = outbound.check_url(url).await;
+                    checked
+                        .map_err(|error| Problem::invalid_field(format!("url: {error}{hint}")))?;
+                }
+                _ => {}
+            }
+        }
+        plan.command.steps = steps;
+        Ok(conversions)
+    }
+
+    async fn check_conversions(
+        self,
+        plan: &mut Plan<'_>,
+        set: &SetFields,
+    ) -> Result<ConversionCounts, Problem> {
+        let Some(patterns) = set.keys.non_session.clone() else {
+            return Ok(ConversionCounts::default());
+        };
+        let counts = self.count_conversions(&set.application, patterns).await?;
+        let quota = plan.draft.state.non_session_quota(&set.application);
+        if counts.to_non_session > 0 && counts.non_session_bytes > quota {
+            let detail = format!(
+                "the non-session keys would use {} bytes, which exceeds their quota of {quota}; raise the quota with --quota-mib, or narrow the patterns",
+                counts.non_session_bytes
+            );
+            return Err(Problem::new(Kind::Conflict, detail));
+        }
+        if counts.logins_to_non_session > 0 {
+            let fate = match set.keys.revoke_logins {
+                true => "are revoked",
+                false => "can no longer be revoked",
+            };
+            let count = counts.logins_to_non_session;
+            plan.warn(&format!(
+                "fields.plain matches sessions that have a user ({count}), which {fate}"
+            ));
+        }
+        Ok(counts)
+    }
+
+    /// The next application with this name would inherit the sessions.
+    fn require_no_sessions(self, name: &str) -> Result<(), Problem> {
+        let (sessions, now) = (Selector::Application(name.to_owned()), self.now());
+        match self.state().count_revocable(&sessions, now) {
+            0 => Ok(()),
+            active => Err(Problem::new(
+                Kind::Conflict,
+                format!(
+                    "the application still has active sessions ({active}); revoke them with `curfew session revoke --application`"
+                ),
+            )),
+        }
+    }
+}
+
+/// Whether a command was rejected only because it was planned against an older state.
+fn is_outdated(outcome: &Outcome) -> bool {
+    use Rejection::{KeyringChanged, PolicyChanged, UnknownApiKey, VersionConflict};
+    matches!(
+        outcome,
+        Outcome::Rejected(
+            VersionConflict(_) | PolicyChanged(_) | KeyringChanged(_) | UnknownApiKey
+        )
+    )
+}
