@@ -100,6 +100,9 @@ rules! {
     pub has_operations since 27;
     /// The records of immediate updates count toward the memory limit.
     pub(crate) limits_memory_of_updates since 27;
+    /// The configuration has a version and changes atomically, and the state records why each secret
+    /// ended.
+    pub versions_configuration since 27;
     /// A caller's reason is never mistaken for one of Curfew's own.
     pub(crate) has_typed_reasons since TYPED_REASONS_LEVEL;
 }

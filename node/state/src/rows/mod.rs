@@ -10,7 +10,7 @@ mod outcomes;
 mod sessions;
 
 pub use access::{AuditChain, CompromiseRecovery, ExposedCredentials};
-pub(crate) use access::{AuditCounts, DeclarationOwner, RootKey, UsedSecret};
+pub(crate) use access::{AuditCounts, ConfigurationVersion, DeclarationOwner, RootKey, UsedSecret};
 pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, Reindex};
 pub(crate) use application_stores::{BulkRevocation, Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
@@ -77,6 +77,7 @@ pub(crate) struct StateTables {
     pub(crate) retired_browsers: Table<RetiredBrowsers>,
     pub(crate) owners: Table<DeclarationOwner>,
     pub(crate) operations: Table<OperationRecord>,
+    pub(crate) configuration_version: Table<ConfigurationVersion>,
 }
 
 impl StateTables {
@@ -124,6 +125,7 @@ impl StateTables {
             .chain(self.retired_browsers.rows())
             .chain(self.owners.rows())
             .chain(self.operations.rows())
+            .chain(self.configuration_version.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -195,6 +197,7 @@ impl StateTables {
             RetiredBrowsers::TAG => self.retired_browsers.load(key, value),
             DeclarationOwner::TAG => self.owners.load(key, value),
             OperationRecord::TAG => self.operations.load(key, value),
+            ConfigurationVersion::TAG => self.configuration_version.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }
