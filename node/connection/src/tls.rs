@@ -223,9 +223,8 @@ impl TlsServer {
             return Ok(None);
         };
         let mut buffers = super::connections::charge();
-        if !buffers.raise(HANDSHAKE_MAX_BYTES).await {
-            return Err(io::Error::other("the node is low on memory"));
-        }
+        // A logout may need this connection, so keep trying until the handshake times out.
+        while !buffers.raise(HANDSHAKE_MAX_BYTES).await {}
         TlsAcceptor::from(config).accept(stream).await.map(Some)
     }
 }

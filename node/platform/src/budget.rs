@@ -5,11 +5,11 @@
 //! the budget without being counted. When nothing is left, the node also applies entries more
 //! slowly, because only those make the rest grow.
 
-use crate::clock::wait;
+use crate::clock::{Clock, wait};
 use crate::memory;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -26,6 +26,7 @@ const CONNECTIONS_MIN_BYTES: usize = 10 << 20;
 const MEASUREMENTS_PER_LIMIT: usize = 10;
 /// How long a request waits for memory. A stored session's write must still be recent afterward.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+const WARNING_INTERVAL_MS: u64 = 60_000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// At this share of the limit, nothing is left for work in progress but the minimum.
 const TIGHT_PERCENT: usize = 80;
@@ -38,6 +39,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 static LIMIT: AtomicUsize = AtomicUsize::new(0);
 static HELD: AtomicUsize = AtomicUsize::new(0);
 static CAPACITY: AtomicUsize = AtomicUsize::new(CAPACITY_MAX_BYTES);
+static WAS_SHORT: AtomicBool = AtomicBool::new(false);
 static PACE: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// Requests wait in order, and bulk work doesn't hold up the others.
 static QUEUES: [Mutex<()>; 2] = [const { Mutex::const_new(()) }; 2];
@@ -105,8 +107,9 @@ impl Charge {
         // On an otherwise quiet node, one request may use the whole budget.
         let is_alone = others <= capacity() / 8 && bytes <= capacity();
         let has_room = is_alone || others + bytes <= share(purpose.for_size(bytes));
-        if has_room {
-            self.set(bytes);
+        match has_room {
+            true => self.set(bytes),
+            false => WAS_SHORT.store(true, Relaxed),
         }
         has_room
     }
@@ -213,8 +216,19 @@ pub fn measure() -> Option<usize> {
 /// Fails if the thread can't be started.
 pub fn start() -> io::Result<()> {
     let watch = || {
+        let (clock, mut warned_at) = (Clock::system(), None);
         while let Some(limit) = memory::limit() {
             LIMIT.store(limit as usize, Relaxed);
+            let now = clock.boot();
+            if WAS_SHORT.swap(false, Relaxed)
+                && warned_at.is_none_or(|at| now.ms_since(at) >= WARNING_INTERVAL_MS)
+            {
+                warned_at = Some(now);
+                tracing::warn!(
+                    limit,
+                    "the node is low on memory, and delays or refuses large requests"
+                );
+            }
             for _ in 0..MEASUREMENTS_PER_LIMIT {
                 // Look again before the process could use up the rest at 2 MB per millisecond.
                 let millis = measure().map_or(1_000, |left| (left >> 21).clamp(10, 1_000));

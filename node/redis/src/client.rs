@@ -21,6 +21,7 @@ use curfew_service::arrival::Arrival;
 use curfew_service::audit::AuditContext;
 use curfew_service::call::ServiceCall;
 use curfew_service::caller::Caller;
+use curfew_service::error::problems;
 use curfew_service::service::Service;
 use curfew_service::stored::{RecentReads, StoredSessions, WatchedKeys};
 use futures::future::join_all;
@@ -56,6 +57,10 @@ pub(crate) struct CompletedCommand {
 }
 
 impl CompletedCommand {
+    pub(crate) fn lacks_memory(&self) -> bool {
+        (self.reply.as_ref()).is_err_and(|error| *error == problems::low_memory().into())
+    }
+
     pub(crate) fn is_outcome_unknown(&self) -> bool {
         self.reply
             .as_ref()

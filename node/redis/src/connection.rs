@@ -252,14 +252,21 @@ impl RedisService {
                     .iter()
                     .take_while(|result| !result.is_outcome_unknown())
                     .count();
-                for result in &completed {
+                for result in &completed[known_count..] {
                     record_command(result, Some(node), client);
                 }
-                let total = completed.len();
-                for result in completed.into_iter().take(known_count) {
+                for (mut result, read) in completed.into_iter().zip(&pending).take(known_count) {
+                    // The replies of a batch may fit in memory only one after another.
+                    if result.lacks_memory() && read.command.is_read_only() {
+                        wait_for_client(send(stream, output, client)).await?;
+                        result = client
+                            .execute(Some(node), &self.clock, read.args.as_args())
+                            .await;
+                    }
+                    record_command(&result, Some(node), client);
                     write_reply(result, client, output);
                 }
-                if known_count < total {
+                if known_count < pending.len() {
                     return Ok(Err(CloseReason::OutcomeUnknown));
                 }
             }

@@ -3,6 +3,7 @@
 
 use super::call::ServiceCall;
 use crate::error::Problem;
+use crate::fairness::wait_for_bytes;
 use curfew_consensus::propose::NotApplied;
 use curfew_consensus::raft::BarrierError;
 use curfew_model::domain::Timestamp;
@@ -44,7 +45,11 @@ impl ReadConsistency {
 
     /// Like [`Self::ensure_readable`], but also returns whether the state includes every write
     /// acknowledged before the call.
-    async fn prepare_read(self, call: ServiceCall<'_>) -> Result<(Timestamp, bool), Problem> {
+    async fn prepare_read(
+        self,
+        call: ServiceCall<'_>,
+        bytes: usize,
+    ) -> Result<(Timestamp, bool), Problem> {
         let is_linearizable = match self {
             Self::Local => false,
             Self::Strict => call
@@ -62,6 +67,7 @@ impl ReadConsistency {
                 )
             }
         };
+        wait_for_bytes(call.caller, bytes).await;
         if is_linearizable {
             call.revalidate_caller()?;
         } else {
@@ -78,7 +84,7 @@ impl ReadConsistency {
     /// [`ApiKeyInvalid`](crate::error::Kind::ApiKeyInvalid) when the caller's key was revoked
     /// in the meantime.
     pub async fn ensure_readable(self, call: ServiceCall<'_>) -> Result<Timestamp, Problem> {
-        self.prepare_read(call).await.map(|(now, _)| now)
+        self.prepare_read(call, 0).await.map(|(now, _)| now)
     }
 
     /// Runs `query` against the state at this level. If it fails in a way that stale state could
@@ -91,7 +97,20 @@ impl ReadConsistency {
         call: ServiceCall<'_>,
         query: impl Fn(&State, Timestamp) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
-        let (now, is_linearizable) = self.prepare_read(call).await?;
+        self.run_sized_query(call, 0, query).await
+    }
+
+    /// Like [`Self::run_query`], for a result of up to `bytes`, which may have to wait for its turn.
+    ///
+    /// # Errors
+    /// As for [`Self::run_query`].
+    pub async fn run_sized_query<T>(
+        self,
+        call: ServiceCall<'_>,
+        bytes: usize,
+        query: impl Fn(&State, Timestamp) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let (now, is_linearizable) = self.prepare_read(call, bytes).await?;
         let result = query(&call.service.cluster.view().read(), now);
         match result {
             Err(problem) if !is_linearizable && problem.may_be_outdated() => {

@@ -2,9 +2,11 @@
 //!
 //! A request waits behind others in two places: on its listener's thread, and in the pipeline that
 //! commits writes. While several applications use the node, each may fill only a small part of
-//! either, and the rest of its requests wait in a separate queue.
+//! either, and the rest of its requests wait in a separate queue. Large requests always take turns,
+//! so that they can't delay the same application's logouts.
 
 use crate::caller::Caller;
+use curfew_platform::budget::FREE_BYTES;
 use curfew_platform::clock::{BootTime, Clock};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -17,6 +19,10 @@ use tokio::sync::{Semaphore, oneshot};
 const SHARED_FOR_US: u64 = 10_000_000;
 /// How many of an application's requests a thread starts before it checks its sockets again.
 const REQUESTS_PER_TURN: usize = 8;
+/// How much of an application's large requests and replies a thread handles in one turn.
+const BYTES_PER_TURN: usize = 256 << 10;
+/// The size of a listing is unknown until it has been built, so it takes a whole turn.
+pub const LISTING_BYTES: usize = BYTES_PER_TURN;
 /// The number of writes in flight that an application can always have.
 const WINDOW_MIN: usize = 4;
 const WINDOW_MAX: usize = 8_192;
@@ -29,7 +35,23 @@ const JITTER_US: u64 = 1_000;
 type ApplicationId = u64;
 
 thread_local! {
-    static TURNS: RefCell<BTreeMap<ApplicationId, Arc<Semaphore>>> = RefCell::default();
+    /// The queues, by application and by the size of a turn.
+    static TURNS: RefCell<BTreeMap<(ApplicationId, usize), Arc<Semaphore>>> = RefCell::default();
+}
+
+/// Waits for `share` of a turn of size `total`. The thread checks its sockets between turns.
+async fn take_turn(id: ApplicationId, share: usize, total: usize) {
+    let new = || Arc::new(Semaphore::new(total));
+    let turns = TURNS.with_borrow_mut(|turns| turns.entry((id, total)).or_insert_with(new).clone());
+    let _turn = turns.acquire_many(share.min(total) as u32).await;
+    tokio::task::yield_now().await;
+}
+
+/// Waits until this thread should handle `bytes` for the caller. A small amount never waits.
+pub async fn wait_for_bytes(caller: &Caller, bytes: usize) {
+    if bytes > FREE_BYTES {
+        Box::pin(take_turn(application_id(caller), bytes, BYTES_PER_TURN)).await;
+    }
 }
 
 fn application_id(caller: &Caller) -> ApplicationId {
@@ -66,10 +88,7 @@ impl Fairness {
             self.shared_until_us.store(now.0 + SHARED_FOR_US, Relaxed);
         }
         if self.is_shared(now) {
-            let new = || Arc::new(Semaphore::new(REQUESTS_PER_TURN));
-            let turns = TURNS.with_borrow_mut(|turns| turns.entry(id).or_insert_with(new).clone());
-            let _turn = Box::pin(turns.acquire()).await;
-            tokio::task::yield_now().await;
+            Box::pin(take_turn(id, 1, REQUESTS_PER_TURN)).await;
         }
     }
 
@@ -224,6 +243,27 @@ mod tests {
         }
         let settled = sizes[40_000..].iter().copied();
         (settled.clone().min().unwrap(), settled.max().unwrap())
+    }
+
+    #[tokio::test]
+    async fn small_request_overtakes_a_queue_of_large_ones() {
+        let order = Arc::new(Mutex::new(Vec::new()));
+        let request = |bytes, steps| {
+            let order = order.clone();
+            tokio::spawn(async move {
+                for _ in 0..steps {
+                    tokio::task::yield_now().await;
+                }
+                wait_for_bytes(&Caller::UNAUTHENTICATED, bytes).await;
+                order.lock().unwrap().push(bytes);
+            })
+        };
+        let mut tasks: Vec<_> = (0..50).map(|_| request(LISTING_BYTES, 0)).collect();
+        tasks.push(request(100, 5));
+        futures::future::join_all(tasks).await;
+        let order = order.lock().unwrap();
+        assert_eq!(order.len(), 51);
+        assert!(order[..10].contains(&100), "{order:?}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Measures how long a follower takes to acknowledge the revocation of a tag.
 
-use crate::cluster::BenchCluster;
+use crate::cluster::{BenchCluster, api_address};
 use crate::progress::format_thousands;
 use crate::report_line::{ReportLine, Unit};
 use crate::requests::{NodeApi, REVOKE, START, send_with_retry};
@@ -12,9 +12,8 @@ use serde_json::{Value, json};
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let nodes = BenchCluster::launch(bench.options, 3);
-    let address = nodes.api(nodes.any_follower()).parse();
     let api = NodeApi {
-        address: address.map_err(BenchError::failed)?,
+        address: api_address(&nodes, nodes.any_follower()),
         key: nodes.root_key(),
     };
     let measure_size = |sessions| {

@@ -13,6 +13,7 @@ use curfew_connection::connections::{charge, wait_for_client, wake_soon};
 use curfew_platform::budget::{FREE_BYTES, REQUEST_COPIES};
 use curfew_platform::clock::wait;
 use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::fairness::wait_for_bytes;
 use curfew_service::json::{self, EmptyRequest, JsonObject};
 use futures::StreamExt as _;
 use serde::de::DeserializeOwned;
@@ -115,7 +116,8 @@ impl Call {
                 self.arrival
                     .advance_to(earliest_arrival(&self.shared.clock));
             }
-            if now.ms_since(self.started) > REVALIDATE_AFTER_MS {
+            wait_for_bytes(&self.caller, self.body.len()).await;
+            if self.shared.clock.boot().ms_since(self.started) > REVALIDATE_AFTER_MS {
                 // A slow body must not allow a write with a key that was revoked in the meantime.
                 self.service().revalidate_caller()?;
             }

@@ -20,6 +20,9 @@ pub(crate) trait ReadRequest: Sized {
 
     const DEFAULT_CONSISTENCY: ReadConsistency = ReadConsistency::PreferStrict;
 
+    /// The size of a large response, which takes turns with others.
+    const RESPONSE_BYTES: usize = 0;
+
     /// Parses the parameters and the body.
     async fn parse(call: &mut Call) -> Result<Self, Problem>;
 
@@ -75,7 +78,7 @@ pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
     let consistency =
         ReadConsistency::parse(call.query.get("consistency"), R::DEFAULT_CONSISTENCY)?;
     let output = consistency
-        .run_query(call.service(), |state, now| {
+        .run_sized_query(call.service(), R::RESPONSE_BYTES, |state, now| {
             request.evaluate(&call, state, now)
         })
         .await?;

@@ -3,6 +3,7 @@
 use super::call::{CommandCall, CommandReply};
 use super::{counters, expiry, hashes, info, keys, scripts, server, strings};
 use crate::reply::Reply;
+use curfew_service::fairness::wait_for_bytes;
 use futures::future::LocalBoxFuture;
 
 pub(crate) struct RedisCommand {
@@ -134,14 +135,17 @@ impl RedisCommand {
         if self.accesses_keys {
             call.connection.has_used_keys.set(true);
         }
+        let caller = call.store.call.caller;
+        wait_for_bytes(caller, call.args.iter_from(1).map(<[u8]>::len).sum()).await;
         let reply = (self.handler)(call).await?;
         let is_repeatable = self.is_read_only()
             || matches!(
                 self.name,
                 "GETEX" | "HKEYS" | "HVALS" | "KEYS" | "MGET" | "SCAN"
             );
-        let mut replies = call.connection.replies.borrow_mut();
-        replies.add(reply.memory_bytes(), is_repeatable)?;
+        let bytes = reply.memory_bytes();
+        (call.connection.replies.borrow_mut()).add(bytes, is_repeatable)?;
+        wait_for_bytes(caller, bytes).await;
         Ok(reply)
     }
 

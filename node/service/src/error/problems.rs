@@ -385,7 +385,7 @@ pub(crate) fn key_moved() -> Problem {
 fn write_too_old() -> Problem {
     Problem::new(
         Kind::Overloaded,
-        "the write took too long to reach the log; no changes were made. Retry",
+        "the write took too long to reach the log, because a node is overloaded or was paused; no changes were made. Retry",
     )
 }
 

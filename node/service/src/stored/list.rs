@@ -6,6 +6,7 @@ use crate::actors::AuditKind;
 use crate::audit::redact_credential;
 use crate::caller::Access;
 use crate::error::{Kind, Problem};
+use crate::fairness::{LISTING_BYTES, wait_for_bytes};
 use crate::scope::ApiScope;
 use crate::write::partial_write_error;
 use curfew_consensus::propose::NotApplied;
@@ -37,9 +38,9 @@ impl StoredSessions<'_> {
         self.call.caller.require_scope(ApiScope::SessionsRead)?;
         if cursor == 0 {
             self.catch_up().await?;
-        } else {
-            // Let other requests on this thread run.
-            tokio::task::yield_now().await;
+        }
+        wait_for_bytes(self.call.caller, LISTING_BYTES).await;
+        if cursor != 0 {
             self.call.service.ensure_fresh()?;
         }
         if let Some(from) = cursor.checked_sub(NON_SESSION_CURSOR_BASE) {

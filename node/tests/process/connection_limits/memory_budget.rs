@@ -71,6 +71,19 @@ fn reply_beyond_the_budget_is_refused_and_its_memory_is_returned() {
 }
 
 #[test]
+fn pipeline_of_reads_may_exceed_the_budget() {
+    let node = SmallNode::start();
+    let mut client = node.client();
+    assert_eq!(client.call(&["SET", "sess:1", &login(100_000)]), OK);
+
+    client.send_raw(&encode(&["GET", "sess:1"]).repeat(500));
+    for _ in 0..500 {
+        assert!(client.read_raw().starts_with("$100"));
+    }
+    node.wait_until_nothing_is_held();
+}
+
+#[test]
 fn unfinished_values_give_way_to_logouts_and_saves() {
     let node = SmallNode::start();
     assert_eq!(node.client().call(&["SET", "sess:1", &login(10)]), OK);

@@ -19,6 +19,7 @@ use crate::request::handler::{EarlyReturn, ReadRequest, WriteRequest};
 use actix_web::HttpResponse;
 use curfew_model::domain::{Session, SessionId, Timestamp};
 use curfew_service::error::Problem;
+use curfew_service::fairness::LISTING_BYTES;
 use curfew_service::lookup;
 use curfew_service::sessions::revoke::{RevokeOptions, RevokeTarget};
 use curfew_service::sessions::selection::SessionQuery;
@@ -89,6 +90,7 @@ impl DeviceView {
 
 impl ReadRequest for ListDevices {
     type Output = Vec<Arc<Session>>;
+    const RESPONSE_BYTES: usize = LISTING_BYTES;
 
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let (limit, _) = parse_page_params(&call.query, CursorKind::Sessions)?;

@@ -13,6 +13,7 @@ use actix_web::http::header::ETAG;
 use curfew_model::command::Selection;
 use curfew_model::domain::{LogIndex, SessionId, Timestamp};
 use curfew_service::error::Problem;
+use curfew_service::fairness::LISTING_BYTES;
 use curfew_service::lookup::{self, SessionListPage, SessionWithStatus};
 use curfew_service::sessions::selection::{Purpose, SessionQuery};
 use curfew_state::State;
@@ -70,6 +71,7 @@ pub struct SessionPage<'a> {
 
 impl ReadRequest for ListSessions {
     type Output = SessionListPage;
+    const RESPONSE_BYTES: usize = LISTING_BYTES;
 
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let text = |name| call.query.get(name).map(str::to_owned);

@@ -820,7 +820,7 @@ mod tests {
             let (Value::Object(mut target), Value::Object(patch)) = (target, patch) else {
                 panic!("expected objects")
             };
-            merge(&mut target, patch);
+            curfew_model::domain::merge_patch(&mut target, patch);
             assert_eq!(Value::Object(target), expected);
         }
     }
@@ -882,7 +882,7 @@ mod tests {
             };
             prop_assert_eq!(&claims, &format!(r#"{{"a":[{{"n":{number}}}]}}"#));
             let mut patched: Map<String, Value> = serde_json::from_str(&claims).unwrap();
-            merge(&mut patched, Map::from_iter([("b".to_owned(), json!(1))]));
+            curfew_model::domain::merge_patch(&mut patched, Map::from_iter([("b".to_owned(), json!(1))]));
             patched.remove("b");
             prop_assert_eq!(super::validate_claims(&patched).unwrap(), claims.clone());
             let signed = curfew_verifier::jwt::object(claims.as_bytes(), OBJECT_DEPTH_MAX).unwrap();

@@ -528,7 +528,7 @@ mod tests {
         let id = SessionId([1; 16]).to_string();
         let request =
             parse(&json!({"user_id": "u", "except_session_id": id, "reason": "logout", "confirm": "quorum", "dry_run": true})).expect("valid request");
-        assert!(request.dry_run && request.reason.as_deref() == Some("logout"));
+        assert!(request.dry_run && request.options.reason.as_deref() == Some("logout"));
         assert!(
             matches!(request.target, RevokeTarget::Matching(user) if user.except_session_id == Some(SessionId([1; 16])))
         );
