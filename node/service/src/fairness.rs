@@ -43,8 +43,12 @@ thread_local! {
 async fn take_turn(id: ApplicationId, share: usize, total: usize) {
     let new = || Arc::new(Semaphore::new(total));
     let turns = TURNS.with_borrow_mut(|turns| turns.entry((id, total)).or_insert_with(new).clone());
-    let _turn = turns.acquire_many(share.min(total) as u32).await;
-    tokio::task::yield_now().await;
+    let turn = turns.acquire_many_owned(share.min(total) as u32).await;
+    // The caller can't yield itself, because the HTTP library may poll it again at once.
+    tokio::spawn(async move {
+        tokio::task::yield_now().await;
+        drop(turn);
+    });
 }
 
 /// Waits until this thread should handle `bytes` for the caller. A small amount never waits.

@@ -557,7 +557,7 @@ fn commands_match_golden_bytes() {
         "command",
         all_commands
             .map(|command| command.tag())
-            .chain([42, 68, 71, 72]),
+            .chain([42, 68, 69, 71, 72]),
     );
     assert_covers_all_variants::<Selector>(
         "selector",
@@ -2287,7 +2287,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq((1..=41).chain([44])),
+        (0..=u8::MAX).filter(is_known).eq((1..=42).chain([44])),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

@@ -14,8 +14,9 @@ tokio::task_local! {
 }
 
 /// One request to the application.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) struct RequestScope {
+    pub(crate) id: u64,
     /// Increases in the order in which this process's scopes began.
     pub(crate) number: u64,
     started_us: u64,
@@ -23,9 +24,19 @@ pub(crate) struct RequestScope {
 
 impl RequestScope {
     pub(crate) fn begin() -> Self {
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         Self {
-            number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
+            id: number,
+            number,
             started_us: SystemClock.boot_us(),
+        }
+    }
+
+    /// Returns the same request, as if it began now.
+    pub(crate) fn restarted(self) -> Self {
+        Self {
+            id: self.id,
+            ..Self::begin()
         }
     }
 
@@ -35,7 +46,7 @@ impl RequestScope {
     }
 
     pub(super) fn id(self) -> String {
-        format!("{}-{}", *PROCESS_ID, self.number)
+        format!("{}-{}", *PROCESS_ID, self.id)
     }
 
     pub(super) fn age_ms(self) -> u64 {

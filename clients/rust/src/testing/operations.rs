@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 pub(super) struct Operation {
     selector: Value,
-    request: Option<RequestScope>,
+    request: Option<u64>,
     /// Higher than the number of every request that began earlier.
     number: u64,
 }
@@ -59,7 +59,7 @@ impl Cluster {
     pub(super) fn check_overlap(&self, session: &Value) -> Result<(), Error> {
         let request = RequestScope::current();
         let supersedes = |operation: &Operation| {
-            operation.request != request
+            operation.request != request.map(|request| request.id)
                 && request.is_some_and(|request| request.number < operation.number)
                 && is_selected(&operation.selector, session)
         };
@@ -73,7 +73,7 @@ impl Cluster {
     fn record_operation(&mut self, selector: &Value) {
         self.operations.push(Operation {
             selector: selector.clone(),
-            request: RequestScope::current(),
+            request: RequestScope::current().map(|request| request.id),
             number: RequestScope::begin().number,
         });
     }

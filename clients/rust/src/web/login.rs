@@ -3,6 +3,7 @@
 use super::data::credential_field;
 use super::session::{Context, DataState, NEW_LOGIN_REASON, Session};
 use crate::client::data::encode;
+use crate::client::request_scope::within;
 use crate::client::{BROWSER_COOKIE, Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
 use crate::identity::jwt::Jwt;
@@ -169,10 +170,12 @@ impl Session {
         self.require_user().await?.require_owner()?;
         self.0.ensure_cookie_is_writable()?;
         let user = self.require_token().await?;
+        // An operation that the session has survived by this check needn't stop the call.
+        let scope = self.0.scope.restarted();
         let current = user.read_latest().await?;
         let revoke = Revoke::user(user.id()).except(user.session_id());
         let revoke = revoke.replacing_token().reason("logout everywhere");
-        let result = self.0.in_scope(checker.client.revoke(revoke)).await;
+        let result = within(Some(scope), checker.client.revoke(revoke)).await;
         checker.forget(&user.credential);
         let token = result?.session_token;
         (self.0.adopt_token(&user, token.as_ref(), &current).await).map(drop)

@@ -37,7 +37,7 @@ pub(super) struct Context {
     pub(super) request: Request,
     pub(super) initial_issued_count: u64,
     pub(super) started_ms: u64,
-    scope: RequestScope,
+    pub(super) scope: RequestScope,
     pub(super) state: Mutex<State>,
     pub(super) site: Option<Arc<Site>>,
     data: OnceLock<Box<AsyncMutex<DataState>>>,

@@ -1,10 +1,12 @@
 //! The command that changes the policy, applications, API keys, providers, and webhooks.
 
-use super::{
-    AddApplication, ChangeWebhook, Command, CreateApiKey, RevokeApiKey, RotateApiKey, SetFields,
-    SetSettings,
+use super::stored_session::SetFields;
+use super::webhook::ChangeWebhook;
+use crate::codec::Since;
+use crate::domain::{
+    APPLICATION_SCOPED, ApiKey, ApiKeyId, JwtTyp, LogIndex, OWN_SESSIONS, Policy, PreviousApiKey,
+    Provider, SecretHash, SigningKeyRecord, Timestamp,
 };
-use crate::domain::{ApiKeyId, Provider, SecretHash};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,13 +21,6 @@ pub struct Configure {
 }
 
 impl Configure {
-    /// Returns the changes in order, each as the command that makes only that change.
-    pub fn commands(&self) -> impl Iterator<Item = Command> {
-        let settings = self.settings.clone().map(Command::SetSettings);
-        let steps = self.steps.iter().cloned().map(Command::from);
-        settings.into_iter().chain(steps)
-    }
-
     /// Whether this only revokes an API key. That is right at any version, so a stream of other
     /// changes can't delay it.
     #[must_use]
@@ -34,35 +29,22 @@ impl Configure {
     }
 }
 
-/// Each step has the tag and the effect of the command with its name.
-macro_rules! steps {
-    ($($tag:literal => $name:ident($body:ty),)+) => {
-        tagged! {
-            /// One change in a [`Configure`] command.
-            #[derive(Clone, PartialEq, Eq, Debug)]
-            pub enum Step { $($tag => $name($body),)+ }
-        }
-
-        impl From<Step> for Command {
-            fn from(step: Step) -> Self {
-                match step { $(Step::$name(body) => Self::$name(body),)+ }
-            }
-        }
-    };
-}
-
-steps! {
-    17 => CreateApiKey(CreateApiKey),
-    18 => RotateApiKey(RotateApiKey),
-    19 => RevokeApiKey(RevokeApiKey),
-    43 => AddApplication(AddApplication),
-    44 => RemoveApplication(String),
-    47 => SetFields(SetFields),
-    53 => AddProvider(Box<Provider>),
-    54 => RemoveProvider(String),
-    58 => ChangeWebhook(ChangeWebhook),
-    65 => Declare(Declare),
-    68 => ResumeApiKey(ApiKeyId),
+tagged! {
+    /// One change in a [`Configure`] command. It has the tag and the effect of the command with its name.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub enum Step {
+        17 => CreateApiKey(CreateApiKey),
+        18 => RotateApiKey(RotateApiKey),
+        19 => RevokeApiKey(RevokeApiKey),
+        43 => AddApplication(AddApplication),
+        44 => RemoveApplication(String),
+        47 => SetFields(SetFields),
+        53 => AddProvider(Box<Provider>),
+        54 => RemoveProvider(String),
+        58 => ChangeWebhook(ChangeWebhook),
+        65 => Declare(Declare),
+        68 => ResumeApiKey(ApiKeyId),
+    }
 }
 
 tagged! {
@@ -105,3 +87,131 @@ tagged! {
 
 /// The names of the fields that a declaration sets, by object, such as `applications.shop`.
 pub type OwnedFields = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AddApplication {
+    /// The application's first API key, which also specifies the application name.
+    pub api_key: CreateApiKey,
+    /// The `aud` claim of the application's JWTs.
+    pub audience: String,
+    /// An existing application to share user IDs with, if any.
+    pub shares_users_with: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SetPolicy {
+    /// The expected policy version. `apply` rejects the command on a mismatch.
+    pub expected_version: u64,
+    pub policy: Policy,
+    /// A replacement for the next signing key, if the algorithm changes.
+    pub next: Option<SigningKeyRecord>,
+}
+
+/// Atomically replaces the policy and related settings, incrementing the policy version at most
+/// once.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SetSettings {
+    /// The new policy, or the current one if only other settings change.
+    pub policy: SetPolicy,
+    /// The new `iss` claim, if it changes.
+    pub issuer: Option<String>,
+    /// The new `typ` header, if it changes.
+    pub jwt_typ: Option<JwtTyp>,
+    /// The new limit on audit log entries, if it changes.
+    pub audit_entries_max: Option<u64>,
+    /// The new retention period of the audit log, if it changes. 0 means unlimited.
+    #[serde(with = "Since::<22>")]
+    pub audit_retention_seconds: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CreateApiKey {
+    pub id: ApiKeyId,
+    pub name: String,
+    pub application: String,
+    /// One bit per scope.
+    pub scopes: u32,
+    /// The hash of the secret that the proposer generated.
+    pub hash: SecretHash,
+    pub expires_at: Option<Timestamp>,
+    pub created_by: String,
+}
+
+impl CreateApiKey {
+    /// Restricts the key to its registered application.
+    #[must_use]
+    pub fn for_application(self) -> Self {
+        Self {
+            scopes: self.scopes | APPLICATION_SCOPED | OWN_SESSIONS,
+            ..self
+        }
+    }
+
+    /// Builds the API key record, given the log entry's index and timestamp.
+    #[must_use]
+    pub fn into_api_key(self, index: LogIndex, now: Timestamp) -> ApiKey {
+        let Self {
+            id,
+            name,
+            application,
+            scopes,
+            hash,
+            expires_at,
+            created_by,
+        } = self;
+        let previous = None;
+        let rotated_at = None;
+        let last_used_at = None;
+        ApiKey {
+            earlier: Vec::new(),
+            is_suspended: false,
+            is_disabled: false,
+            index,
+            id,
+            name,
+            application,
+            scopes,
+            hash,
+            previous,
+            created_at: now,
+            rotated_at,
+            expires_at,
+            last_used_at,
+            created_by,
+        }
+    }
+}
+
+/// Gives an API key a new secret.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RotateApiKey {
+    pub id: ApiKeyId,
+    pub hash: SecretHash,
+    /// How long the old secret stays valid, measured from the entry's timestamp.
+    pub overlap_ms: u64,
+}
+
+impl RotateApiKey {
+    /// Returns `old` with the new secret. The replaced secret stays valid for the overlap period,
+    /// and any older secret becomes invalid immediately.
+    #[must_use]
+    pub fn apply_to(&self, old: &ApiKey, now: Timestamp) -> ApiKey {
+        let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
+            hash: old.hash,
+            until: now.plus_ms(self.overlap_ms),
+            scopes: None,
+        });
+        ApiKey {
+            hash: self.hash,
+            previous,
+            earlier: Vec::new(),
+            rotated_at: Some(now),
+            ..old.clone()
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RevokeApiKey {
+    pub id: ApiKeyId,
+}

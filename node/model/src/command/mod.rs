@@ -27,12 +27,11 @@ pub use webhook::*;
 
 use crate::codec::{Since, TextSince};
 use crate::domain::{
-    APPLICATION_SCOPED, ApiKey, ApiKeyId, AuditRecord, Blob, BrowserHash, CaChange, ClusterId,
-    CommandId, EncryptedKind, Factor, HashedRefreshToken, Idempotency, InvitationId, JwtTyp,
-    Keyring, LogIndex, NodeId, OWN_SESSIONS, Policy, PreviousApiKey, Provider, ProviderLink,
-    ProviderLogout, Receipt, RevocationEntry, SealedSecret, SecretHash, Session, SessionId,
-    SessionLimits, SigningKeyRecord, StateLimit, StoreUuid, Timestamp, TokenHash,
-    WrappedSigningKey,
+    ApiKeyId, AuditRecord, Blob, BrowserHash, CaChange, ClusterId, CommandId, EncryptedKind,
+    Factor, HashedRefreshToken, Idempotency, InvitationId, JwtTyp, Keyring, LogIndex, NodeId,
+    Policy, Provider, ProviderLink, ProviderLogout, Receipt, RevocationEntry, SealedSecret,
+    SecretHash, Session, SessionId, SessionLimits, SigningKeyRecord, StateLimit, StoreUuid,
+    Timestamp, TokenHash, WrappedSigningKey,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -209,6 +208,33 @@ tagged! {
     }
 }
 
+impl From<Step> for Command {
+    fn from(step: Step) -> Self {
+        match step {
+            Step::CreateApiKey(body) => Self::CreateApiKey(body),
+            Step::RotateApiKey(body) => Self::RotateApiKey(body),
+            Step::RevokeApiKey(body) => Self::RevokeApiKey(body),
+            Step::AddApplication(body) => Self::AddApplication(body),
+            Step::RemoveApplication(body) => Self::RemoveApplication(body),
+            Step::SetFields(body) => Self::SetFields(body),
+            Step::AddProvider(body) => Self::AddProvider(body),
+            Step::RemoveProvider(body) => Self::RemoveProvider(body),
+            Step::ChangeWebhook(body) => Self::ChangeWebhook(body),
+            Step::Declare(body) => Self::Declare(body),
+            Step::ResumeApiKey(body) => Self::ResumeApiKey(body),
+        }
+    }
+}
+
+impl Configure {
+    /// Returns the changes in order, each as the command that makes only that change.
+    pub fn commands(&self) -> impl Iterator<Item = Command> {
+        let settings = self.settings.clone().map(Command::SetSettings);
+        let steps = self.steps.iter().cloned().map(Command::from);
+        settings.into_iter().chain(steps)
+    }
+}
+
 impl From<StoredWrite> for Command {
     fn from(write: StoredWrite) -> Self {
         match write {
@@ -230,16 +256,6 @@ pub struct NoteProvider {
     /// The new status of the provider's Shared Signals stream.
     #[serde(with = "Since::<22>")]
     pub stream: Option<crate::domain::StreamStatus>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct AddApplication {
-    /// The application's first API key, which also specifies the application name.
-    pub api_key: CreateApiKey,
-    /// The `aud` claim of the application's JWTs.
-    pub audience: String,
-    /// An existing application to share user IDs with, if any.
-    pub shares_users_with: Option<String>,
 }
 
 /// Initializes a cluster with its ID, keys, and policy.
@@ -568,15 +584,6 @@ pub struct ResealedValue {
     pub sealed: SealedSecret,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct SetPolicy {
-    /// The expected policy version. `apply` rejects the command on a mismatch.
-    pub expected_version: u64,
-    pub policy: Policy,
-    /// A replacement for the next signing key, if the algorithm changes.
-    pub next: Option<SigningKeyRecord>,
-}
-
 /// Sets the `iss` claim of new JWTs. A change increments the policy version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetIssuer {
@@ -599,115 +606,6 @@ pub struct SetAuditEntriesMax {
     /// The expected policy version. `apply` rejects the command on a mismatch.
     pub expected_version: u64,
     pub max: u64,
-}
-
-/// Atomically replaces the policy and related settings, incrementing the policy version at most
-/// once.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct SetSettings {
-    /// The new policy, or the current one if only other settings change.
-    pub policy: SetPolicy,
-    /// The new `iss` claim, if it changes.
-    pub issuer: Option<String>,
-    /// The new `typ` header, if it changes.
-    pub jwt_typ: Option<JwtTyp>,
-    /// The new limit on audit log entries, if it changes.
-    pub audit_entries_max: Option<u64>,
-    /// The new retention period of the audit log, if it changes. 0 means unlimited.
-    #[serde(with = "Since::<22>")]
-    pub audit_retention_seconds: Option<u64>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct CreateApiKey {
-    pub id: ApiKeyId,
-    pub name: String,
-    pub application: String,
-    /// One bit per scope.
-    pub scopes: u32,
-    /// The hash of the secret that the proposer generated.
-    pub hash: SecretHash,
-    pub expires_at: Option<Timestamp>,
-    pub created_by: String,
-}
-
-impl CreateApiKey {
-    /// Restricts the key to its registered application.
-    #[must_use]
-    pub fn for_application(self) -> Self {
-        Self {
-            scopes: self.scopes | APPLICATION_SCOPED | OWN_SESSIONS,
-            ..self
-        }
-    }
-
-    /// Builds the API key record, given the log entry's index and timestamp.
-    #[must_use]
-    pub fn into_api_key(self, index: LogIndex, now: Timestamp) -> ApiKey {
-        let Self {
-            id,
-            name,
-            application,
-            scopes,
-            hash,
-            expires_at,
-            created_by,
-        } = self;
-        let previous = None;
-        let rotated_at = None;
-        let last_used_at = None;
-        ApiKey {
-            earlier: Vec::new(),
-            is_suspended: false,
-            is_disabled: false,
-            index,
-            id,
-            name,
-            application,
-            scopes,
-            hash,
-            previous,
-            created_at: now,
-            rotated_at,
-            expires_at,
-            last_used_at,
-            created_by,
-        }
-    }
-}
-
-/// Gives an API key a new secret.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RotateApiKey {
-    pub id: ApiKeyId,
-    pub hash: SecretHash,
-    /// How long the old secret stays valid, measured from the entry's timestamp.
-    pub overlap_ms: u64,
-}
-
-impl RotateApiKey {
-    /// Returns `old` with the new secret. The replaced secret stays valid for the overlap period,
-    /// and any older secret becomes invalid immediately.
-    #[must_use]
-    pub fn apply_to(&self, old: &ApiKey, now: Timestamp) -> ApiKey {
-        let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
-            hash: old.hash,
-            until: now.plus_ms(self.overlap_ms),
-            scopes: None,
-        });
-        ApiKey {
-            hash: self.hash,
-            previous,
-            earlier: Vec::new(),
-            rotated_at: Some(now),
-            ..old.clone()
-        }
-    }
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RevokeApiKey {
-    pub id: ApiKeyId,
 }
 
 /// A command that updates the last-used times of a batch of API keys.

@@ -45,12 +45,12 @@ impl ServiceCall<'_> {
         let now = self.now();
         let found = self.find_accessible_session(&self.state(), id, now)?;
         ensure_updatable(&found.status, id)?;
-        // Revoking the user identified by the new data would miss this session.
+        // Revoking the user or the tag identified by the new data would miss this session.
         if found.session.stored_key.is_some()
-            && self.service.has_other_user(&found.session, data)?
+            && self.service.has_other_login(&found.session, data)?
         {
-            let detail = "the data identifies a different user from the session's; no changes \
-                          were made. Store the new login under its key through the \
+            let detail = "the data identifies a different user from the session's, or different \
+                          tags; no changes were made. Store the new login under its key through the \
                           Redis-compatible endpoint";
             return Err(Problem::new(Kind::Conflict, detail));
         }

@@ -68,6 +68,12 @@ impl ServiceCall<'_> {
         let has_choice = selection.reach == Reach::All && self.state().has_applications();
         if let Some(name) = &query.application {
             self.check_application(name).await?;
+            let is_other = matches!(&selection.reach, Reach::Application(own) if own != name);
+            if is_other && purpose == Purpose::Change {
+                return Err(Problem::invalid_field(
+                    "application: this API key can change only the sessions of its own application",
+                ));
+            }
         } else if has_choice && !query.all_applications && purpose != Purpose::List {
             selection.application = Box::pin(self.choose_application(&selection)).await?;
         }

@@ -62,8 +62,8 @@ impl Service {
         }
     }
 
-    /// Whether `value` identifies a different user from the session's.
-    pub(crate) fn has_other_user(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
+    /// Whether `value` identifies a different user or different tags from the session's.
+    pub(crate) fn has_other_login(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
         let state = self.cluster.view().read();
         let reader = self.value_reader(&state, &session.client_id);
         let data = state.session_data(session.rev);
@@ -73,7 +73,8 @@ impl Service {
             .unwrap_or_default();
         let parsed = reader.inspect(&key, value, true)?;
         let counts = parsed.guess.is_none() || session.is_provisional;
-        Ok(counts && (parsed.inspection.user).is_some_and(|user| user != session.user()))
+        let is_other = (parsed.inspection.user).is_some_and(|user| user != session.user());
+        Ok(counts && (is_other || parsed.tags.is_some_and(|tags| tags != session.tags)))
     }
 }
 

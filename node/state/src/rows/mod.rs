@@ -124,8 +124,8 @@ impl StateTables {
             .chain(self.voter_memory.rows())
             .chain(self.retired_browsers.rows())
             .chain(self.owners.rows())
-            .chain(self.operations.rows())
             .chain(self.configuration_version.rows())
+            .chain(self.operations.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.

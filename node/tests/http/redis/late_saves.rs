@@ -95,6 +95,26 @@ fn revoked_request_cannot_regenerate_its_id() {
 }
 
 #[test]
+fn login_keeps_its_own_maximum_age_under_new_keys() {
+    let mut app = TestApp::new("late-keeps-age");
+    let login = php_login(1, "");
+    let mut key = app.log_in(&login);
+    let change = json!({"user_id": "1", "max_age_seconds": 100});
+    let response = node().request_as(&app.key, "POST", "/v1/sessions/change", Some(&change));
+    assert_eq!(response.expect(200, "").body["changed"], 1);
+    for _ in 0..2 {
+        assert_eq!(app.open(&key).call(&["DEL", &key]), ":1\r\n");
+        key = new_key();
+        assert_eq!(app.page(&key, &login), OK);
+        let ttl = app.redis.call(&["TTL", &key]);
+        assert!(
+            (1..=100).contains(&ttl[1..].trim().parse::<i64>().unwrap()),
+            "{ttl}"
+        );
+    }
+}
+
+#[test]
 fn revocation_reaches_a_login_between_two_keys() {
     let mut app = TestApp::new("late-between");
     let everyone = json!({"application": app.name});

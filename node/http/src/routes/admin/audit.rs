@@ -222,7 +222,9 @@ impl ListAudit {
 /// target ends or its next part begins.
 fn names_user(target: &str, user_id: &str) -> bool {
     const USER_LABELS: [&str; 2] = ["user_id ", ", actor "];
-    const NEXT_PARTS: [&str; 6] = [
+    const NEXT_PARTS: [&str; 8] = [
+        " tag ",
+        " provider ",
         " except ",
         " issued_before ",
         " application ",
@@ -248,6 +250,7 @@ mod tests {
     fn user_filter_matches_whole_ids() {
         for target in [
             "user_id ada",
+            "user_id ada tag org:42",
             "user_id ada except ses_1 application shop",
             "user_id ada issued_before 2026-01-01T10:00:00.000Z",
             "session_id ses_1 user_id ada",

@@ -21,7 +21,6 @@ pub(crate) mod keys;
 pub(crate) mod policy;
 pub(crate) mod providers;
 pub(crate) mod receipts;
-mod scan;
 pub(crate) mod sessions;
 pub(crate) mod webhook_messages;
 pub(crate) mod webhooks;

@@ -10,6 +10,7 @@ use curfew_model::command::{ClosedKey, Event, Outcome, SetPolicy, StoreSession};
 use curfew_model::domain::{
     LogIndex, Policy, Preset, Session, SessionLimits, SessionStatus, Timestamp,
 };
+use std::sync::Arc;
 
 /// Keeps a new session active long enough to issue its first JWT.
 const LIFETIME_MIN_MS: u64 = 1_000;
@@ -67,6 +68,25 @@ impl State {
     pub(crate) fn inherited_max_age(&self, put: &StoreSession) -> Option<Timestamp> {
         let login = self.session_by_rev(put.metadata.continues?)?;
         login.max_age_at.filter(|_| login.user_id == put.user_id)
+    }
+
+    /// Returns the login that the save moves to a new key, if it has limits of its own.
+    pub(crate) fn limited_predecessor(&self, put: &StoreSession) -> Option<Arc<Session>> {
+        let moved = put.metadata.moved_from.filter(|moved| moved.is_same_login);
+        let login = self.session_by_rev(put.metadata.continues.or(moved.map(|moved| moved.rev))?);
+        login.filter(|login| login.user_id == put.user_id && !login.limits.is_empty())
+    }
+
+    /// Gives a new stored session the limits that the login had under its previous key.
+    pub(crate) fn inherit_limits(&mut self, entry: Entry, rev: LogIndex, login: &Session) {
+        if let Some(old) = self.session_by_rev(rev) {
+            let mut new = Session::clone(&old);
+            self.lower_limits(entry, &mut new, login.limits);
+            self.update_session(&old, new.clone());
+            if let Some(deadline) = login.max_age_at {
+                self.lower_max_age(&new, deadline);
+            }
+        }
     }
 
     /// Tells this node that a key was closed, so that it can recognize the login under a new key.

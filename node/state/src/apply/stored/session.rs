@@ -380,6 +380,7 @@ impl State {
         }
         let revoked = self.find_revoked_login(entry, &put);
         let inherited_max_age = self.inherited_max_age(&put);
+        let predecessor = self.limited_predecessor(&put);
         let has_new_key = self.is_login_with_new_key(entry, &put);
         let first_rev = self.first_rev(&put);
         let old_data = replaced.and_then(|session| self.session_data(session.rev));
@@ -475,6 +476,9 @@ impl State {
         }
         if let Some(deadline) = inherited_max_age {
             self.lower_max_age(&session, deadline);
+        }
+        if let Some(login) = predecessor {
+            self.inherit_limits(entry, session.rev, &login);
         }
         if put.metadata.is_age_uncertain {
             self.observe_uncertain_age(&session);

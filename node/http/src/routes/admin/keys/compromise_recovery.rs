@@ -7,7 +7,7 @@ use super::rewrap::SecretHolder;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use crate::request::position;
-use crate::routes::admin::scan;
+use crate::routes::admin::sessions::scan;
 use actix_web::HttpResponse;
 use curfew_consensus::propose::NotApplied;
 use curfew_consensus::raft::MemberSecretIds;

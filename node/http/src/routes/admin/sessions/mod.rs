@@ -1,8 +1,9 @@
 //! Returns sessions with their devices, selected by session ID, user, or IP address.
 
+pub(super) mod scan;
 pub(crate) mod search;
 
-use super::scan::{self, SessionScan};
+use self::scan::SessionScan;
 use crate::format::cursor::CursorKind;
 use crate::format::pagination::{parse_page_params, truncate_to_page};
 use crate::request::call::{Call, HandlerResult};

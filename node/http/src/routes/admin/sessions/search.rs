@@ -1,9 +1,9 @@
 //! Searches for users by partial ID, and for IP addresses. An operator may paste a credential as
 //! the search text, so the text is sent in the body and never logged.
 
+use super::scan::{self, SessionScan};
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
-use crate::routes::admin::scan::{self, SessionScan};
 use actix_web::HttpResponse;
 use curfew_model::domain::{CONSOLE_CLIENT_ID, Timestamp};
 use curfew_service::consistency::ReadConsistency;

@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 const BATCH_SIZE: usize = 512;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct SessionScan<'a> {
-    pub(super) view: &'a View,
+pub(crate) struct SessionScan<'a> {
+    pub(crate) view: &'a View,
     is_canceled: &'a dyn Fn() -> bool,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct SessionScan<'a> {
 ///
 /// # Errors
 /// Returns [`Kind::Overloaded`] if too many scans are already running.
-pub(super) async fn run<T: Send + 'static>(
+pub(crate) async fn run<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SessionScan) -> T + Send + 'static,
 ) -> Result<T, Problem> {
@@ -61,7 +61,7 @@ pub(super) async fn run<T: Send + 'static>(
 
 impl SessionScan<'_> {
     /// Visits every session, newest first, until `visit` breaks.
-    pub(super) fn for_each(
+    pub(crate) fn for_each(
         &self,
         mut visit: impl FnMut(&State, EncodedSession) -> ControlFlow<()>,
     ) {
@@ -82,7 +82,7 @@ impl SessionScan<'_> {
     }
 
     /// Visits the sessions from an IP address, newest first, skipping console sessions.
-    pub(super) fn for_each_with_address(
+    pub(crate) fn for_each_with_address(
         &self,
         target: IpAddr,
         mut visit: impl FnMut(&State, Arc<Session>) -> ControlFlow<()>,
@@ -99,7 +99,7 @@ impl SessionScan<'_> {
 }
 
 /// Parses an IP address, which may be bracketed, include a port, or be IPv4-mapped.
-pub(super) fn parse_ip(text: &str) -> Option<IpAddr> {
+pub(crate) fn parse_ip(text: &str) -> Option<IpAddr> {
     let unbracketed = text
         .strip_prefix('[')
         .and_then(|text| text.strip_suffix(']'));
