@@ -106,7 +106,7 @@ fn unknown_paths_and_methods_are_rejected() {
         node.get(target).expect(404, "not_found");
     }
     for (method, target, allow) in [
-        ("GET", "/v1/sessions", "POST"),
+        ("GET", "/v1/sessions/revoke", "POST"),
         (
             "PUT",
             "/v1/sessions/ses_AAAAAAAAAAAAAAAAAAAAAA",

@@ -117,7 +117,7 @@ fn every_route_needs_exactly_its_own_scope() {
         let shows_revocations = ["rotate", "next"]
             .iter()
             .any(|action| route.pattern == format!("/admin/v1/webhooks/{{webhook}}/{action}"));
-        if shows_revocations {
+        if shows_revocations || (method, route.pattern) == ("POST", "/admin/v1/webhooks") {
             assert_missing_scope(
                 node.request_as(keys.only(scope), method, &target, None),
                 "revocations:read",

@@ -1,5 +1,6 @@
 //! A client for the application API.
 
+mod body;
 mod breaker;
 mod change;
 pub(crate) mod data;

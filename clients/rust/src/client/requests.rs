@@ -1,7 +1,7 @@
 //! Request builders. They don't implement `Debug`, because they can contain credentials.
 
-use super::Selector;
-use crate::Error;
+use super::body::Body;
+use super::selector::Selector;
 use curfew_verifier::SessionId;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -269,39 +269,5 @@ impl Revoke {
 
     pub(crate) fn new(fields: Value) -> Self {
         Self(Body::new(fields))
-    }
-}
-
-/// A request body that reports a builder's misuse before it is sent.
-#[derive(Clone, Default)]
-pub(super) struct Body {
-    pub(super) fields: Value,
-    repeated_method: Option<&'static str>,
-}
-
-impl Body {
-    pub(super) fn new(fields: Value) -> Self {
-        Self {
-            fields,
-            repeated_method: None,
-        }
-    }
-
-    pub(super) fn finish(self) -> Result<Value, Error> {
-        match self.repeated_method {
-            Some(method) => Err(Error::invalid_field(format!(
-                "{method} can be called only once per request"
-            ))),
-            None if self.fields.is_null() => Err(Error::invalid_field(
-                "the change is empty; set a claim, an attribute, or a factor",
-            )),
-            None => Ok(self.fields),
-        }
-    }
-
-    pub(super) fn set_once(&mut self, name: &str, value: Value, method: &'static str) {
-        if !std::mem::replace(&mut self.fields[name], value).is_null() {
-            self.repeated_method = Some(method);
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! Selects many sessions, to list, revoke, or change them.
 
-use super::requests::Body;
+use super::body::Body;
 use serde_json::{Value, json};
 use std::time::Duration;
 

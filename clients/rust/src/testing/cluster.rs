@@ -1,8 +1,7 @@
 //! The routes of the application API that the fake implements.
 
 use super::issuer::Issuer;
-use super::operations::{Operation, is_operation};
-use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Record, merge};
+use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Operation, Record, is_operation, merge};
 use super::validation::{
     AUTHENTICATE_FIELDS, CHANGE_FIELDS, LOGIN_FIELDS, REVOKE_FIELDS, check_body, check_credential,
     check_data, check_field, has_credential, problem,

@@ -1,18 +1,11 @@
 //! The fake's revocations and changes by selector, which a request in flight can't overtake.
 
 use super::cluster::Cluster;
-use super::record::is_selected;
+use super::record::{Operation, is_operation, is_selected};
 use super::validation::{CHANGE_SESSIONS_FIELDS, check_body, problem};
 use crate::Error;
 use crate::client::request_scope::RequestScope;
 use serde_json::{Value, json};
-
-pub(super) struct Operation {
-    selector: Value,
-    request: Option<u64>,
-    /// Higher than the number of every request that began earlier.
-    number: u64,
-}
 
 impl Cluster {
     pub(super) fn change_sessions(&mut self, body: &Value) -> Result<Value, Error> {
@@ -77,10 +70,4 @@ impl Cluster {
             number: RequestScope::begin().number,
         });
     }
-}
-
-pub(super) fn is_operation(body: &Value) -> bool {
-    ["user_id", "tag", "provider"]
-        .iter()
-        .any(|name| body[name].is_string())
 }

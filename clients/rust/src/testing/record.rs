@@ -1,6 +1,5 @@
 //! One of the fake's sessions. All times are Unix seconds.
 
-use super::operations::is_operation;
 use crate::EndReason;
 use crate::identity::jwt::Jwt;
 use curfew_verifier::{SessionId, nonce};
@@ -236,4 +235,17 @@ pub(super) fn merge(target: &mut Value, patch: &Value) {
 fn format_time(seconds: u64) -> Value {
     let time = jiff::Timestamp::from_second(seconds.try_into().unwrap_or(i64::MAX));
     time.unwrap_or(jiff::Timestamp::MAX).to_string().into()
+}
+
+pub(super) struct Operation {
+    pub(super) selector: Value,
+    pub(super) request: Option<u64>,
+    /// Higher than the number of every request that began earlier.
+    pub(super) number: u64,
+}
+
+pub(super) fn is_operation(body: &Value) -> bool {
+    ["user_id", "tag", "provider"]
+        .iter()
+        .any(|name| body[name].is_string())
 }

@@ -143,8 +143,8 @@ fn change_merges_claims_lowers_limits_and_invalidates_jwts() {
     };
     assert_eq!([stored_jwt(&ann), stored_jwt(&bob)], [2, 1]);
 
-    let extend = json!({"ttl_seconds": 86_400});
-    let extended = node.post(&format!("{}/extend", path(&ann)), &extend);
+    let extend = json!({"session_token": ann.token, "extend_seconds": 86_400});
+    let extended = node.authenticate(&extend);
     let raise = json!({"max_age_seconds": 7200});
     let raised = node.request("PATCH", &path(&ann), Some(&raise));
     for response in [extended, raised] {
@@ -172,6 +172,7 @@ fn switching_organizations_moves_a_session_to_the_new_tag() {
 #[test]
 fn application_reaches_only_its_own_tags_and_needs_the_scopes() {
     let (node, _stopper) = start_node("http-operation-reach");
+    let writer = node.create_api_key("writer", &["sessions:write"]).key;
     let [shop, blog] = ["shop", "blog"].map(|name| {
         let response = node.post("/admin/v1/applications", &json!({"name": name}));
         let key = response.expect(201, "").json_string("/key");
@@ -191,7 +192,6 @@ fn application_reaches_only_its_own_tags_and_needs_the_scopes() {
         assert_eq!(page.expect(200, "").body["sessions"][0]["claims"], expected);
     }
 
-    let writer = node.create_api_key("writer", &["sessions:write"]).key;
     for body in [
         json!({"tag": "org", "max_age_seconds": 1}),
         json!({"tag": "org", "claims": {"a": 1}, "dry_run": true}),

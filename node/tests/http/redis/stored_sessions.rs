@@ -370,7 +370,7 @@ fn tag_field_lets_an_operation_end_stored_logins_for_good() {
         assert_eq!(node().redis_as(&app.key).call(&["GET", &key]), NIL);
     }
     assert_ne!(app.redis.call(&["GET", &switched]), NIL);
-    let id = app.explain(&switched)["session"]["session_id"].clone();
+    let id = app.explain(&switched)["session_id"].clone();
     let path = format!("/v1/sessions/{}/data", id.as_str().expect("an ID"));
     let retagged = node().request_as(&app.key, "PUT", &path, Some(&login(json!(42))));
     retagged.expect(409, "conflict");

@@ -100,11 +100,13 @@ fn security_schemes() -> Value {
 
 fn build_operation(route: &Route, schemas: &mut Schemas) -> Value {
     let details = unwrap_paragraphs(route.description);
-    // Keep `admin` in this operation ID, because the same path also exists without `/admin`.
+    // These two routes need their prefix, because another route has the rest of their path.
     let keeps_admin = route.pattern == "/admin/v1/sessions/{session_id}";
+    let keeps_version = (route.method.as_str(), route.pattern) == ("GET", "/v1/sessions");
     let is_significant = |word: &&str| match *word {
-        "" | "v1" | "well" | "known" => false,
+        "" | "well" | "known" => false,
         "admin" => keeps_admin,
+        "v1" => keeps_version,
         _ => true,
     };
     let path = if route.pattern == "/" {

@@ -110,14 +110,16 @@ impl State {
         revoked: RevocationDetails,
     ) -> Result<CommandResult, Rejection> {
         let listed: BTreeSet<LogIndex> = revs.iter().take(LISTED_SESSIONS_MAX).copied().collect();
-        let active: Vec<_> = (listed.into_iter())
+        let (active, ended): (Vec<_>, Vec<_>) = (listed.into_iter())
             .filter_map(|rev| self.session_by_rev(rev))
-            .filter(|session| self.session_status(session, entry.at) == SessionStatus::Active)
-            .collect();
+            .partition(|session| self.session_status(session, entry.at) == SessionStatus::Active);
         if let Some(first) = active.first() {
             let headroom = (active.len() - 1) * REVOCATION_HEADROOM_PER_SESSION;
             self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;
             self.check_revocation_share(&first.client_id, Share::Logout)?;
+        }
+        for session in &ended {
+            self.revoke_again(entry, session);
         }
         if active.is_empty() {
             return Ok(CommandResult::no_op());

@@ -57,7 +57,10 @@ impl State {
 
     /// Records that a revocation has selected a login that had already ended.
     pub(crate) fn revoke_again(&mut self, entry: Entry, session: &Session) {
-        if let Some(mut key) = session.stored_key {
+        if let Some(mut key) = session.stored_key
+            && session.ended.is_some()
+            && self.needs_no_store_settings()
+        {
             key.metadata.revoked_again_at = entry.index;
             self.update_stored_key(session, key);
         }

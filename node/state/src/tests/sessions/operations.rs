@@ -140,6 +140,7 @@ fn selection_matches_only_sessions_that_meet_every_condition() {
         ),
     ] {
         let mut env = TestEnv::at_newest_level();
+        env.run(crate::tests::webhooks::add_application("blog", 9, None));
         env.run(Command::Start(member("ann", 1, "a")));
         env.run(Command::Start(member("bob", 2, "a")));
         env.run(Command::Start(member("ann", 3, "b")));
@@ -149,7 +150,8 @@ fn selection_matches_only_sessions_that_meet_every_condition() {
             ..member("ann", 4, "a")
         }));
         let (listed, _) = (env.state).select_sessions(&selection, 0..LogIndex::MAX, 10, env.now);
-        assert!(listed.iter().map(|s| s.id.0[0]).eq(revoked.clone()));
+        let listed = Vec::from_iter(listed.iter().map(|session| session.id.0[0]));
+        assert_eq!(listed, revoked, "{selection:?}");
         let outcome = env.operate(revocation(selection.clone()));
         assert_eq!(outcome, Outcome::Count(revoked.len() as u64));
         let ended: Vec<_> = (1..=4).filter(|n| !env.is_active(*n)).collect();
