@@ -122,7 +122,9 @@ fn random_session(
         _ if earlier_params.first_attempt.is_some() && one_in(2) => params = earlier_params,
         0 => params = NewSession::default(),
         1 => params.ttl_ms = Some(uniform(500..=30_000)),
-        2 if earlier_params.ttl_ms.is_none() => params.actor = Some(earlier),
+        2 if earlier_params.ttl_ms.is_none() && earlier.is_multiple_of(2) => {
+            params.actor = Some(earlier)
+        }
         3 => params.replaces = Some(earlier),
         4 | 5 => params.linked_at = Some((now_ms() / 1000).saturating_sub(below(3))),
         // Placeholder that `write` replaces with the actual call number.

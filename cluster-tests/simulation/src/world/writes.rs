@@ -236,18 +236,25 @@ fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Comm
     let state = node.cluster.view().read();
     Some(match request {
         Request::Start(params) => Command::Start(build_start(node, call, params)),
-        Request::Change(session) => Command::Patch(Patch {
-            session_id: session_id(session),
-            expected_version: state.session(&session_id(session))?.version,
-            attributes: None,
-            claims: Some(format!(r#"{{"change":{call}}}"#)),
-            add_factor: None,
-            token: None,
-            revoke_old_jwts: true,
-            tags: None,
-            limits: Default::default(),
-            request: None,
-        }),
+        Request::Change(session) => {
+            let current = state.session(&session_id(session))?;
+            // Replacing the token must end the older JWTs by itself. The hash stays the same, so
+            // that other calls still find the session. Only even sessions start impersonations.
+            let replaces_token =
+                !session.is_multiple_of(2) && current.rotation.is_none() && one_in(2);
+            Command::Patch(Patch {
+                session_id: current.id,
+                expected_version: current.version,
+                attributes: None,
+                claims: Some(format!(r#"{{"change":{call}}}"#)),
+                add_factor: None,
+                token: replaces_token.then_some(current.token),
+                revoke_old_jwts: !replaces_token,
+                tags: None,
+                limits: Default::default(),
+                request: None,
+            })
+        }
         Request::Revoke(scope) => build_revocation(node, &state, scope)?,
         Request::Save(key) => Command::StoreSession(build_save(&state, call, key)),
         Request::Remove(key) => Command::EndStoredSession(build_removal(key)),

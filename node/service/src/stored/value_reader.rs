@@ -74,7 +74,7 @@ impl Service {
         let parsed = reader.inspect(&key, value, true)?;
         let counts = parsed.guess.is_none() || session.is_provisional;
         let is_other = (parsed.inspection.user).is_some_and(|user| user != session.user());
-        Ok(counts && (is_other || parsed.tags.is_some_and(|tags| tags != session.tags)))
+        Ok(counts && is_other || parsed.tags.is_some_and(|tags| tags != session.tags))
     }
 }
 

@@ -372,7 +372,8 @@ fn tag_field_lets_an_operation_end_stored_logins_for_good() {
     assert_ne!(app.redis.call(&["GET", &switched]), NIL);
     let id = app.explain(&switched)["session_id"].clone();
     let path = format!("/v1/sessions/{}/data", id.as_str().expect("an ID"));
-    let retagged = node().request_as(&app.key, "PUT", &path, Some(&login(json!(42))));
+    let value: Value = serde_json::from_str(&express_session(&login(json!(42)))).unwrap();
+    let retagged = node().request_as(&app.key, "PUT", &path, Some(&value));
     retagged.expect(409, "conflict");
     let nameless = node().post(&app.fields_path(), &json!({"tag": ["org"]}));
     nameless.expect(400, "invalid_field");
