@@ -139,7 +139,8 @@ impl Scenario {
         }
     }
 
-    /// The conflict comes after a valid change, which must not be applied either.
+    /// The conflict comes after a valid change, which must not be applied either. The change is then
+    /// forced and reverted.
     fn take_another_owners_field(&mut self, owner: usize) {
         let other = self.file(1 - owner);
         let mut keys = other["api_keys"].as_object().expect("a table").iter();
@@ -154,12 +155,17 @@ impl Scenario {
             .admin_request(self.node, "POST", APPLY, Some(&file));
         response.expect("a response").expect(409, "conflict");
         assert_eq!(self.snapshot(), before);
+        file["force"] = json!(true);
+        self.send(self.node, "POST", APPLY, Some(&file));
+        self.send(self.node, "POST", APPLY, Some(&self.file(owner)));
+        assert_eq!(self.snapshot(), before);
     }
 
     /// The apply changes the key's scopes, so its command contains the secret that is being replaced.
     fn rotate_during_an_apply(&mut self, owner: usize) {
         let (mut file, name) = (self.file(owner), self.key_name(owner));
-        let Some((key, id)) = file["api_keys"].get_mut(&name).zip(self.key_id(&name)) else {
+        let id = self.key_id(&name).filter(|_| self.is_enabled(&name));
+        let Some((key, id)) = file["api_keys"].get_mut(&name).zip(id) else {
             return;
         };
         let has_admin = key["scopes"][0] == "admin:read";
@@ -197,11 +203,12 @@ impl Scenario {
                 );
                 self.retire(&name, false, None);
             }
-            (kind, Some(id)) => {
+            // A disabled key can't be rotated.
+            (kind, Some(id)) if self.is_enabled(&name) => {
                 let replacement = self.rotate(&id, if kind == 2 { 3_600 } else { 0 });
                 self.retire(&name, kind == 2, Some(replacement));
             }
-            (_, None) => {}
+            _ => {}
         }
     }
 
@@ -322,6 +329,11 @@ impl Scenario {
             self.find("apply"),
             keys.map(|key| key["rotated_at"].clone()).collect(),
         )
+    }
+
+    fn is_enabled(&self, name: &str) -> bool {
+        (self.find(&format!("api-keys/{name}")))
+            .is_some_and(|key| key["api_key"]["disabled"] == false)
     }
 
     fn key_id(&self, name: &str) -> Option<String> {

@@ -84,8 +84,8 @@ function row(key) {
       h(
         'div',
         { class: 'actions' },
-        key.suspended && button('Resume', 'resume-api-key', 'small'),
-        button('Rotate', 'rotate-api-key', 'small'),
+        key.suspended && !key.disabled && button('Resume', 'resume-api-key', 'small'),
+        !key.disabled && button('Rotate', 'rotate-api-key', 'small'),
         button('Revoke', 'revoke-api-key', 'small danger'),
       ),
   ];

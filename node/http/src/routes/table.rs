@@ -456,7 +456,7 @@ routes! {
         /// Sends a `webhook.test` message from the node that handles the request.
         "Test a webhook": POST "/admin/v1/webhooks/{webhook}/test" ADMIN Needs(AdminWrite), Immediate, []
             => admin::webhooks::test,
-            may take EmptyRequest, returns 200 WebhookTestResponse, or [UnknownWebhook];
+            may take EmptyRequest, returns 200 WebhookTestResponse, or [UnknownWebhook Conflict];
         /// Also requires the `revocations:read` scope. For one day, messages are also signed with
         /// the previous secret.
         "Rotate a webhook secret": POST "/admin/v1/webhooks/{webhook}/rotate" ADMIN Needs(AdminWrite), StrictWrite, []
@@ -697,8 +697,8 @@ routes! {
         /// Declares the policy, applications, API keys, providers, and webhooks together.
         ///
         /// All changes are applied together, or none are. A dry run needs only `admin:read`.
-        /// Otherwise, your key also needs `admin:write`, and the scopes that the route of each changed
-        /// object requires. Changing a field that another owner sets returns 409, unless you set `force`.
+        /// Otherwise, your key also needs `admin:write`. A key with that scope needs the scopes that
+        /// the route of each changed object requires, even in a dry run. Changing a field that another owner sets returns 409, unless you set `force`.
         "Apply a configuration": POST "/admin/v1/apply" ADMIN Needs(AdminRead), StrictWrite, []
             => configure::<Declare>, takes Configuration, up to Batch, returns 200 DeclarationResult, or [UnknownApplication];
 
@@ -750,7 +750,7 @@ routes! {
         /// Creates or updates the API key whose name is in the path.
         ///
         /// Repeating the request changes nothing, and a secret that is no longer valid returns
-        /// 409. Your key must also have the key's current and new scopes.
+        /// 409. To change the key, your key must also have its current and new scopes.
         "Declare an API key": PUT "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), StrictWrite, []
             => configure::<Declare>, takes DeclaredApiKey, returns 200 DeclarationResult, or [UnknownApplication];
 

@@ -264,8 +264,7 @@ fn validate_api_key(
             key.id
         ),
         ApiKeyStatus::Disabled => {
-            "the API key is disabled, because the file that created it no longer declares it"
-                .to_owned()
+            "the API key is disabled, because no file declares it anymore".to_owned()
         }
         ApiKeyStatus::Expired(at) => format!("the API key expired at {at}"),
         ApiKeyStatus::Replaced(until) => {

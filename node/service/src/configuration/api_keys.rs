@@ -1,7 +1,7 @@
 //! Plans the changes to API keys. A key reaches only what its creator named.
 
 use super::declaration::DeclaredApiKey;
-use super::draft::{Current, Method, Object, Plan, require, require_unchanged};
+use super::draft::{Current, DISABLED, MISSING, Method, Object, Plan, require, require_unchanged};
 use crate::auth::{API_KEY_MAX_BYTES, API_KEY_MIN_BYTES, is_api_key};
 use crate::error::{Kind, Problem, problems};
 use crate::json::{DateTime, check_count, contains_credential, sanitize_name};
@@ -98,20 +98,26 @@ pub(super) fn build_new(
     is_for_new_application: bool,
 ) -> Result<Option<CreateApiKey>, Problem> {
     let now = plan.context.now;
-    let mut key = build(plan, name, wanted, None, is_for_new_application)?;
+    parse_scopes(&wanted.scopes)?;
     let hash = declared_hash(plan, declared)?;
-    if key.expires_at.is_some_and(|at| at <= now) {
-        // A file outlives the keys in it.
+    // A file outlives the keys in it, so these cases come before the checks for a new key.
+    let is_file = plan.method == Method::Apply;
+    if wanted.expires_at.flatten().is_some_and(|at| at.0 <= now) {
         let detail = format!("expires_at must be in the future; cluster time is {now}");
-        require(declared.key.is_some(), &detail)?;
+        require(is_file || declared.key.is_some(), &detail)?;
         plan.warn(EXPIRED);
         return Ok(None);
     }
-    key.hash = match hash {
-        Some(hash) if !admits(plan, &hash, None)? => return Ok(None),
-        Some(hash) => hash,
-        None => generate(plan, declared.key.is_some())?,
-    };
+    if is_file && declared.key.is_none() && !is_for_new_application {
+        return plan.skip(&format!("key: {MISSING}")).map(|()| None);
+    }
+    if let Some(hash) = &hash
+        && !admits(plan, hash, None)?
+    {
+        return Ok(None);
+    }
+    let mut key = build(plan, name, wanted, None, is_for_new_application)?;
+    key.hash = hash.map_or_else(|| generate(plan, declared.key.is_some()), Ok)?;
     if !plan.draft.known_applications.contains(&key.application) {
         (plan.draft.known_applications).insert(0, key.application.clone());
     }
@@ -119,44 +125,47 @@ pub(super) fn build_new(
 }
 
 const EXPIRED: &str =
-    "the key has expired; remove it, or declare a new secret and a later expires_at";
+    "the key has expired; stop declaring it, or declare a new secret and a later expires_at";
 
 fn update(
     plan: &mut Plan,
     old: &ApiKey,
     declared: &DeclaredApiKey,
-    wanted: DeclaredApiKey,
+    mut wanted: DeclaredApiKey,
 ) -> Result<(), Problem> {
     let now = plan.context.now;
-    let mut new = build(plan, &old.name, wanted, Some(old), false)?;
-    require_unchanged("application", old.application == new.application)?;
+    parse_scopes(&wanted.scopes)?;
     let hash = declared_hash(plan, declared)?;
     let is_blocked = match hash.filter(|hash| *hash != old.hash) {
         Some(hash) => !admits(plan, &hash, Some(old))?,
         None => false,
     };
-    // Below level 27, an update would erase the only sign of a rotation by hand.
-    if is_blocked && (old.is_disabled || !plan.draft.state.versions_configuration()) {
+    if old.is_disabled && (is_blocked || declared.key.is_none()) {
+        return plan.skip(&format!("key: {DISABLED}"));
+    }
+    // Below level 27, an update would erase the only sign that an overlap began by hand.
+    let keeps_overlaps = declared.overlap_seconds != Some(0);
+    if is_blocked && keeps_overlaps && !plan.draft.state.versions_configuration() {
         return Ok(());
     }
-    new.hash = hash.filter(|_| !is_blocked).unwrap_or(old.hash);
-    let is_rotated = new.hash != old.hash;
+    let new_hash = hash.filter(|_| !is_blocked).unwrap_or(old.hash);
+    let is_rotated = new_hash != old.hash;
     let has_expired = |expires_at: Option<Timestamp>| expires_at.is_some_and(|at| at <= now);
-    // With a new secret, an expired key starts over.
-    if has_expired(old.expires_at) && is_rotated && declared.expires_at.is_none() {
-        new.expires_at = None;
+    if has_expired(old.expires_at) {
+        // With a new secret, an expired key starts over.
+        wanted.expires_at = declared.expires_at;
+        let is_expected = has_expired(declared.expires_at.flatten().map(|at| at.0));
+        let is_silent = declared.expires_at.is_none() && plan.method == Method::Put;
+        if is_expected || is_blocked || plan.is_undoing || is_silent && !is_rotated {
+            plan.warn(EXPIRED);
+            return Ok(());
+        } else if !is_rotated {
+            return plan.skip(EXPIRED);
+        }
     }
-    if has_expired(old.expires_at) && (has_expired(new.expires_at) || !is_rotated) {
-        plan.warn(EXPIRED);
-        let is_extended = !has_expired(new.expires_at) && !is_blocked;
-        return match is_extended {
-            true => Err(Problem::new(Kind::Conflict, EXPIRED)),
-            false => Ok(()),
-        };
-    }
-    if old.is_disabled {
-        plan.push(Step::Declare(Declare::EnableApiKey(old.id)))?;
-    }
+    let mut new = build(plan, &old.name, wanted, Some(old), false)?;
+    require_unchanged("application", old.application == new.application)?;
+    new.hash = new_hash;
     if old.is_suspended {
         plan.warn("a restore has suspended the key; unless it had been revoked, run `curfew api-keys resume`");
     }
@@ -168,9 +177,8 @@ fn update(
     let valid = old.previous_secrets().filter(|secret| now < secret.until);
     let others: Vec<_> = valid.filter(|secret| secret.hash != new.hash).collect();
     // Only the file can cut a running overlap short, not the default.
-    let is_shortened = declared.overlap_seconds.is_some()
-        && !is_blocked
-        && others.iter().any(|secret| until < secret.until);
+    let is_shortened =
+        declared.overlap_seconds.is_some() && others.iter().any(|secret| until < secret.until);
     let is_undeclared = plan.method == Method::Apply
         && old.rotated_at.is_some()
         && plan.draft.state.secret_end(&old.hash).is_none();
@@ -183,7 +191,7 @@ fn update(
             true => "return to an earlier secret",
             false => "rotate to a new secret",
         };
-        match has_expired(old.expires_at) {
+        match has_expired(old.expires_at) || old.is_disabled {
             true => plan.note("key", change),
             false => plan.note("key", format!("{change}; the current one {overlap_end}")),
         }
@@ -208,21 +216,27 @@ fn update(
     }
     if is_shortened {
         let change = format!("every secret that was replaced earlier {overlap_end}");
-        plan.note("key", change);
-    }
-    let overlap_ms = match is_rotated || is_shortened {
-        true => seconds * 1000,
-        false if is_adopted || (new.scopes, new.expires_at) != (old.scopes, old.expires_at) => {
-            API_KEY_OVERLAP_MAX_MS
+        match is_blocked {
+            // Another owner may have declared the current secret, which stays the same.
+            true => plan.report(format!("key: {change}")),
+            false => plan.note("key", change),
         }
-        false => return Ok(()),
+    }
+    let is_edited = is_adopted || (new.scopes, new.expires_at) != (old.scopes, old.expires_at);
+    let overlap_ms = match is_rotated || is_shortened {
+        true => Some(seconds * 1000),
+        false => is_edited.then_some(API_KEY_OVERLAP_MAX_MS),
     };
-    plan.push(Step::Declare(Declare::ApiKeyUpdate((new, overlap_ms))))
+    let update = overlap_ms.map(|overlap_ms| Declare::ApiKeyUpdate((new, overlap_ms)));
+    // This comes last, because it enables only the secret that is current by then.
+    let enable = old.is_disabled.then_some(Declare::EnableApiKey(old.id));
+    (update.into_iter().chain(enable)).try_for_each(|step| plan.push(Step::Declare(step)))
 }
 
 /// Gives a key a generated secret.
 pub(super) fn rotate(plan: &mut Plan, old: &ApiKey, seconds: u64) -> Result<(), Problem> {
     check_overlap(seconds)?;
+    plan.require_enabled::<DeclaredApiKey>(&old.name)?;
     let (id, overlap_ms) = (old.id, seconds * 1000);
     let hash = generate(plan, false)?;
     plan.push(Step::RotateApiKey(RotateApiKey {
@@ -260,9 +274,9 @@ fn admits(plan: &mut Plan, hash: &SecretHash, old: Option<&ApiKey>) -> Result<bo
         let detail = "key: this secret belongs to another API key; declare a different one";
         return Err(Problem::new(Kind::Conflict, detail));
     }
-    let is_valid = previous.is_some_and(|secret| now < secret.until)
-        && old.is_some_and(|old| old.expires_at.is_none_or(|at| now < at));
-    plan.admits("key", end, is_valid)
+    let is_unexpired = old.is_some_and(|old| old.expires_at.is_none_or(|at| now < at));
+    let is_in_overlap = is_unexpired && previous.is_some_and(|secret| now < secret.until);
+    plan.admits("key", end, is_in_overlap, is_unexpired)
 }
 
 fn declared_hash(plan: &mut Plan, key: &DeclaredApiKey) -> Result<Option<SecretHash>, Problem> {
@@ -356,7 +370,8 @@ fn build(
             ),
         };
         require(
-            (wanted.all_applications).unwrap_or(!is_widened || registered.is_empty()),
+            (wanted.all_applications)
+                .unwrap_or(!is_widened || registered.is_empty() || plan.is_undoing),
             &format!(
                 "this API key would reach the sessions of every application. {restriction}, or set all_applications to true (--all-applications)"
             ),

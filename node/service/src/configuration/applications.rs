@@ -2,7 +2,7 @@
 
 use super::api_keys::{build_new, validate_name};
 use super::declaration::{DeclaredApiKey, DeclaredApplication, FieldsRequest, NonSessionKeysView};
-use super::draft::{Current, Fields, Method, Object, Plan, require, require_unchanged};
+use super::draft::{Current, DISABLED, Fields, Method, Object, Plan, require, require_unchanged};
 use crate::console;
 use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
@@ -112,7 +112,11 @@ pub(super) fn declare(
         return Err(Problem::new(Kind::Conflict, detail));
     }
     plan.declare(name, declared)?;
-    if !is_new && (sets_key || has_own_key && !has_key_entry) {
+    let implies_key = has_own_key && !has_key_entry;
+    if !sets_key && implies_key && DeclaredApiKey::is_disabled(&plan.draft.state, name) {
+        // An export has such an entry, and must match the cluster.
+        plan.warn(&format!("key: {DISABLED}"));
+    } else if !is_new && (sets_key || implies_key) {
         let mut key = declared_key(declared);
         if let Some(old) = DeclaredApiKey::read(&plan.draft, name).filter(|_| !sets_key) {
             key.scopes = old.scopes;

@@ -13,12 +13,37 @@ use curfew_model::command::{
     ChangeWebhook, Command, Declare, NewWebhook, Outcome, Rejection, Selector, SetFields, Step,
     WebhookChange,
 };
+use curfew_model::domain::Provider;
 use curfew_platform::random;
 use curfew_state::State;
 use serde_json::json;
 
 /// Maximum attempts at a change that conflicts with changes through other nodes.
 const ATTEMPTS_MAX: usize = 64;
+
+/// The results of slow checks. Later attempts reuse them, so that they are quick enough to succeed
+/// while other requests keep changing the configuration.
+#[derive(Default)]
+struct Inspections {
+    providers: Vec<(Provider, (Provider, bool))>,
+    urls: Vec<(String, ())>,
+    conversions: Vec<(SetFields, ConversionCounts)>,
+    shortened_sessions: Option<u64>,
+}
+
+/// Runs `check` unless `results` already has its result for this input.
+async fn once<K: PartialEq + Clone, V: Clone>(
+    results: &mut Vec<(K, V)>,
+    input: &K,
+    check: impl Future<Output = Result<V, Problem>>,
+) -> Result<V, Problem> {
+    if let Some((_, result)) = results.iter().find(|(known, _)| known == input) {
+        return Ok(result.clone());
+    }
+    let result = check.await?;
+    results.push((input.clone(), result.clone()));
+    Ok(result)
+}
 
 /// A change that was made, or that a dry run would make.
 pub struct Configured {
@@ -41,9 +66,10 @@ impl ServiceCall<'_> {
         change: &Change,
         is_dry_run: bool,
     ) -> Result<(AppliedWrite, Configured), Problem> {
-        let mut turn = None;
+        let (mut turn, mut inspections) = (None, Inspections::default());
         for _ in 0..ATTEMPTS_MAX {
-            if let Some(done) = Box::pin(self.attempt(change, is_dry_run)).await? {
+            let attempt = self.attempt(change, is_dry_run, &mut inspections);
+            if let Some(done) = Box::pin(attempt).await? {
                 return Ok(done);
             }
             if turn.is_none() {
@@ -60,6 +86,7 @@ impl ServiceCall<'_> {
         self,
         change: &Change,
         is_dry_run: bool,
+        inspections: &mut Inspections,
     ) -> Result<Option<(AppliedWrite, Configured)>, Problem> {
         let known_applications = self.known_applications();
         let (version, current) = {
@@ -76,6 +103,11 @@ impl ServiceCall<'_> {
         if self.find_previous_write()?.is_some() {
             return Err(problems::already_applied());
         }
+        if let Change::RemoveApplication(name) = change
+            && current.state.application(name).is_some()
+        {
+            self.require_no_sessions(name)?;
+        }
         let context = Context {
             caller: self.caller,
             now: self.now(),
@@ -87,9 +119,9 @@ impl ServiceCall<'_> {
         let old = current.settings.clone();
         let mut plan = plan(current, change, context)?;
         plan.command.version = version;
-        self.record_plan(&plan);
-        let inspected = self.inspect(&mut plan, &old).await;
+        let inspected = self.inspect(&mut plan, &old, inspections).await;
         let conversions = inspected.map_err(|problem| plan.locate_problem(problem))?;
+        self.record_plan(&plan);
         let is_empty = plan.command.settings.is_none() && plan.command.steps.is_empty();
         let write = if is_dry_run || is_empty {
             AppliedWrite::at_index(plan.draft.state.last_applied())
@@ -158,9 +190,11 @@ impl ServiceCall<'_> {
         self,
         plan: &mut Plan<'_>,
         old: &Settings,
+        inspections: &mut Inspections,
     ) -> Result<ConversionCounts, Problem> {
         plan.begin::<DeclaredPolicy>("");
-        self.predict_consequences(plan, &old.policy).await;
+        self.predict_consequences(plan, &old.policy, &mut inspections.shortened_sessions)
+            .await;
         if let Some(settings) = &mut plan.command.settings
             && settings.policy.policy.jwt_alg != old.policy.jwt_alg
             && !plan.context.is_dry_run
@@ -176,16 +210,19 @@ impl ServiceCall<'_> {
             match step {
                 Step::SetFields(set) => {
                     plan.begin::<FieldsRequest>(&set.application);
-                    conversions = self.check_conversions(plan, set).await?;
+                    conversions = self.check_conversions(plan, set, inspections).await?;
                 }
-                Step::RemoveApplication(name) => self.require_no_sessions(name)?,
+                Step::AddProvider(provider) if is_review => {
+                    plan.begin::<DeclaredProvider>(&provider.name);
+                    plan.warn("the provider was not contacted, because that requires admin:write");
+                }
                 Step::AddProvider(provider) => {
                     plan.begin::<DeclaredProvider>(&provider.name);
-                    if is_review {
-                        plan.warn(
-                            "the provider was not contacted, because that requires admin:write",
-                        );
-                    } else if !discover(outbound, provider).await? {
+                    let discovery = discover(outbound, Provider::clone(provider));
+                    let has_back_channel;
+                    (**provider, has_back_channel) =
+                        once(&mut inspections.providers, &**provider, discovery).await?;
+                    if !has_back_channel {
                         plan.warn("the provider does not advertise back-channel logout. Glewlwyd supports it anyway, but Entra, Google, and Okta do not. Test a logout");
                     }
                 }
@@ -198,9 +235,9 @@ impl ServiceCall<'_> {
                         true => "; set the username and password with `curfew webhooks headers`",
                         false => "",
                     };
-                    let checked = outbound.check_url(url).await;
-                    checked
-                        .map_err(|error| Problem::invalid_field(format!("url: {error}{hint}")))?;
+                    let invalid = |error| Problem::invalid_field(format!("url: {error}{hint}"));
+                    let check = async { outbound.check_url(url).await.map(drop).map_err(invalid) };
+                    once(&mut inspections.urls, &*url, check).await?;
                 }
                 _ => {}
             }
@@ -213,11 +250,13 @@ impl ServiceCall<'_> {
         self,
         plan: &mut Plan<'_>,
         set: &SetFields,
+        inspections: &mut Inspections,
     ) -> Result<ConversionCounts, Problem> {
         let Some(patterns) = set.keys.non_session.clone() else {
             return Ok(ConversionCounts::default());
         };
-        let counts = self.count_conversions(&set.application, patterns).await?;
+        let count = self.count_conversions(&set.application, patterns);
+        let counts = once(&mut inspections.conversions, set, count).await?;
         let quota = plan.draft.state.non_session_quota(&set.application);
         if counts.to_non_session > 0 && counts.non_session_bytes > quota {
             let detail = format!(

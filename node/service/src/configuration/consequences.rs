@@ -31,7 +31,7 @@ pub fn setting_effect(name: &str) -> &'static str {
         "session_ttl_max_seconds" => "Logins and extensions that ask for a longer lifetime are rejected. Existing sessions get the limit when they are extended.",
         "session_max_age_seconds" => "A lower value also applies to existing sessions, after a grace period. A higher value does not.",
         "idle_timeout_seconds" => "Applies to new sessions, except for stored sessions. Existing sessions keep their current idle timeout, if any.",
-        "idle_timeout_max_seconds" => "Logins that ask for a longer idle timeout are rejected. Existing sessions get the limit when they are extended, except for stored sessions, which have no idle timeout.",
+        "idle_timeout_max_seconds" => "While this is set, logins that ask for a longer idle timeout are rejected. Existing sessions get the limit when they are extended, except for stored sessions, which have no idle timeout.",
         "visitor_ttl_seconds" => "Applies to new sessions. Existing sessions keep their expiration time.",
         "max_staleness_ms" => "Applies to all nodes and verifiers. A lower value makes them reject valid sessions sooner on slow networks.",
         "jwt_ttl_seconds" => "Applies to the next JWT for each session. With a lower value, applications request JWTs more often.",
@@ -59,7 +59,13 @@ pub fn setting_effect(name: &str) -> &'static str {
 }
 
 impl ServiceCall<'_> {
-    pub(super) async fn predict_consequences(self, plan: &mut Plan<'_>, old: &Policy) {
+    /// `shortened` remembers how many sessions a maximum age shortens, for later attempts.
+    pub(super) async fn predict_consequences(
+        self,
+        plan: &mut Plan<'_>,
+        old: &Policy,
+        shortened: &mut Option<u64>,
+    ) {
         let new = &plan.draft.settings.policy.clone();
         let lowered = |name| {
             value_of(new, name).filter(|new| value_of(old, name).is_none_or(|old| *new < old))
@@ -84,7 +90,10 @@ impl ServiceCall<'_> {
         let Some(age_seconds) = lowered("session_max_age_seconds") else {
             return;
         };
-        let count = self.count_shortened_sessions(age_seconds * 1000).await;
+        let count = match *shortened {
+            Some(count) => count,
+            None => *shortened.insert(self.count_shortened_sessions(age_seconds * 1000).await),
+        };
         if count > 0 {
             let sessions = if count == 1 { "session" } else { "sessions" };
             plan.warn(&format!(

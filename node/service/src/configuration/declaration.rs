@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Declaration")]
 pub struct Configuration {
-    /// Identifies this declaration across its versions. A field that only this owner set returns to
-    /// its default when it is omitted, and a key, provider, or webhook that it created is disabled.
+    /// Identifies this declaration across its versions. When it omits a field that only it set, that
+    /// change is undone. When it omits a key, provider, or webhook that it created, that is disabled.
     pub owner: Option<String>,
     /// The settings of `PATCH /admin/v1/policy`.
     pub policy: Option<DeclaredPolicy>,
@@ -149,7 +149,7 @@ pub struct NonSessionKeysView {
 #[serde(deny_unknown_fields)]
 pub struct DeclaredApiKey {
     /// The secret: 32 to 512 random, visible ASCII characters other than commas. If omitted, the
-    /// current secret is kept.
+    /// current secret is kept. Required to restore a disabled key.
     pub key: Option<Secret>,
     /// How long the previous secret stays valid when `key` changes. Defaults to one day. If you set
     /// it, it also limits the overlaps that are in progress.
@@ -212,7 +212,7 @@ pub struct DeclaredProvider {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeclaredWebhook {
-    /// The URL to send messages to.
+    /// The URL to send messages to. The query `?...` stands for the current one.
     pub url: String,
     /// The signing secret: 24 to 64 random bytes in Base64, with or without the prefix `whsec_`. If
     /// omitted, the current secret is kept. A replaced secret also signs messages for one more day.
@@ -229,8 +229,8 @@ pub struct DeclarationResult {
     /// Describes the changes to each object, such as `applications.shop`. Empty if the cluster
     /// already matched, and in a replayed response.
     pub changes: BTreeMap<String, Vec<String>>,
-    /// The differences that the file can't remove, each with its cause: a secret that was rotated or
-    /// revoked by hand, or an object that is no longer declared but that no file created.
+    /// The differences that the file can't remove, each with its cause, such as a secret that was
+    /// rotated by hand.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drift: BTreeMap<String, Vec<String>>,
     /// The objects that exist but are not declared. Only `POST /admin/v1/apply` lists them.

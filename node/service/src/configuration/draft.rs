@@ -2,7 +2,7 @@
 //! and the plan that the caller sees is the difference that it makes there.
 
 use super::declaration::{DeclarationResult, Secret};
-use super::owners::{CREATED, Owners};
+use super::owners::{Claim, Owners};
 use super::settings::Settings;
 use crate::caller::Caller;
 use crate::error::{Kind, Problem, problems};
@@ -23,7 +23,12 @@ pub(super) type Fields = Map<String, Value>;
 /// Fields that only control how a change is made, so nobody owns them.
 const OPTIONS: [&str; 3] = ["overlap_seconds", "all_applications", "fields.end_logins"];
 /// Fields that have no default.
-pub(super) const REQUIRED: [&str; 4] = ["scopes", "url", "issuer", "client_id"];
+const REQUIRED: [&str; 4] = ["scopes", "url", "issuer", "client_id"];
+/// Why an entry changes nothing.
+pub(super) const DISABLED: &str =
+    "it is disabled, and stays so until it is declared with a valid secret";
+pub(super) const MISSING: &str =
+    "it was removed or never existed, and can't be created without its secret";
 
 /// How a request treats the objects that it names.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -138,6 +143,8 @@ pub(super) struct Plan<'a> {
     pub(super) method: Method,
     /// Whether the file may change the fields of other owners.
     pub(super) is_forced: bool,
+    /// Whether the steps undo a declaration that the file no longer contains.
+    pub(super) is_undoing: bool,
     /// The configuration with the steps so far applied.
     pub(super) draft: Current,
     pub(super) owners: Owners,
@@ -157,6 +164,7 @@ impl<'a> Plan<'a> {
             context,
             method,
             is_forced: false,
+            is_undoing: false,
             owners: Owners::new(&current.state, None),
             draft: current,
             command: Configure::default(),
@@ -198,31 +206,96 @@ impl<'a> Plan<'a> {
         // An application can have field settings before it is registered.
         let is_replaced = self.method == Method::Create && T::PREFIX.is_empty();
         let is_new = is_replaced || !is_present(&self.draft);
-        let is_released = |field: &String| {
-            let field = qualify(field);
-            (self.owners.own(&object)).is_some_and(|own| own.contains(&field))
-                && self.owners.other(&object, Some(&field)).is_none()
+        if is_replaced {
+            self.require_enabled::<T>(name)?;
+        }
+        let before = T::read(&self.draft, name).unwrap_or_default().fields();
+        let given = declared.fields();
+        let mut wanted = match is_new || T::IS_PATCH {
+            true => Fields::new(),
+            false => before.clone(),
         };
-        let mut wanted = T::defaults(&self.draft, name).fields();
-        if T::IS_PATCH {
-            wanted.retain(|field, _| is_released(field) && !declared.fields().contains_key(field));
-        } else if !is_new {
-            let kept = T::read(&self.draft, name).unwrap_or_default().fields();
-            wanted.extend(kept.into_iter().filter(|(field, _)| !is_released(field)));
+        let released = match is_new {
+            true => Vec::new(),
+            false => self.release::<T>(name, &given, &mut wanted, true),
+        };
+        if !T::IS_PATCH {
+            for (field, default) in T::defaults(&self.draft, name).fields() {
+                wanted.entry(field).or_insert(default);
+            }
         }
         match json!(declared) {
-            Value::Object(given) if T::IS_PATCH => wanted.extend(given),
-            _ => wanted.extend(declared.fields()),
+            Value::Object(patch) if T::IS_PATCH => wanted.extend(patch),
+            _ => wanted.extend(given.clone()),
         }
         let wanted = JsonObject::from(wanted).deserialize()?;
         let changed = self.observe::<T>(name, |plan| change(plan, wanted))?;
+        self.give_back(&object, &released);
         if is_present(&self.draft) {
-            let mut fields: BTreeSet<_> = declared.fields().keys().map(qualify).collect();
+            let mut fields: BTreeSet<_> = given.keys().map(qualify).collect();
             fields.retain(|field| !OPTIONS.contains(&field.as_str()));
             self.list_kept::<T>(name, &fields);
-            self.claim::<T>(&object, fields, (!is_new).then_some(&changed));
+            self.claim::<T>(&object, fields, (!is_new).then_some((&before, &changed)));
         }
         Ok(())
+    }
+
+    /// Undoes this owner's changes to an object that it no longer declares, but that remains.
+    pub(super) fn undo<T: Object>(&mut self, name: &str, is_shared: bool) -> Result<(), Problem> {
+        let before = T::read(&self.draft, name).unwrap_or_default().fields();
+        let mut wanted = before.clone();
+        let released = self.release::<T>(name, &Fields::new(), &mut wanted, is_shared);
+        if wanted != before {
+            let wanted = JsonObject::from(wanted).deserialize()?;
+            self.is_undoing = true;
+            self.observe::<T>(name, |plan| T::change(plan, name, &T::default(), wanted))?;
+            self.is_undoing = false;
+        }
+        self.give_back(&T::path(name), &released);
+        Ok(())
+    }
+
+    /// Returns the fields that only this owner sets, other than those in `given`. Each one gets its
+    /// earlier value in `wanted`, or if that is unknown and `uses_defaults`, its default.
+    fn release<T: Object>(
+        &self,
+        name: &str,
+        given: &Fields,
+        wanted: &mut Fields,
+        uses_defaults: bool,
+    ) -> Vec<String> {
+        let (object, defaults) = (T::path(name), T::defaults(&self.draft, name).fields());
+        let mut released = Vec::new();
+        for owned in self.owners.own(&object).iter().flat_map(|own| &own.fields) {
+            if let Some(field) = owned.strip_prefix(T::PREFIX)
+                && !(field.contains('.') || given.contains_key(field))
+                && self.owners.other(&object, Some(owned)).is_none()
+            {
+                let has_default = uses_defaults && !REQUIRED.contains(&field);
+                let default = has_default.then(|| get(&defaults, field).clone());
+                let value = self.owners.earlier_value(&object, owned).or(default);
+                // A secret has no value to return to.
+                let is_known = wanted.contains_key(field) || defaults.contains_key(field);
+                let value = value.filter(|value| is_known || !value.is_null());
+                wanted.extend(value.map(|value| (field.to_owned(), value)));
+                released.push(owned.clone());
+            }
+        }
+        released
+    }
+
+    fn give_back(&mut self, object: &str, fields: &[String]) {
+        for field in fields {
+            let Some(owner) = self.owners.give_back(object, field) else {
+                continue;
+            };
+            self.report(format!("{field}: returned to the owner {owner}"));
+            if ["key", "secret", "headers"].contains(&field.as_str()) {
+                self.drift(format!(
+                    "{field}: stays in effect until the owner {owner} applies its file"
+                ));
+            }
+        }
     }
 
     /// Describes what `change` does to an object, and returns the fields that it changes.
@@ -252,16 +325,19 @@ impl<'a> Plan<'a> {
         // An application's entry also describes its key.
         let is_key = T::TABLE == "api_keys" && !self.label.starts_with(T::TABLE);
         let prefix = if is_key { "key." } else { T::PREFIX };
-        let mut lines =
-            Vec::from_iter(verb.filter(|_| !is_key || before.is_some()).map(Into::into));
+        let subject = if is_key { "key: " } else { "" };
+        let mut lines = Vec::from_iter(verb.map(|verb| format!("{subject}{verb}")));
         let mut changed = BTreeSet::new();
         for field in BTreeSet::from_iter(old.keys().chain(new.keys())) {
             let (from, to) = (get(old, field), get(new, field));
             if from != to {
                 changed.insert(format!("{}{field}", T::PREFIX));
-                lines.push(match before {
-                    Some(_) => format!("{prefix}{field}: {} -> {}", show(from), show(to)),
-                    None => format!("{prefix}{field}: {}", show(to)),
+                let (from, to) = (show(from), show(to));
+                lines.push(match (&before, &after) {
+                    (None, _) => format!("{prefix}{field}: {to}"),
+                    (_, None) => format!("{prefix}{field}: was {from}"),
+                    _ if from == to => format!("{prefix}{field}: {to} gets a different query"),
+                    _ => format!("{prefix}{field}: {from} -> {to}"),
                 });
             }
         }
@@ -275,7 +351,7 @@ impl<'a> Plan<'a> {
         }
         match verb {
             Some(_) => self.check_lifecycle::<T>(name),
-            None => self.check_conflicts(&T::path(name), &changed)?,
+            None => self.check_conflicts::<T>(name, &changed, old)?,
         }
         Ok(changed)
     }
@@ -284,7 +360,7 @@ impl<'a> Plan<'a> {
     fn check_lifecycle<T: Object>(&mut self, name: &str) {
         let object = T::path(name);
         if T::read(&self.draft, name).is_some() {
-            self.owners.take(&object, None);
+            self.owners.take_object(&object);
         } else if let Some(owner) = self.owners.other(&object, None) {
             self.warn(&format!(
                 "the owner {owner} declares it, so update that file"
@@ -293,7 +369,13 @@ impl<'a> Plan<'a> {
     }
 
     /// Only a file can conflict, because a change by hand may be an emergency.
-    fn check_conflicts(&mut self, object: &str, fields: &BTreeSet<String>) -> Result<(), Problem> {
+    fn check_conflicts<T: Object>(
+        &mut self,
+        name: &str,
+        fields: &BTreeSet<String>,
+        before: &Fields,
+    ) -> Result<(), Problem> {
+        let object = &T::path(name);
         for field in fields {
             let Some(owner) = self.owners.other(object, Some(field)) else {
                 continue;
@@ -303,7 +385,8 @@ impl<'a> Plan<'a> {
                     "the owner {owner} sets {field}, so update that file too"
                 ));
             } else if self.is_forced {
-                self.owners.take(object, Some(field));
+                let value = get(before, field.trim_start_matches(T::PREFIX));
+                self.owners.take_field(object, field, value);
                 self.report(format!("{field}: taken over from the owner {owner}"));
             } else {
                 let detail = format!(
@@ -332,34 +415,58 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Records the fields that the owner now sets, and reports those that the plan doesn't already
-    /// show as `changed`. That is `None` for a new object.
+    /// Records the fields that the owner now sets. For an object that is not new, `update` has its
+    /// values before the plan, and the fields that the plan already shows as changed.
     fn claim<T: Object>(
         &mut self,
         object: &str,
-        mut fields: BTreeSet<String>,
-        changed: Option<&BTreeSet<String>>,
+        fields: BTreeSet<String>,
+        update: Option<(&Fields, &BTreeSet<String>)>,
     ) {
         let old = self.owners.own(object).cloned();
-        let is_adopted = old.is_none() && T::REMOVAL.is_some();
-        let old = old.unwrap_or_default();
-        let is_other_part = |field: &&String| field.contains('.') == T::PREFIX.is_empty();
-        fields.extend(old.iter().filter(is_other_part).cloned());
-        if let Some(changed) = changed.filter(|_| self.owners.name.is_some()) {
-            for (these, those, verb) in [(&fields, &old, "now"), (&old, &fields, "no longer")] {
-                let names = these.difference(those).map(String::as_str);
-                let names = names.filter(|field| *field != CREATED && !changed.contains(*field));
-                let names = Vec::from_iter(names).join(", ");
-                if !names.is_empty() {
-                    self.report(format!("{verb} set by this owner: {names}"));
-                }
-            }
+        let others = Vec::from_iter(self.owners.others(object).map(|(_, claim)| claim));
+        let is_created = match &old {
+            Some(old) => old.is_created,
+            None => others.iter().any(|other| other.is_created),
+        };
+        let mut new = old.clone().unwrap_or_default();
+        let is_other_part = |field: &String| field.contains('.') == T::PREFIX.is_empty();
+        new.fields.retain(is_other_part);
+        new.overridden.retain(|field, _| is_other_part(field));
+        new.original.clear();
+        if T::REMOVAL.is_some() {
+            new.is_created = is_created || update.is_none();
+            new.original.extend(fields.iter().filter_map(|field| {
+                let (before, _) = update?;
+                let mut claims = old.iter().chain(others.iter().copied());
+                let value = match claims.find(|claim| claim.declared().contains(field)) {
+                    Some(claim) => claim.original.get(field)?,
+                    None => get(before, field),
+                };
+                Some((field.clone(), value.clone()))
+            }));
         }
-        let is_created = changed.is_none()
-            || old.contains(CREATED)
-            || is_adopted && self.owners.other(object, Some(CREATED)).is_some();
-        fields.extend((is_created && T::REMOVAL.is_some()).then(|| CREATED.to_owned()));
-        (self.owners).set(object, Some(fields).filter(|fields| !fields.is_empty()));
+        new.fields.extend(fields);
+        if let Some((_, changed)) = update.filter(|_| self.owners.name.is_some()) {
+            let old = old.unwrap_or_default();
+            self.report_ownership("now", &(&new.fields - &old.fields) - changed);
+            self.report_ownership("no longer", &(&old.declared() - &new.declared()) - changed);
+        }
+        (self.owners).set(object, Some(new).filter(|new| !new.declared().is_empty()));
+    }
+
+    /// Keeps only the record that this owner has declared an object.
+    pub(super) fn abandon(&mut self, object: &str) {
+        let fields = self.owners.own(object).map(Claim::declared);
+        self.report_ownership("no longer", fields.unwrap_or_default());
+        self.owners.set(object, Some(Claim::default()));
+    }
+
+    fn report_ownership(&mut self, adverb: &str, fields: BTreeSet<String>) {
+        if !fields.is_empty() {
+            let names = Vec::from_iter(fields).join(", ");
+            self.report(format!("{adverb} set by this owner: {names}"));
+        }
     }
 
     /// Adds a step. Fails if the caller may not take it, or if the cluster would reject it.
@@ -391,6 +498,23 @@ impl<'a> Plan<'a> {
     /// Reports a difference between the file and the cluster that the plan leaves in place.
     pub(super) fn drift(&mut self, cause: String) {
         append(&mut self.result.drift, &self.label, cause);
+    }
+
+    /// Leaves an entry, or a part of it, as it is. That is drift for a file, so that the rest of it
+    /// still applies, and an error for any other request.
+    pub(super) fn skip(&mut self, cause: &str) -> Result<(), Problem> {
+        if self.method != Method::Apply {
+            return Err(Problem::new(Kind::Conflict, cause));
+        }
+        self.drift(cause.to_owned());
+        Ok(())
+    }
+
+    pub(super) fn require_enabled<T: Object>(&self, name: &str) -> Result<(), Problem> {
+        match T::is_disabled(&self.draft.state, name) {
+            true => Err(disabled_error(&T::path(name))),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn warn(&mut self, warning: &str) {
@@ -426,12 +550,13 @@ impl<'a> Plan<'a> {
     }
 
     /// Decides whether a declared secret may become the current one. `end` is how it ended, if it
-    /// was used before. A file can't undo a change by hand, so that is drift and not an error.
+    /// was used before. Only a late rollback of an object that `is_working` fails a file.
     pub(super) fn admits(
         &mut self,
         field: &str,
         end: Option<SecretEnd>,
         is_in_overlap: bool,
+        is_working: bool,
     ) -> Result<bool, Problem> {
         let is_file = self.method == Method::Apply;
         let cause = match end {
@@ -440,16 +565,27 @@ impl<'a> Plan<'a> {
             Some(SecretEnd::Replaced) if is_in_overlap && !is_file => return Ok(true),
             Some(SecretEnd::Expired) => "has expired",
             Some(SecretEnd::Replaced | SecretEnd::Rotated) => "was rotated by hand",
+            Some(SecretEnd::Revoked) if field == "secret" => {
+                "was revoked by hand, with its webhook"
+            }
             Some(SecretEnd::Revoked) => "was revoked by hand",
             Some(SecretEnd::Unknown) => "was retired before the upgrade to 0.7.0",
         };
         let detail = format!("{field}: this secret {cause}; declare a different one");
-        if !is_file || end == Some(SecretEnd::Expired) {
+        if is_working && end == Some(SecretEnd::Expired) {
             return Err(Problem::new(Kind::Conflict, detail));
         }
-        self.drift(detail);
-        Ok(false)
+        self.skip(&detail).map(|()| false)
     }
+}
+
+/// Rejects a command for a disabled object, such as `webhooks.crm`.
+#[must_use]
+pub fn disabled_error(object: &str) -> Problem {
+    let detail = format!(
+        "{object} is disabled, because its file no longer declares it; declare it with its secret, or remove it"
+    );
+    Problem::new(Kind::Conflict, detail)
 }
 
 /// Rejects a change to a field that is fixed when its object is created.
@@ -471,12 +607,17 @@ fn get<'a>(fields: &'a Fields, field: &str) -> &'a Value {
     fields.get(field).unwrap_or(&Value::Null)
 }
 
-/// Formats a value for the plan. The query string of a URL is hidden, because it may be a secret.
+/// Replaces the query of a URL with `...`, because it may contain a secret.
+#[must_use]
+pub fn hide_query(url: &str) -> String {
+    (url.split_once('?')).map_or_else(|| url.to_owned(), |(base, _)| format!("{base}?..."))
+}
+
+/// Formats a value for the plan.
 fn show(value: &Value) -> String {
-    let url = value.as_str().filter(|text| text.contains("://"));
-    match url.and_then(|url| url.split_once('?')) {
-        Some((base, _)) => json!(format!("{base}?...")).to_string(),
-        None if value.is_null() => "none".to_owned(),
-        None => value.to_string(),
+    match value {
+        Value::String(url) if url.contains("://") => json!(hide_query(url)).to_string(),
+        Value::Null => "none".to_owned(),
+        _ => value.to_string(),
     }
 }

@@ -23,7 +23,7 @@ pub use applications::APPLICATION_SCOPES;
 pub use commit::Configured;
 pub use consequences::setting_effect;
 pub use declaration::*;
-pub use draft::Method;
+pub use draft::{Method, disabled_error, hide_query};
 pub use plan::{Change, export};
 pub use setting_values::{AlgName, Exchange, LimitName};
 pub use settings::{DeclaredPolicy, PolicyOverrides, SettingChange, Settings, diff_settings};

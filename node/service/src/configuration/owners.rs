@@ -1,73 +1,152 @@
-//! Tracks which fields each owner of a file sets, and which objects a file has created.
+//! Tracks which fields each owner of a file sets, and what they return to when it stops.
 
+use super::draft::Fields;
 use curfew_model::command::{Declare, OwnedFields, Step};
 use curfew_state::State;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Marks an object that a file created, in place of a field's name.
-pub(super) const CREATED: &str = "(created)";
+/// Is stored in place of a field's name if a file created the object.
+const CREATED: &str = "(created)";
+
+/// What an owner declares of one object.
+#[derive(Clone, Default)]
+pub(super) struct Claim {
+    pub(super) fields: BTreeSet<String>,
+    pub(super) is_created: bool,
+    /// The values that the fields had before any file set them.
+    pub(super) original: Fields,
+    /// The fields that another owner has taken by force, with the values that they had then.
+    pub(super) overridden: Fields,
+}
+
+impl Claim {
+    /// Returns the fields that the file contained when it was last applied.
+    pub(super) fn declared(&self) -> BTreeSet<String> {
+        (self.fields.iter().chain(self.overridden.keys()).cloned()).collect()
+    }
+
+    /// The values are stored among the names, as one JSON array.
+    fn encode(&self, state: &State) -> BTreeSet<String> {
+        let has_values = !(self.original.is_empty() && self.overridden.is_empty());
+        let values = (has_values && state.versions_configuration())
+            .then(|| json!([self.original, self.overridden]).to_string());
+        let created = self.is_created.then(|| CREATED.to_owned());
+        (self.fields.iter().cloned().chain(created).chain(values)).collect()
+    }
+
+    fn decode(names: &BTreeSet<String>) -> Self {
+        let mut claim = Self::default();
+        for name in names {
+            match serde_json::from_str(name) {
+                Ok(values) => (claim.original, claim.overridden) = values,
+                Err(_) if name == CREATED => claim.is_created = true,
+                Err(_) => drop(claim.fields.insert(name.clone())),
+            }
+        }
+        claim
+    }
+}
 
 pub(super) struct Owners {
     /// The owner of the file that is being planned.
     pub(super) name: Option<String>,
-    all: BTreeMap<String, OwnedFields>,
+    /// The claims by owner and object.
+    all: BTreeMap<String, BTreeMap<String, Claim>>,
 }
 
 impl Owners {
     pub(super) fn new(state: &State, name: Option<String>) -> Self {
-        let all = state.declaration_owners();
-        let mut all: BTreeMap<_, _> =
-            (all.map(|(name, owned)| (name.to_owned(), owned.clone()))).collect();
-        // Version 0.6.0 recorded this field of an application's key under the application.
-        for owned in all.values_mut() {
+        let mut all = BTreeMap::new();
+        for (owner, objects) in state.declaration_owners() {
+            let claims = objects.iter();
+            let claims = claims.map(|(object, names)| (object.clone(), Claim::decode(names)));
+            let mut claims = BTreeMap::from_iter(claims);
+            // Version 0.6.0 recorded this field of an application's key under the application.
             for application in state.applications().map(|application| &application.name) {
-                let fields = owned.get_mut(&format!("applications.{application}"));
-                if let Some(field) = fields.and_then(|fields| fields.take("new_key_at_login")) {
-                    let key = owned.entry(format!("api_keys.{application}"));
-                    key.or_default().insert(field);
+                let claim = claims.get_mut(&format!("applications.{application}"));
+                if let Some(field) = claim.and_then(|claim| claim.fields.take("new_key_at_login")) {
+                    let key = claims.entry(format!("api_keys.{application}"));
+                    key.or_default().fields.insert(field);
                 }
             }
+            all.insert(owner.to_owned(), claims);
         }
         Self { name, all }
     }
 
-    /// Returns the fields that this owner sets, or `None` if it doesn't declare the object.
-    pub(super) fn own(&self, object: &str) -> Option<&BTreeSet<String>> {
+    /// Returns `None` if this owner doesn't declare the object.
+    pub(super) fn own(&self, object: &str) -> Option<&Claim> {
         self.all.get(self.name.as_ref()?)?.get(object)
+    }
+
+    /// Returns the other owners that declare the object.
+    pub(super) fn others(&self, object: &str) -> impl Iterator<Item = (&String, &Claim)> {
+        let others = (self.all.iter()).filter(|(name, _)| Some(*name) != self.name.as_ref());
+        others.filter_map(move |(name, claims)| Some((name, claims.get(object)?)))
     }
 
     /// Returns another owner that sets this field, or without a field, that declares the object.
     pub(super) fn other(&self, object: &str, field: Option<&str>) -> Option<String> {
-        let matches = |fields: &BTreeSet<String>| field.is_none_or(|field| fields.contains(field));
-        let mut others = (self.all.iter()).filter(|(name, _)| Some(*name) != self.name.as_ref());
-        let found = others.find(|(_, owned)| owned.get(object).is_some_and(matches));
+        let sets = |claim: &Claim| field.is_none_or(|field| claim.fields.contains(field));
+        let found = self.others(object).find(|(_, claim)| sets(claim));
         found.map(|(name, _)| name.clone())
     }
 
-    /// Replaces the fields that this owner sets. `None` gives up the object.
-    pub(super) fn set(&mut self, object: &str, fields: Option<BTreeSet<String>>) {
+    /// Replaces this owner's claim. `None` gives up the object.
+    pub(super) fn set(&mut self, object: &str, claim: Option<Claim>) {
         if let Some(name) = &self.name {
-            let owned = self.all.entry(name.clone()).or_default();
-            owned.remove(object);
-            owned.extend(fields.map(|fields| (object.to_owned(), fields)));
+            let claims = self.all.entry(name.clone()).or_default();
+            claims.remove(object);
+            claims.extend(claim.map(|claim| (object.to_owned(), claim)));
         }
     }
 
-    /// Takes a field, or without a field the whole object, away from the other owners.
-    pub(super) fn take(&mut self, object: &str, field: Option<&str>) {
-        let others = (self.all.iter_mut()).filter(|(name, _)| Some(*name) != self.name.as_ref());
-        for (_, owned) in others {
-            match field.zip(owned.get_mut(object)) {
-                Some((field, fields)) => drop(fields.remove(field)),
-                None => drop(owned.remove(object)),
+    /// Takes a field that has this value away from the other owners.
+    pub(super) fn take_field(&mut self, object: &str, field: &str, value: &Value) {
+        for claims in self.others_mut() {
+            if let Some(claim) = claims.get_mut(object)
+                && claim.fields.remove(field)
+            {
+                claim.overridden.insert(field.to_owned(), value.clone());
             }
         }
+    }
+
+    pub(super) fn take_object(&mut self, object: &str) {
+        (self.others_mut()).for_each(|claims| drop(claims.remove(object)));
+    }
+
+    /// Returns the value that a field had before it was taken by force, or before any file set it.
+    pub(super) fn earlier_value(&self, object: &str, field: &str) -> Option<Value> {
+        let overridden = (self.others(object)).find_map(|(_, claim)| claim.overridden.get(field));
+        (overridden.or_else(|| self.own(object)?.original.get(field))).cloned()
+    }
+
+    /// Returns a field to the owner that it was taken from, if there is one.
+    pub(super) fn give_back(&mut self, object: &str, field: &str) -> Option<String> {
+        self.others_mut().find_map(|claims| {
+            let claim = claims.get_mut(object)?;
+            claim.overridden.remove(field)?;
+            Some(claim.fields.insert(field.to_owned()))
+        })?;
+        self.other(object, Some(field))
+    }
+
+    fn others_mut(&mut self) -> impl Iterator<Item = &mut BTreeMap<String, Claim>> {
+        let others = (self.all.iter_mut()).filter(|(name, _)| Some(*name) != self.name.as_ref());
+        others.map(|(_, claims)| claims)
     }
 
     /// Returns the steps that record the differences from `state`.
     pub(super) fn steps(&self, state: &State) -> Vec<Step> {
         let stored: BTreeMap<_, _> = state.declaration_owners().collect();
-        let changed = self.all.clone().into_iter().filter(|(name, owned)| {
+        let owners = self.all.iter().map(|(name, claims)| {
+            let objects =
+                (claims.iter()).map(|(object, claim)| (object.clone(), claim.encode(state)));
+            (name.clone(), OwnedFields::from_iter(objects))
+        });
+        let changed = owners.filter(|(name, owned)| {
             (stored.get(name.as_str())).map_or(!owned.is_empty(), |old| *old != owned)
         });
         (changed.map(|owner| Step::Declare(Declare::Owner(owner)))).collect()

@@ -6,12 +6,11 @@ use super::declaration::{
     Configuration, DeclaredApiKey, DeclaredApplication, DeclaredProvider, DeclaredWebhook,
     ExportedDeclaration, FieldsRequest, Secret,
 };
-use super::draft::{Context, Current, Fields, Method, Object, Plan, REQUIRED, require};
-use super::owners::{CREATED, Owners};
+use super::draft::{Context, Current, Fields, Method, Object, Plan, hide_query, require};
+use super::owners::Owners;
 use super::settings::DeclaredPolicy;
-use super::webhooks;
+use super::{providers, webhooks};
 use crate::error::{Problem, problems};
-use crate::json::JsonObject;
 use crate::scope::{ApiScope, ApiScopes};
 use crate::sessions::versions::ExpectedVersions;
 use curfew_model::command::{Rejection, RevokeApiKey, SecretEnd, Step, WebhookChange};
@@ -89,33 +88,42 @@ fn add_steps(plan: &mut Plan, change: &Change) -> Result<(), Problem> {
         Change::RotateApiKey(id, seconds) => {
             edit_key(plan, *id, |plan, key| api_keys::rotate(plan, key, *seconds))
         }
-        Change::ResumeApiKey(id) => edit_key(plan, *id, |plan, _| {
+        Change::ResumeApiKey(id) => edit_key(plan, *id, |plan, key| {
+            plan.require_enabled::<DeclaredApiKey>(&key.name)?;
             plan.report("resume".to_owned());
             plan.push(Step::ResumeApiKey(*id))
         }),
         Change::RevokeApiKey(id) => edit_key(plan, *id, |plan, _| {
             plan.push(Step::RevokeApiKey(RevokeApiKey { id: *id }))
         }),
-        Change::RemoveProvider(name) => edit::<DeclaredProvider>(plan, name, |plan| {
-            plan.push(Step::RemoveProvider(name.clone()))
-        }),
+        Change::RemoveProvider(name) => {
+            edit::<DeclaredProvider>(plan, name, |plan| providers::remove(plan, name))
+        }
         Change::RotateWebhook(name) => {
             edit::<DeclaredWebhook>(plan, name, |plan| webhooks::rotate(plan, name))
         }
         Change::WebhookHeaders(name, headers) => edit::<DeclaredWebhook>(plan, name, |plan| {
-            webhooks::set_headers(plan, name, headers)
+            let old = webhooks::read_headers(plan, name);
+            webhooks::set_headers(plan, name, headers, &old)
         }),
         Change::Webhook(name, change) => edit::<DeclaredWebhook>(plan, name, |plan| {
             match change {
                 WebhookChange::Remove => webhooks::end_secrets(plan, name, SecretEnd::Revoked)?,
-                WebhookChange::Resume => plan.report("resume".to_owned()),
+                WebhookChange::Resume => {
+                    plan.require_enabled::<DeclaredWebhook>(name)?;
+                    plan.report("resume".to_owned());
+                }
                 _ => plan.report("skip the next messages".to_owned()),
             }
             webhooks::push(plan, name, change.clone())
         }),
         Change::RevokeWebhookSecrets => Vec::from_iter(plan.draft.state.webhooks().cloned())
             .iter()
-            .try_for_each(|webhook| webhooks::end_secrets(plan, &webhook.name, SecretEnd::Revoked)),
+            .try_for_each(|webhook| {
+                let headers = webhooks::read_headers(plan, &webhook.name);
+                webhooks::end_headers(plan, &webhook.name, &headers)?;
+                webhooks::end_secrets(plan, &webhook.name, SecretEnd::Revoked)
+            }),
     }
 }
 
@@ -217,29 +225,33 @@ fn withdraw<T: Object>(
     for name in &names {
         let object = T::path(name);
         plan.begin::<T>(name);
-        let is_created = plan.owners.own(&object).map(|own| own.contains(CREATED));
+        let is_created = plan.owners.own(&object).map(|own| own.is_created);
         let disable = T::disable(&plan.draft.state, name);
         match (is_created, plan.owners.other(&object, None), disable) {
             (Some(_), Some(other), _) => {
-                // The fields that only this owner set return to their defaults.
-                let mut required = T::read(&plan.draft, name).unwrap_or_default().fields();
-                required.retain(|field, _| REQUIRED.contains(&field.as_str()));
-                plan.declare::<T>(name, &JsonObject::from(required).deserialize()?)?;
+                plan.undo::<T>(name, true)?;
                 if T::TABLE == FieldsRequest::TABLE {
-                    plan.declare(name, &FieldsRequest::default())?;
+                    plan.undo::<FieldsRequest>(name, true)?;
                 }
-                plan.report(format!("no longer declared by this owner; the owner {other} still declares it"));
+                plan.report(format!(
+                    "no longer declared by this owner; the owner {other} still declares it"
+                ));
                 plan.owners.set(&object, None);
             }
             (Some(true), None, Some(step)) => {
                 edit::<T>(plan, name, |plan| plan.push(step))?;
                 plan.owners.set(&object, None);
             }
-            (Some(false), None, Some(_)) => plan.drift(format!(
-                "no longer declared, but still in effect, because it was created by hand or before version 0.7.0; declare it again, or run `{} {name}`",
-                T::REMOVAL.unwrap_or_default()
-            )),
-            _ if T::TABLE == DeclaredApiKey::TABLE && is_application_key(&plan.draft.state, name) => {}
+            (Some(false), None, Some(_)) => {
+                plan.undo::<T>(name, false)?;
+                plan.abandon(&object);
+                plan.drift(format!(
+                    "no longer declared, but still in effect, because it was created by hand or before version 0.7.0; declare it again, or run `{} {name}`",
+                    T::REMOVAL.unwrap_or_default()
+                ));
+            }
+            _ if T::TABLE == DeclaredApiKey::TABLE
+                && is_application_key(&plan.draft.state, name) => {}
             _ => plan.result.undeclared.push(object),
         }
     }
@@ -302,9 +314,12 @@ pub fn export(state: &State) -> ExportedDeclaration {
             !is_unrestricted(state, key)
         })
     });
-    webhooks
-        .values_mut()
-        .for_each(|fields| drop(fields.remove("headers")));
+    for webhook in state.webhooks() {
+        if let Some(fields) = webhooks.get_mut(&webhook.name) {
+            fields.remove("headers");
+            fields.insert("url".to_owned(), hide_query(&webhook.url).into());
+        }
+    }
     ExportedDeclaration {
         policy: DeclaredPolicy::customized(current, ""),
         applications,

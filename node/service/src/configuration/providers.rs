@@ -2,14 +2,16 @@
 
 use super::applications::{check_paths, is_plain_text};
 use super::declaration::DeclaredProvider;
-use super::draft::{Current, Object, Plan, require};
+use super::draft::{Current, Method, Object, Plan, require};
 use crate::error::{Problem, problems};
 use crate::outbound::{OutboundClient, normalize_url};
 use crate::provider_keys::{IssuerMetadata, KeySource, TokenKind};
-use curfew_model::command::Step;
+use curfew_crypto::tokens::hash_api_key;
+use curfew_model::command::{Declare, SecretEnd, Step};
 use curfew_model::command_rules::Permission;
 use curfew_model::domain::{Provider, ProviderUrls, ROOT_KEY_NAME, SignalStream, check_issuer};
 use curfew_state::State;
+use serde_json::json;
 
 /// Maximum length of a client ID or audience.
 const AUDIENCE_MAX_BYTES: usize = 1_024;
@@ -61,6 +63,11 @@ impl Object for DeclaredProvider {
             } else if provider == *old.provider {
                 return Ok(());
             }
+        } else if let (true, next) = removal(&plan.draft.state, &provider) {
+            if plan.method == Method::Apply {
+                return plan.skip("it was removed by hand; stop declaring it, or add it again with `curfew providers add`");
+            }
+            plan.push(next)?;
         }
         plan.authorize(Permission::ADD_PROVIDER)?;
         let known = &plan.draft.known_applications;
@@ -84,6 +91,35 @@ impl Object for DeclaredProvider {
     fn disable(_: &State, name: &str) -> Option<Step> {
         Some(Step::RemoveProvider(name.to_owned()))
     }
+}
+
+/// Removes a provider, so that no file can add it again.
+pub(super) fn remove(plan: &mut Plan, name: &str) -> Result<(), Problem> {
+    let state = &plan.draft.state;
+    let old = state.provider(name);
+    if let Some((false, next)) = old.map(|old| removal(state, &old.provider)) {
+        plan.push(next)?;
+    }
+    plan.push(Step::RemoveProvider(name.to_owned()))
+}
+
+/// Returns whether a provider was removed by hand, and the step that records the opposite. The state
+/// remembers a numbered hash for each removal and each return, as it does for a used secret.
+fn removal(state: &State, provider: &Provider) -> (bool, Step) {
+    let issuer = provider.issuer.trim_end_matches('/');
+    let identity = json!([
+        provider.name,
+        issuer,
+        provider.client_id,
+        provider.application
+    ]);
+    let hash = |number: u64| hash_api_key(&format!("provider {identity} {number}"));
+    let mut count = 0;
+    while state.secret_end(&hash(count)).is_some() {
+        count += 1;
+    }
+    let next = Declare::EndSecret((hash(count), SecretEnd::Revoked));
+    (count % 2 == 1, Step::Declare(next))
 }
 
 fn build(name: &str, wanted: DeclaredProvider, created_by: &str) -> Result<Provider, Problem> {
@@ -161,11 +197,11 @@ fn keep_discovered_values(new: &mut Provider, old: &Provider) {
     new.created_by.clone_from(&old.created_by);
 }
 
-/// Completes a provider from its metadata. Returns whether it may support back-channel logout.
+/// Completes a provider from its metadata. Also returns whether it may support back-channel logout.
 pub(super) async fn discover(
     outbound: &OutboundClient,
-    provider: &mut Provider,
-) -> Result<bool, Problem> {
+    mut provider: Provider,
+) -> Result<(Provider, bool), Problem> {
     // `cluster_url` is exempt from this check, because nodes never connect to it.
     let urls = &provider.urls;
     for (field, url) in [("metadata_url", &urls.metadata), ("keys_url", &urls.keys)] {
@@ -189,7 +225,7 @@ pub(super) async fn discover(
         signals.has_back_channel = has_back_channel;
     }
     provider.issuer = metadata.issuer;
-    Ok(has_back_channel)
+    Ok((provider, has_back_channel))
 }
 
 async fn fetch_metadata(

@@ -2,7 +2,9 @@
 
 use super::api_keys::too_many_secrets;
 use super::declaration::{DeclaredWebhook, Secret};
-use super::draft::{Current, Method, Object, Plan, require, require_unchanged};
+use super::draft::{
+    Current, DISABLED, MISSING, Method, Object, Plan, hide_query, require, require_unchanged,
+};
 use super::providers::check_name;
 use crate::error::Problem;
 use crate::json::sanitize_name;
@@ -63,7 +65,6 @@ impl Object for DeclaredWebhook {
 
     fn change(plan: &mut Plan, name: &str, declared: &Self, wanted: Self) -> Result<(), Problem> {
         check_name(name)?;
-        let url = normalize_url(&wanted.url);
         let secret = (declared.secret.as_ref()).and_then(|secret| plan.reveal("secret", secret));
         let secret = secret.map(decode_secret).transpose()?;
         let headers = (declared.headers.clone()).or(wanted.headers.filter(BTreeMap::is_empty));
@@ -73,9 +74,15 @@ impl Object for DeclaredWebhook {
             Some(secret) => admits(plan, name, secret)?,
             None => true,
         };
-        if !is_admitted && old.as_ref().is_none_or(|old| old.is_disabled) {
-            return Ok(());
+        let has_secret = is_admitted && declared.secret.is_some();
+        match &old {
+            Some(old) if old.is_disabled && !has_secret => return plan.skip(DISABLED),
+            None if !is_admitted => return Ok(()),
+            None if !has_secret && plan.method == Method::Apply => return plan.skip(MISSING),
+            _ => {}
         }
+        let url = resolve_url(plan, &wanted.url, old.as_deref())?;
+        let old_headers = read_headers(plan, name);
         let secret = secret.filter(|_| is_admitted);
         if let Some(old) = &old {
             let application = old.application.as_ref().map(|(name, _)| name);
@@ -85,11 +92,16 @@ impl Object for DeclaredWebhook {
             }
             if old.url != url {
                 let detail = "url can change only if you also declare headers, because the current ones are meant for the previous receiver";
-                require(headers.is_some(), detail)?;
+                require(headers.is_some() || plan.is_undoing, detail)?;
                 push(plan, name, WebhookChange::SetUrl(url))?;
             }
             if let Some(secret) = &secret {
                 replace_secret(plan, old, secret)?;
+            } else if has_secret && is_rotated_by_hand(plan, name) {
+                plan.drift(
+                    "secret: the secret was rotated by hand, and no file has declared the new one"
+                        .into(),
+                );
             }
         } else {
             let plaintext = match &secret {
@@ -109,7 +121,9 @@ impl Object for DeclaredWebhook {
                 plan.push(Step::Declare(Declare::WebhookSecret(hash)))?;
             }
         }
-        headers.map_or(Ok(()), |headers| set_headers(plan, name, &headers))
+        headers.map_or(Ok(()), |headers| {
+            set_headers(plan, name, &headers, &old_headers)
+        })
     }
 
     fn access(state: &State, name: &str) -> Option<String> {
@@ -128,6 +142,20 @@ impl Object for DeclaredWebhook {
     }
 }
 
+/// A query that is hidden, or that the caller must not compare, stands for the current one.
+fn resolve_url(plan: &mut Plan, declared: &str, old: Option<&Webhook>) -> Result<String, Problem> {
+    let url = normalize_url(declared);
+    let is_hidden = url.ends_with("?...");
+    match old.filter(|old| url.contains('?') && hide_query(&old.url) == hide_query(&url)) {
+        Some(old) if is_hidden => Ok(old.url.clone()),
+        Some(old) if plan.context.is_review() => {
+            (plan.result.not_compared).push(format!("{}.url", plan.label));
+            Ok(old.url.clone())
+        }
+        _ => require(!is_hidden, "url: replace the ... with the query").map(|()| url),
+    }
+}
+
 pub(super) fn push(plan: &mut Plan, name: &str, change: WebhookChange) -> Result<(), Problem> {
     let name = name.to_owned();
     plan.push(Step::ChangeWebhook(ChangeWebhook { name, change }))
@@ -135,6 +163,7 @@ pub(super) fn push(plan: &mut Plan, name: &str, change: WebhookChange) -> Result
 
 /// Gives a webhook a generated secret.
 pub(super) fn rotate(plan: &mut Plan, name: &str) -> Result<(), Problem> {
+    plan.require_enabled::<DeclaredWebhook>(name)?;
     end_secrets(plan, name, SecretEnd::Rotated)?;
     let secret = plan.generate("secret", false)?;
     plan.note(
@@ -174,6 +203,12 @@ fn known_secrets(plan: &Plan, name: &str) -> Vec<([SecretHash; 2], WebhookSecret
     secrets.filter_map(hash).collect()
 }
 
+/// Returns whether the webhook has replaced a secret with one that nobody has declared.
+fn is_rotated_by_hand(plan: &Plan, name: &str) -> bool {
+    matches!(&known_secrets(plan, name)[..], [(current, _), _, ..]
+        if plan.draft.state.secret_end(&current[0]).is_none())
+}
+
 fn admits(plan: &mut Plan, name: &str, secret: &[u8]) -> Result<bool, Problem> {
     let (state, now) = (&plan.draft.state, plan.context.now);
     let [own, any] = hash_secret(name, secret);
@@ -189,13 +224,13 @@ fn admits(plan: &mut Plan, name: &str, secret: &[u8]) -> Result<bool, Problem> {
         return Ok(true);
     }
     // Below level 27, the only sign of a rotation by hand is that nobody declared the current secret.
-    let is_rotated = known.iter().any(|(hashes, _)| hashes[0] == own)
-        && current.is_some_and(|hash| state.secret_end(&hash).is_none());
+    let is_rotated =
+        known.iter().any(|(hashes, _)| hashes[0] == own) && is_rotated_by_hand(plan, name);
     let ends = [own, any].map(|hash| state.secret_end(&hash));
     let end = (ends[0].max(ends[1])).max(is_rotated.then_some(SecretEnd::Rotated));
     let is_shared = ends[0].is_none() && state.webhooks().any(|other| signs_for(&other.name));
     let is_valid = is_shared || signs_for(name);
-    plan.admits("secret", end, is_valid)
+    plan.admits("secret", end, is_valid, current.is_some())
 }
 
 fn replace_secret(plan: &mut Plan, old: &Webhook, secret: &[u8]) -> Result<(), Problem> {
@@ -233,10 +268,36 @@ fn replace_secret(plan: &mut Plan, old: &Webhook, secret: &[u8]) -> Result<(), P
     push(plan, name, change)
 }
 
+/// The values of custom headers, by name.
+type Headers = BTreeMap<String, String>;
+
+/// Returns the headers that this node can decrypt.
+pub(super) fn read_headers(plan: &Plan, name: &str) -> Headers {
+    let read = || {
+        let headers = &plan.draft.state.webhook(name)?.headers;
+        let values = String::from_utf8(decrypt(plan, name, headers.values.as_ref()?)?).ok()?;
+        let values = values.lines().map(str::to_owned);
+        Some(headers.names.iter().cloned().zip(values).collect())
+    };
+    read().unwrap_or_default()
+}
+
+fn hash_header(name: &str, (header, value): (&String, &String)) -> SecretHash {
+    hash_api_key(&format!("{name} {header}: {value}"))
+}
+
+/// Keeps files from restoring these headers.
+pub(super) fn end_headers(plan: &mut Plan, name: &str, headers: &Headers) -> Result<(), Problem> {
+    let end = |header| Declare::EndSecret((hash_header(name, header), SecretEnd::Rotated));
+    (headers.iter()).try_for_each(|header| plan.push(Step::Declare(end(header))))
+}
+
+/// `old` has the headers from before the plan, because changing the URL removes them from the draft.
 pub(super) fn set_headers(
     plan: &mut Plan,
     name: &str,
     declared: &BTreeMap<String, Secret>,
+    old: &Headers,
 ) -> Result<(), Problem> {
     let mut is_compared = true;
     let headers = declared.iter().map(|(header, value)| {
@@ -245,25 +306,31 @@ pub(super) fn set_headers(
         (header.as_str(), value.unwrap_or("unknown"))
     });
     let headers = validate_headers(&Vec::from_iter(headers))?;
+    if plan.method == Method::Apply {
+        let replaced = headers.iter().find(|&(header, value)| {
+            let end = (plan.draft.state).secret_end(&hash_header(name, (header, value)));
+            is_compared && end.is_some() && old.get(header) != Some(value)
+        });
+        if let Some((header, _)) = replaced {
+            return plan.skip(&format!(
+                "headers.{header}: this value was replaced by hand; declare a different one"
+            ));
+        }
+    } else {
+        let mut replaced = old.clone();
+        replaced.retain(|header, value| headers.get(header) != Some(&*value));
+        end_headers(plan, name, &replaced)?;
+    }
     let names = Vec::from_iter(headers.keys().cloned());
-    let values = Vec::from_iter(headers.into_values())
-        .join("\n")
-        .into_bytes();
-    // Changing the URL has removed the headers from the draft.
-    let old = plan
-        .draft
-        .state
-        .webhook(name)
-        .map(|old| old.headers.clone());
-    if let Some(old) = old.filter(|old| old.names == names) {
-        let old_values = old.values.and_then(|values| decrypt(plan, name, &values));
-        if is_compared && old_values.unwrap_or_default() != values {
+    if (plan.draft.state.webhook(name)).is_some_and(|webhook| webhook.headers.names == names) {
+        if is_compared && read_headers(plan, name) != headers {
             plan.note("headers", "replace the values");
         } else if plan.method != Method::Edit {
             return Ok(());
         }
     }
-    let values = (!names.is_empty()).then(|| encrypt(plan, name, &values));
+    let values = Vec::from_iter(headers.into_values()).join("\n");
+    let values = (!names.is_empty()).then(|| encrypt(plan, name, values.as_bytes()));
     push(
         plan,
         name,
@@ -273,7 +340,7 @@ pub(super) fn set_headers(
 
 /// Validates the headers and lowercases their names. Errors don't echo the input, because it may
 /// contain a secret.
-fn validate_headers<'a>(headers: &[(&str, &'a str)]) -> Result<BTreeMap<String, &'a str>, Problem> {
+fn validate_headers(headers: &[(&str, &str)]) -> Result<Headers, Problem> {
     let bytes: usize = (headers.iter().map(|(name, value)| name.len() + value.len())).sum();
     require(
         headers.len() <= HEADERS_MAX && bytes <= HEADERS_MAX_BYTES,
@@ -297,7 +364,7 @@ fn validate_headers<'a>(headers: &[(&str, &'a str)]) -> Result<BTreeMap<String, 
             "headers: a value must be one line of visible ASCII",
         )?;
         require(
-            normalized.insert(name, value).is_none(),
+            normalized.insert(name, value.to_owned()).is_none(),
             "headers: two names differ only in case",
         )?;
     }

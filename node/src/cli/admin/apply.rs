@@ -69,7 +69,7 @@ fn apply(
         (&result.undeclared, "not declared, left unchanged"),
         (
             &result.not_compared,
-            "not compared, because the secret is not available",
+            "not compared, because the secret is not available or your key lacks admin:write",
         ),
     ] {
         lines.extend(objects.iter().map(|object| format!("{object}: {note}")));

@@ -107,9 +107,9 @@ pub(crate) enum CurfewCommand {
     Secret(SecretArgs),
     /// Apply a file of policy, applications, and keys
     ///
-    /// The file can also declare providers and webhooks. Everything is validated before anything
-    /// changes, and you can safely run the command again. Objects that the file doesn't declare are
-    /// listed, but never deleted.
+    /// The file can also declare providers and webhooks. All changes are applied together, and you
+    /// can safely run the command again. If the file has an owner and stops declaring an object that
+    /// it created, a key or webhook is disabled, and a provider is removed.
     Apply(ApplyArgs),
     /// Manage applications, each with its own sessions and API key
     Applications(ApplicationsArgs),

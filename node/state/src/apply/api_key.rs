@@ -87,8 +87,13 @@ impl State {
         id: ApiKeyId,
         is_disabled: bool,
     ) -> Result<CommandResult, Rejection> {
-        let key = ApiKey::clone(&*self.require_api_key(id)?);
-        self.put_api_key(ApiKey { is_disabled, ..key });
+        let mut key = ApiKey::clone(&*self.require_api_key(id)?);
+        self.record_rotations_by_hand(&key);
+        match is_disabled {
+            true => key.is_disabled = true,
+            false => key.enable(),
+        }
+        self.put_api_key(key);
         self.ledger.emit(Event::ApiKeyRevoked(id));
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
@@ -158,6 +163,15 @@ impl State {
         }
         self.indexes.api_keys.insert(&key);
         self.tables.api_keys.put(key, &mut self.ledger);
+    }
+
+    /// Records the rotations from before level 27, which changing the key's secrets would hide.
+    pub(super) fn record_rotations_by_hand(&mut self, key: &ApiKey) {
+        for secret in key.previous_secrets() {
+            if secret.was_rotated_by_hand() && self.versions_configuration() {
+                self.end_secret(&secret.hash, SecretEnd::Rotated);
+            }
+        }
     }
 
     /// Also covers the replaced secrets, because a file can otherwise return to them.

@@ -119,10 +119,11 @@ impl State {
             Declare::ApiKeyUpdate((key, overlap_ms)) => {
                 let old = self.require_api_key(key.id)?;
                 let status = old.status(&key.hash, entry.at);
-                let is_valid = matches!(status, ApiKeyStatus::Valid | ApiKeyStatus::Suspended)
-                    && (old.hash == key.hash
-                        || self.allows_key_rollback()
-                            && self.secret_end(&key.hash) < Some(SecretEnd::Rotated));
+                let is_valid =
+                    !matches!(status, ApiKeyStatus::Expired(_) | ApiKeyStatus::Replaced(_))
+                        && (old.hash == key.hash
+                            || self.allows_key_rollback()
+                                && self.secret_end(&key.hash) < Some(SecretEnd::Rotated));
                 self.use_secret(key.hash, is_valid, |state| {
                     state.update_api_key(entry, &key, overlap_ms)
                 })
@@ -211,11 +212,7 @@ impl State {
         if overlap_ms > API_KEY_OVERLAP_MAX_MS {
             return Err(Rejection::AboveCap(API_KEY_OVERLAP_MAX_MS));
         }
-        for secret in old.previous_secrets() {
-            if secret.was_rotated_by_hand() && self.versions_configuration() {
-                self.end_secret(&secret.hash, SecretEnd::Rotated);
-            }
-        }
+        self.record_rotations_by_hand(&old);
         let CreateApiKey { id, hash, .. } = *key;
         let is_rotated = hash != old.hash;
         let mut new = match is_rotated {

@@ -72,7 +72,7 @@ fn changes_revocations_and_rejections_are_audited() {
     let (node, stopper) = start_node("http-audit");
     let change_entry = change_policy(node, "req-change");
     let expected = json!({"key_name": "root", "key_id": null, "client": "127.0.0.1", "method": "PATCH", "path": "/admin/v1/policy",
-        "target": "leeway_seconds", "reason": null, "status": 200, "code": null, "count": 1});
+        "target": "policy: leeway_seconds: 5 -> 4", "reason": null, "status": 200, "code": null, "count": 1});
     assert_fields(&change_entry, &expected);
 
     let session = node.create_session("audit-1");

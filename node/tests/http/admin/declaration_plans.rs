@@ -7,12 +7,12 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
 use test_support::wait_until;
 
-fn apply(node: HttpNode, declaration: &Value) -> Value {
+pub(super) fn apply(node: HttpNode, declaration: &Value) -> Value {
     node.post(APPLY, declaration).expect(200, "").body
 }
 
 /// A declaration with one object of each kind, and only the required fields.
-fn base(url: &str) -> Value {
+pub(super) fn base(url: &str) -> Value {
     json!({
         "owner": "git",
         "applications": {"shop": {"key": secret("shop")}},
@@ -22,7 +22,7 @@ fn base(url: &str) -> Value {
     })
 }
 
-fn with(mut declaration: Value, path: &str, value: Value) -> Value {
+pub(super) fn with(mut declaration: Value, path: &str, value: Value) -> Value {
     *(path.split('/')).fold(&mut declaration, |parent, name| &mut parent[name]) = value;
     declaration
 }
@@ -173,7 +173,7 @@ fn omitted_field_returns_to_its_default_only_when_its_last_owner_drops_it() {
     apply(node, &json!({"owner": "git", "api_keys": {"edge": key}}));
     let removed = apply(node, &json!({"owner": "git"}));
     assert_eq!(removed["changes"], json!({"api_keys.edge": ["disable"]}));
-    let widened = json!({"owner": "git", "api_keys": {"edge": {"scopes": ["sessions:read"]}}});
+    let widened = json!({"owner": "git", "api_keys": {"edge": {"key": secret("edge"), "scopes": ["sessions:read"]}}});
     assert_eq!(
         apply(node, &widened)["changes"]["api_keys.edge"],
         json!([
@@ -325,7 +325,7 @@ fn reader_cannot_test_guesses_of_a_webhooks_secrets() {
     assert_eq!(right, wrong);
 }
 
-fn key_file(owner: &str, scope: &str) -> Value {
+pub(super) fn key_file(owner: &str, scope: &str) -> Value {
     json!({"owner": owner, "api_keys": {"edge": {"key": secret("edge"), "scopes": [scope]}}})
 }
 
@@ -404,19 +404,22 @@ fn undeclared_objects_are_disabled_until_they_are_declared_again() {
     apply(node, &file);
     assert_eq!(state(), json!([200, 200, "sso", false]));
 
+    node.post("/admin/v1/webhooks/crm/rotate", &json!({}))
+        .expect(200, "");
     apply(node, &json!({"owner": "git"}));
     let id = node
         .get("/admin/v1/api-keys/edge")
         .json_string("/api_key/id");
     node.request("DELETE", &format!("/admin/v1/api-keys/{id}"), None)
         .expect(200, "");
-    node.post("/admin/v1/webhooks/crm/rotate", &json!({}))
-        .expect(200, "");
     assert_eq!(
         apply(node, &file)["drift"],
         json!({
             "api_keys.edge": ["key: this secret was revoked by hand; declare a different one"],
-            "webhooks.crm": ["secret: this secret was rotated by hand; declare a different one"],
+            "webhooks.crm": [
+                "secret: this secret was rotated by hand; declare a different one",
+                "it is disabled, and stays so until it is declared with a valid secret",
+            ],
         })
     );
     assert_eq!(state(), json!([200, 401, "sso", true]));

@@ -211,7 +211,7 @@ fn configuration_is_validated_as_a_whole_and_written_once() {
         ("/webhooks/crm/secret", json!("c2hvcnQ="), 400),
         ("/api_keys/edge/key", json!(secret("shop")), 409),
         ("/api_keys/edge/key", json!("short"), 400),
-        ("/api_keys/edge/key", Value::Null, 400),
+        ("/applications/shop/key", Value::Null, 400),
         ("/api_keys/edge/scopes", json!(["admin:read"]), 400),
         ("/applications/forum/shares_users_with", json!("forum"), 404),
     ] {

@@ -8,6 +8,7 @@ mod backup;
 mod compromise;
 mod console;
 mod declaration_plans;
+mod declaration_reverts;
 mod declarations;
 mod import;
 mod key_reach;

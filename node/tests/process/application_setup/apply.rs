@@ -85,6 +85,31 @@ fn example_in_the_manual_creates_a_key_for_metrics() {
 }
 
 #[test]
+fn example_in_the_manual_declares_a_provider_and_a_webhook() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]);
+    let page = include_str!("../../../../docs/run/apply.md");
+    let examples = (page.split("```")).filter_map(|block| block.strip_prefix("toml"));
+    let (path, reader) = (dir.path("cluster.toml"), dir.path("reader.key"));
+    fs::write(&path, String::from_iter(examples)).expect("write the file");
+    let create = ["api-keys", "create", "reader", "--scope", "admin:read"];
+    node.run(&[&create[..], &["--out", path_str(&reader)]].concat(), 0);
+    // With only admin:read, the node contacts neither of the example's hosts.
+    let mut command = curfew();
+    command
+        .args(["apply", path_str(&path), "--dry-run"])
+        .target_node(&node.node);
+    let plan = command.env("CURFEW_KEY_FILE", &reader).run_checked(true);
+    for line in [
+        "providers.sso: create",
+        "webhooks.crm: create",
+        "webhooks.crm: headers",
+    ] {
+        assert!(plan.contains(line), "{plan}");
+    }
+}
+
+#[test]
 fn pull_request_sees_drift_without_secrets_and_an_export_has_none() {
     let dir = TestDir::new();
     let node = LocalNode::start(&dir, "data", &[]);

@@ -9,7 +9,9 @@ use actix_web::http::header::LOCATION;
 use curfew_model::command::{Rejection, WebhookChange};
 use curfew_model::command_rules::Permission;
 use curfew_model::domain::{NodeId, Timestamp, Webhook, WebhookPause};
-use curfew_service::configuration::{Change, Configuration, DeclaredWebhook, Method};
+use curfew_service::configuration::{
+    Change, Configuration, DeclaredWebhook, Method, disabled_error, hide_query,
+};
 use curfew_service::error::{Problem, problems};
 use curfew_service::webhooks::message::{OutgoingMessage, encode_secret};
 use curfew_service::write::require_for_replay;
@@ -58,10 +60,7 @@ impl WebhookView {
         });
         Self {
             name: webhook.name.clone(),
-            url: match webhook.url.split_once('?') {
-                Some((base, _)) => format!("{base}?..."),
-                None => webhook.url.clone(),
-            },
+            url: hide_query(&webhook.url),
             application: webhook.application.as_ref().map(|(name, _)| name.clone()),
             paused: paused.map(str::to_owned),
             disabled: webhook.is_disabled,
@@ -212,6 +211,9 @@ pub(crate) async fn test(mut call: Call) -> HandlerResult {
     call.require_empty_body().await?;
     call.service().catch_up().await?;
     let webhook = find_webhook(&call, &call.path_param("webhook")?)?;
+    if webhook.is_disabled {
+        return Err(disabled_error(&format!("webhooks.{}", webhook.name)));
+    }
     let message = OutgoingMessage::test(&webhook, call.service().now());
     let result = message.send(&call.shared, &webhook).await;
     Ok(HttpResponse::Ok().json(WebhookTestResponse {

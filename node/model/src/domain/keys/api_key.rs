@@ -57,7 +57,11 @@ pub struct ApiKey {
 pub const PREVIOUS_SECRETS_MAX: usize = 64;
 
 /// The bits in [`ApiKey::scopes`] that take access away instead of granting it.
-const RESTRICTIONS: u32 = OWN_SESSIONS | OWN_AUDIENCES | APPLICATION_SCOPED;
+const RESTRICTIONS: u32 = OWN_SESSIONS | OWN_AUDIENCES | APPLICATION_SCOPED | DISABLED_SECRET;
+
+/// The bit in [`PreviousApiKey::scopes`] that marks a secret that stayed disabled when its key was
+/// restored. Until its overlap ends, a file can still make it current again.
+const DISABLED_SECRET: u32 = 1 << 25;
 
 /// The bit in [`ApiKey::scopes`] that limits an API key to the sessions of its own application.
 pub const OWN_SESSIONS: u32 = 1 << 30;
@@ -144,6 +148,14 @@ impl ApiKey {
         self.earlier = secrets.collect();
     }
 
+    /// Makes only the current secret valid again, because nobody has declared the replaced ones.
+    pub fn enable(&mut self) {
+        self.is_disabled = false;
+        for secret in self.previous.iter_mut().chain(&mut self.earlier) {
+            secret.scopes = Some(secret.scopes.unwrap_or(self.scopes) | DISABLED_SECRET);
+        }
+    }
+
     /// Returns the hashes of the current secret and of the replaced ones.
     pub fn hashes(&self) -> impl Iterator<Item = SecretHash> {
         std::iter::once(self.hash).chain(self.previous_secrets().map(|secret| secret.hash))
@@ -177,6 +189,9 @@ impl ApiKey {
         };
         match self.previous_secrets().find(|secret| secret.hash == *hash) {
             _ if *hash == self.hash => accepted,
+            Some(previous) if now < previous.until && previous.is_disabled() => {
+                ApiKeyStatus::Disabled
+            }
             Some(previous) if now < previous.until => accepted,
             Some(previous) => ApiKeyStatus::Replaced(previous.until),
             None => ApiKeyStatus::Replaced(self.rotated_at.unwrap_or(self.created_at)),
@@ -186,7 +201,10 @@ impl ApiKey {
     /// Returns when the last replaced secret expires, if one is still valid at `now`.
     #[must_use]
     pub fn previous_secret_expiry(&self, now: Timestamp) -> Option<Timestamp> {
-        let ends = self.previous_secrets().map(|secret| secret.until);
+        let enabled = self
+            .previous_secrets()
+            .filter(|secret| !secret.is_disabled());
+        let ends = enabled.map(|secret| secret.until);
         ends.max().filter(|until| now < *until)
     }
 }
@@ -210,6 +228,11 @@ pub struct PreviousApiKey {
 }
 
 impl PreviousApiKey {
+    fn is_disabled(&self) -> bool {
+        self.scopes
+            .is_some_and(|scopes| scopes & DISABLED_SECRET != 0)
+    }
+
     /// Whether a rotation replaced the secret, and no declaration has updated the key since. Below
     /// level 27, nothing else records that.
     #[must_use]
