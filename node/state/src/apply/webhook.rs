@@ -150,8 +150,8 @@ impl State {
 
     /// Advances the cursor past the next backlog entry if its index is in `range`.
     fn advance_cursor(&mut self, webhook: &mut Webhook, range: RangeInclusive<LogIndex>) -> bool {
-        let backlog = self.indexes.outbox.backlogs.get_mut(&webhook.index);
-        let backlog = backlog.expect("each webhook has a backlog");
+        // A draft of the configuration has no backlogs.
+        let backlog = (self.indexes.outbox.backlogs.entry(webhook.index)).or_default();
         let Some(index) = backlog
             .first()
             .copied()
