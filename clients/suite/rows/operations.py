@@ -85,6 +85,18 @@ def copy_cannot_overtake_the_logout_of_other_devices(shop: Shop) -> None:
     shop.me(responses[0].session_cookie.header)
 
 
+@row("sessions")
+def logout_of_other_devices_follows_a_change_that_the_session_survived(shop: Shop) -> None:
+    tag = f"org:{shop.user}"
+    session, other = shop.start(tags=[tag]), shop.start()
+
+    def demote() -> None:
+        assert shop.call("POST", "/v1/sessions/change", {"tag": tag, "claims": {"role": "guest"}})["changed"] == 1
+
+    overlap(shop, demote, ("logout-others",), session.cookie).expect(200)
+    assert shop.is_active(session.session_id) and not shop.is_active(other.session_id)
+
+
 @row("sessions", "rotation")
 def logout_of_other_devices_replaces_the_refresh_token(shop: Shop) -> None:
     device = Device(shop, "cookie")

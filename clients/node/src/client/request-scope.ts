@@ -11,6 +11,13 @@ export class RequestScope {
   get id(): string {
     return (this.#id ??= randomUUID());
   }
+
+  /** Returns a scope with the same ID whose age is measured from now. */
+  restarted(): RequestScope {
+    const scope = new RequestScope();
+    scope.#id = this.id;
+    return scope;
+  }
 }
 
 interface Ambient {

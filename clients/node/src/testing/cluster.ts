@@ -136,6 +136,8 @@ export class TestCluster {
   }
 
   #activeSessions(selector: Selector): ReturnType<Store["active"]> {
+    if (typeof selector !== "string" && typeof selector.sessionId !== "string")
+      throw new TypeError("pass a user ID or a result of login; to select sessions by tag, use a Client");
     return this.#store
       .active()
       .filter(({ session }) =>

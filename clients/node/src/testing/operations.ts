@@ -19,7 +19,7 @@ export class Operations {
   /** Throws if another request's operation has selected such a session since this request began. */
   check(session: Selected, scope: RequestScope | null): void {
     const overlaps = this.#recent.filter(
-      (each) => scope !== null && each.scope !== scope && each.atMs > scope.startedMs,
+      (each) => scope !== null && each.scope?.id !== scope.id && each.atMs > scope.startedMs,
     );
     if (overlaps.some(({ selector }) => matches(selector, session))) {
       const detail = "the sessions were revoked or changed after this request began; try again";

@@ -1,4 +1,4 @@
-import type { Client } from "../client/client.js";
+import type { Client, WriteOptions } from "../client/client.js";
 import type { WebRequest } from "./request.js";
 
 /** A device on which the user is logged in. */
@@ -48,6 +48,7 @@ export function revokeDevices(
   client: Client,
   token: string,
   body: { session_id: string } | { others: true; replace_token: true },
+  options?: WriteOptions,
 ): Promise<NewTokens> {
-  return client.request({ method: "POST", path: "/v1/devices/end", bearer: token, body });
+  return client.request({ method: "POST", path: "/v1/devices/end", bearer: token, body, ...options });
 }

@@ -25,7 +25,7 @@ import {
   revokePresented,
   replaceSession,
 } from "./revocation.js";
-import type { Identity, PresentedCredential } from "./identity/identify.js";
+import { type Identity, isDeletable, type PresentedCredential } from "./identity/identify.js";
 import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
 import { cacheKey } from "./identity/jwt-cache.js";
@@ -418,8 +418,8 @@ export class RequestSession {
       const { checker, client } = this.#services;
       const request = { user_id, reason: "logout everywhere", ...(options.confirm && { confirm: options.confirm }) };
       if (options.keepThis)
-        return this.#logOutOthers(() =>
-          client.revoke({ ...request, except_session_id: sessionId, replace_token: true }),
+        return this.#logOutOthers((overlap) =>
+          client.revoke({ ...request, except_session_id: sessionId, replace_token: true }, overlap),
         );
       await checker.confirm(credential, client);
       await this.#logOut(request).then(this.onLogout);
@@ -461,7 +461,8 @@ export class RequestSession {
       if ("session_id" in which && which.session_id === this.sessionId) return this.logout();
       const [{ client }, token] = [this.#services, this.#requireUserToken()];
       if ("session_id" in which) await revokeDevices(client, token, which);
-      else await this.#logOutOthers(() => revokeDevices(client, token, { ...which, replace_token: true }));
+      else
+        await this.#logOutOthers((overlap) => revokeDevices(client, token, { ...which, replace_token: true }, overlap));
     });
   }
 
@@ -674,7 +675,9 @@ export class RequestSession {
       const token = this.sessionToken;
       await checker.confirm(credential, client);
       const request = { ...changes, ...(!changes.add_factor && token === null && { replaces_jwt: credential.value }) };
-      const changed = await client.change(session.sessionId, request as ChangeRequest);
+      const changed = await client
+        .change(session.sessionId, request as ChangeRequest)
+        .catch((error: unknown) => this.#throwWriteError(error));
       if (await this.#adoptTokens(changed, changed.session)) return;
       if (token !== null) {
         this.#setLogin(token, await checker.reload(token, client));
@@ -689,10 +692,25 @@ export class RequestSession {
   }
 
   /** Runs a revocation that replaces this session's token. */
-  async #logOutOthers(revoke: () => Promise<NewTokens>): Promise<void> {
+  async #logOutOthers(revoke: (overlap: WriteOptions) => Promise<NewTokens>): Promise<void> {
     this.#cookies.assertWritable();
+    // The check covers all earlier operations, so only a later one can supersede the revocation.
+    const scope = this.#services.scope.restarted();
     const session = await this.#services.checker.readLatest(this.#requireLogin().credential, this.#services.client);
-    await this.#adoptTokens(await revoke(), session);
+    const tokens = await revoke({ scope }).catch((error: unknown) => this.#throwWriteError(error));
+    await this.#adoptTokens(tokens, session);
+  }
+
+  /** A write to an ended session fails with 409. Checking the credential again yields the usual 401 and its reason. */
+  async #throwWriteError(error: unknown): Promise<never> {
+    if (!hasCode(error, "session_ended")) throw error;
+    const { credential, session } = this.#requireLogin();
+    await this.#services.checker.readLatest(credential, this.#services.client).catch((rejection: unknown) => {
+      if (isDeletable(rejection) && this.#cookies.isNavigation && this.#isInCookie(session.sessionId))
+        this.#cookies.markSessionEnded();
+      throw rejection;
+    });
+    throw error;
   }
 
   /** Switches to the token that has replaced the session's previous one. Returns `false` if there is none. */

@@ -91,7 +91,7 @@ test("Verifier and Client use the fake cluster", async () => {
     code: "not_in_stand_in",
     message: /GET \/v1\/receipts/,
   });
-  await assert.rejects(client.revoke({ user_id: "ada", dry_run: true }), { code: "not_in_stand_in" });
+  await assert.rejects(client.revoke({ provider: "okta" }), { code: "not_in_stand_in" });
 });
 
 test("importing curfew/testing fails in production or after a real client is created", () => {
@@ -229,4 +229,51 @@ test("a cookie that addFactor has replaced can only log out", async (context) =>
   await assert.rejects((await open()).logoutEverywhere(), { status: 401 });
   await (await open()).logout();
   assert.equal((await client.get(session.session_id)).session.status, "revoked");
+});
+
+test("the fake's methods reject a selector that they would ignore", () => {
+  const byTag = { tag: "org:acme" } as never;
+  assert.throws(() => {
+    cluster.revoke(byTag);
+  }, /use a Client/);
+  assert.throws(() => cluster.isLoggedIn(byTag), /use a Client/);
+});
+
+test("a change that ends the session responds with 401 and deletes the cookie", async (context) => {
+  context.mock.method(performance, "now", () => 0);
+  const ada = cluster.login("ada", { factors: [{ method: "pwd", at: new Date(Date.now() - 60_000).toISOString() }] });
+  const request = new Request("https://shop.example/", { headers: ada.headers });
+  const response = await new Sessions().fetch(request, async (session) => {
+    await session.change({ tags: ["org:acme"], max_age_seconds: 1 });
+    return new Response();
+  });
+  assert.equal(response.status, 401);
+  assert.match(await response.text(), /session_revoked/);
+  assert.match(response.headers.get("set-cookie") ?? "", /^__Host-session=;.*Max-Age=0/);
+});
+
+test("only another request's operation after the credential check supersedes keepThis", async (context) => {
+  const [sessions, client] = [new Sessions(), new Client()];
+  const open = () => sessions.open(new Request("https://shop.example/", { headers: cluster.login("ada").headers }));
+  const demote = () => client.changeClaims("ada", { role: "guest" });
+  const other = cluster.login("ada");
+  const logOutOthers = (session: RequestSession, afterCheck: () => Promise<unknown>) => {
+    const revoke = context.mock.method(Client.prototype, "revoke", async (...call: Parameters<Client["revoke"]>) => {
+      revoke.mock.restore();
+      await afterCheck();
+      return client.revoke(...call);
+    });
+    return session.logoutEverywhere({ keepThis: true });
+  };
+  await assert.rejects(logOutOthers(await open(), demote), { code: "request_superseded" });
+  assert.ok(cluster.isLoggedIn(other));
+
+  const session = await open();
+  await demote();
+  await logOutOthers(session, () => session.run(demote));
+  assert.ok(!cluster.isLoggedIn(other));
+  await assert.rejects(session.login("ada"), { code: "request_superseded" });
+
+  const revokeUser = () => client.revoke({ user_id: "ada" });
+  await assert.rejects(logOutOthers(await open(), revokeUser), { code: "session_revoked", status: 401 });
 });

@@ -28,6 +28,12 @@ class RequestScope:
     def age_ms(self) -> float:
         return (time.monotonic() - self.started_at) * 1000
 
+    def restarted(self) -> RequestScope:
+        """Returns a scope with the same ID whose age is measured from now."""
+        scope = RequestScope()
+        scope.id = self.id
+        return scope
+
 
 active_scope: ContextVar[RequestScope | None] = ContextVar("active_scope", default=None)
 

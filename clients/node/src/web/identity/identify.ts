@@ -99,15 +99,18 @@ async function check(
   } catch (error) {
     if (!(error instanceof LoginRequired)) throw error;
     const state = error.code === "token_expired" || error.code === "session_changed" ? "unknown" : "rejected";
-    // If the token was replaced or is unknown, the browser may have received a newer cookie in the meantime.
-    const isDeletable =
-      error.code === "session_expired" || (error.code === "session_revoked" && error.isReplaced === false);
     return {
       login: null,
       rejection: error,
-      presented: [{ credential, isCookie, state, sessionId: null, isDeletable }],
+      presented: [{ credential, isCookie, state, sessionId: null, isDeletable: isDeletable(error) }],
     };
   }
+}
+
+/** If the token was replaced or is unknown, the browser may have received a newer cookie in the meantime. */
+export function isDeletable(error: unknown): boolean {
+  if (!(error instanceof LoginRequired)) return false;
+  return error.code === "session_expired" || (error.code === "session_revoked" && error.isReplaced === false);
 }
 
 /** Detects a bearer credential that a gateway derived from the cookie, even if it is an outdated JWT. */

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any
 
-from .._request_scope import RequestScope, current_scope
+from .._request_scope import current_scope
 from ..errors import RequestRefused
 
 if TYPE_CHECKING:
@@ -14,16 +14,17 @@ if TYPE_CHECKING:
 
 class Operations:
     def __init__(self) -> None:
-        self._all: list[tuple[Mapping[str, Any], RequestScope | None, float]] = []
+        self._all: list[tuple[Mapping[str, Any], str | None, float]] = []
 
     def record(self, selector: Mapping[str, Any]) -> None:
-        self._all.append((selector, current_scope(), time.monotonic()))
+        scope = current_scope()
+        self._all.append((selector, scope.id if scope else None, time.monotonic()))
 
     def check(self, session: Mapping[str, Any]) -> None:
         """Raises if another request's operation has selected such a session since this request began."""
         own = current_scope()
-        for selector, scope, at in self._all:
-            if own is not None and scope is not own and at > own.started_at and matches(selector, session):
+        for selector, request_id, at in self._all:
+            if own is not None and request_id != own.id and at > own.started_at and matches(selector, session):
                 detail = "the sessions were revoked or changed after this request began; try again"
                 raise RequestRefused(detail, code="request_superseded", status=409)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import math
 import os
 import secrets
 import threading
@@ -12,6 +13,7 @@ from datetime import datetime, timezone
 from typing import Any
 
 from .._verifier.messages import Revocation
+from ..web._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS
 from .feeds import ISSUER, Feeds, encode
 from .rotation import Rotation
 
@@ -57,9 +59,13 @@ class Record:
     def apply_limits(self, fields: dict[str, Any]) -> None:
         """Lowers the limits that ``fields`` specifies, and recomputes when the session expires."""
         session = self.session
-        if idle := fields.get("idle_timeout_seconds"):
-            self.idle_timeout_seconds = min(idle, self.idle_timeout_seconds or idle)
-            session["idle_expires_at"] = moment(self.idle_timeout_seconds, session["last_seen_at"])
+        previous = self.idle_timeout_seconds or math.inf
+        if (idle := fields.get("idle_timeout_seconds")) and idle < previous:
+            # Not every use is reported, so assume the latest possible one that doesn't postpone the deadline.
+            unreported = min(previous / 10, DEFAULT_TOUCH_INTERVAL_SECONDS) + JWT_TTL_SECONDS
+            session["last_seen_at"] = min(moment(), moment(min(unreported, previous - idle), session["last_seen_at"]))
+            session["idle_expires_at"] = moment(idle, session["last_seen_at"])
+            self.idle_timeout_seconds = idle
         if age := fields.get("max_age_seconds"):
             session["max_age_seconds"] = min(age, session.get("max_age_seconds", age))
         session["expires_at"] = self.ttl_ends_at

@@ -10,9 +10,10 @@ import contextlib
 import dataclasses
 import functools
 import re
+import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
 
-from .._request_scope import within
+from .._request_scope import RequestScope, within
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
 from ..types import ChangeRequest, StartRequest
@@ -335,8 +336,15 @@ class AsyncSession(Visitor):
         """Runs a revocation that replaces this session's token, and returns its result without the token."""
         self._require_unsent_headers()
         identity = self.state.logged_in()
+        # The check covers all earlier operations, so only a later one can supersede the revocation.
+        scope = (self.state.request.scope or RequestScope()).restarted()
         session = (await self.web.identifier.read_latest(self._nodes, identity))["session"]
-        result = await revoke()
+        try:
+            with within(scope):
+                result = await revoke()
+        except RequestRefused as error:
+            await self._raise_if_ended(identity, error)
+            raise
         await self._adopt(identity, {**result, "session": session}, needs_jwt=False)
         return {name: value for name, value in result.items() if name not in ("session_token", "refresh_token")}
 
@@ -400,9 +408,27 @@ class AsyncSession(Visitor):
         if changes.get("add_factor"):
             self._require_unsent_headers()
         await self.web.identifier.confirm(self._nodes, identity)
-        with report_large_claims(changes):
-            response = await self._nodes.client.change(identity.session.session_id, **changes)
+        try:
+            with report_large_claims(changes):
+                response = await self._nodes.client.change(identity.session.session_id, **changes)
+        except RequestRefused as error:
+            await self._raise_if_ended(identity, error)
+            raise
         await self._adopt(identity, response, needs_jwt=alters_jwt)
+
+    async def _raise_if_ended(self, identity: Identity, error: RequestRefused) -> None:
+        """A write to an ended session fails with 409. Checking the credential again yields the usual 401."""
+        if error.code != "session_ended":
+            return
+        try:
+            await self.web.identifier.read_latest(self._nodes, identity)
+        except LoginRequired as rejection:
+            state = self.state
+            state.refused = rejection
+            if state.by_cookie and Refusal(rejection.code, rejection.is_replaced).is_over:
+                self.web.delete_cookie(state)
+                state.is_tidying, state.entered_at = True, time.monotonic()
+            raise
 
     async def _adopt(self, identity: Identity, response: Any, *, needs_jwt: bool) -> None:
         """Switches to the credentials in the response to a write."""

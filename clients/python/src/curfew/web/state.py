@@ -82,7 +82,7 @@ class LoginState:
     deletions: list[str] = field(default_factory=list)
     """``Set-Cookie`` values that delete session cookies with other names."""
     is_tidying: bool = False
-    """Whether ``set_cookie`` only deletes the cookie of a session that had ended before the request."""
+    """Whether ``set_cookie`` only deletes the cookie of a session that has ended without a logout."""
     memory: JwtMemory | None = None
     arrived_at: float = field(default_factory=time.monotonic)
     entered_at: float = field(default_factory=time.monotonic)
@@ -154,7 +154,7 @@ class LoginState:
         A public response doesn't delete the cookie, because a cache would replay the deletion to other users.
         """
         is_late = self.is_tidying and not self._can_delete_cookie()
-        if self.identity is None and (is_late or caching.is_public(cache_control)):
+        if (self.identity is None or self.is_tidying) and (is_late or caching.is_public(cache_control)):
             return None
         return self.set_cookie
 
