@@ -41,7 +41,7 @@ fn operator_chooses_the_applications_of_keys_and_revocations() {
     open_view(&browser, "applications", "Add an application");
     browser.click("Add an application");
     browser.wait_for_text("Share user IDs with");
-    browser.run("document.querySelector('dialog select').focus()");
+    let _ = browser.run("document.querySelector('dialog select').focus()");
     browser.send_keys("shop");
     browser.wait_for_text("can revoke the users of shop");
     close_dialog(&browser);

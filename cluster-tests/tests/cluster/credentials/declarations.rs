@@ -123,7 +123,7 @@ impl Scenario {
         let outcome = thread::scope(|scope| {
             let apply =
                 scope.spawn(|| self.root.admin_write(self.node, "POST", APPLY, Some(&file)));
-            thread::sleep(delay);
+            cluster_tests::clock::sleep(delay);
             self.cluster.kill(leader);
             apply.join().expect("the request returns")
         });

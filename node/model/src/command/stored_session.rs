@@ -276,6 +276,7 @@ impl StoredVersion {
 
 tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
+    #[expect(clippy::large_enum_variant, reason = "most of a transaction's writes are saves")]
     pub enum StoredWrite {
         1 => Store(StoreSession),
         2 => End(EndStoredSession),

@@ -309,7 +309,11 @@ impl Generator<'_> {
                 .then(|| TokenHash(self.bytes())),
             revoke_old_jwts,
             tags: self.tags().filter(|_| may_select),
-            limits: (may_select.then(|| self.limits())).unwrap_or_default(),
+            limits: if may_select {
+                self.limits()
+            } else {
+                Default::default()
+            },
             request: self.request_guard(),
         })
     }
