@@ -233,7 +233,7 @@ routes! {
         /// separately from the session.
         ///
         /// You cannot change the user of a session that was stored through the `redis` listener. If
-        /// the data identifies a different user, the node returns 409.
+        /// the data identifies a different user or different tags, the node returns 409.
         "Store session data": PUT "/v1/sessions/{session_id}/data" API Needs(SessionsWrite), Write, []
             => write::<sessions::StoreData>,
             up to Data, returns 204,

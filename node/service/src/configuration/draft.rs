@@ -353,6 +353,15 @@ impl<'a> Plan<'a> {
             Some(_) => self.check_lifecycle::<T>(name),
             None => self.check_conflicts::<T>(name, &changed, old)?,
         }
+        let mut is_remembered = false;
+        for field in changed.iter().filter(|_| self.method != Method::Apply) {
+            let value = get(new, field.trim_start_matches(T::PREFIX));
+            is_remembered |= self.owners.set_by_hand(&T::path(name), field, value);
+        }
+        if is_remembered {
+            (self.owners.steps(&self.draft.state).into_iter())
+                .try_for_each(|step| self.push(step))?;
+        }
         Ok(changed)
     }
 

@@ -113,6 +113,18 @@ impl Owners {
         }
     }
 
+    /// Keeps reverts from undoing a change by hand. Returns whether one would have.
+    pub(super) fn set_by_hand(&mut self, object: &str, field: &str, value: &Value) -> bool {
+        let claims = self.all.values_mut().filter_map(|all| all.get_mut(object));
+        let earlier = claims.flat_map(|claim| [&mut claim.original, &mut claim.overridden]);
+        let mut is_remembered = false;
+        for old in earlier.filter_map(|values| values.get_mut(field)) {
+            old.clone_from(value);
+            is_remembered = true;
+        }
+        is_remembered
+    }
+
     pub(super) fn take_object(&mut self, object: &str) {
         (self.others_mut()).for_each(|claims| drop(claims.remove(object)));
     }

@@ -169,6 +169,22 @@ fn revert_returns_forced_fields_to_their_owner() {
 }
 
 #[test]
+fn revert_keeps_a_scope_away_that_was_removed_by_hand() {
+    let (node, _stop) = start_with_receivers("limits-narrowed");
+    let (wide, narrow) = (json!(["admin:read", "admin:write"]), json!(["admin:read"]));
+    let path = "/admin/v1/api-keys";
+    (node.post(path, &json!({"name": "edge", "scopes": wide}))).expect(201, "");
+    apply(
+        node,
+        &json!({"owner": "git", "api_keys": {"edge": {"scopes": wide}}}),
+    );
+    let by_hand = json!({"scopes": narrow});
+    (node.request("PUT", &format!("{path}/edge"), Some(&by_hand))).expect(200, "");
+    withdraw(node, "git");
+    assert_eq!(key(node, "edge")["scopes"], narrow);
+}
+
+#[test]
 fn revert_returns_objects_made_by_hand_to_what_they_were() {
     let (node, _stop) = start_with_receivers("limits-adopted");
     let url = format!("http://{}", node.api);

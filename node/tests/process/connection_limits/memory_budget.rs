@@ -74,11 +74,11 @@ fn reply_beyond_the_budget_is_refused_and_its_memory_is_returned() {
 fn pipeline_of_reads_may_exceed_the_budget() {
     let node = SmallNode::start();
     let mut client = node.client();
-    assert_eq!(client.call(&["SET", "sess:1", &login(100_000)]), OK);
+    assert_eq!(client.call(&["SET", "sess:1", &login(60_000)]), OK);
 
-    client.send_raw(&encode(&["GET", "sess:1"]).repeat(500));
-    for _ in 0..500 {
-        assert!(client.read_raw().starts_with("$100"));
+    client.send_raw(&encode(&["GET", "sess:1"]).repeat(800));
+    for _ in 0..800 {
+        assert!(client.read_raw().starts_with("$60"));
     }
     node.wait_until_nothing_is_held();
 }

@@ -36,6 +36,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/apply.md",
+        "[providers.sso]",
+        "node/tests/process/application_setup/apply.rs plans it",
+    ),
+    (
+        "docs/run/apply.md",
         "api_keys.prometheus: create",
         "it is part of that file's plan",
     ),
@@ -272,6 +277,10 @@ const OTHER_TESTS: &[(&str, &str)] = &[
         "clients/python/tests/web/page.py",
     ),
     ("docs/use/go.md", "clients/suite/go_manual.py"),
+    (
+        "docs/use/organizations.md",
+        "clients/suite/organizations.py",
+    ),
     ("docs/use/java.md", "clients/suite/java_manual.py"),
     ("docs/use/rust.md", "clients/suite/rust_manual.py"),
     ("docs/use/aspnet.md", "clients/suite/aspnet.py"),

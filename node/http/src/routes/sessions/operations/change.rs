@@ -31,7 +31,8 @@ pub struct ChangeSessionsRequest<Object = Map<String, Value>> {
     pub tag: Option<String>,
     /// Selects the sessions that are linked to the identity provider with this name.
     pub provider: Option<String>,
-    /// Narrows the selection to this application and those that share its users.
+    /// Narrows the selection to this application and, if the API key may change their sessions, those
+    /// that share its users.
     pub application: Option<String>,
     /// If `true`, the selection may span applications that don't share their users. Otherwise, that
     /// fails with 409 `user_ambiguous`.
