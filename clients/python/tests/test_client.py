@@ -127,7 +127,7 @@ def test_dead_node_is_skipped_without_delay_and_tried_last() -> None:
         for _ in range(20):
             client.get("ses_1")
         clock.sleep.assert_not_called()
-        tried = [call.args[0].url.removesuffix("/v1/sessions/ses_1") for call in send.call_args_list]
+        tried = [call.args[0].node for call in send.call_args_list]
         assert tried == [dead] + [node.url] * 20
         assert client._nodes.order == (node.url, dead)
 
@@ -178,7 +178,7 @@ def test_error_includes_reason_for_first_failure() -> None:
     with FakeNode(None, (200, b"{}", {"Content-Length": "9"})) as node:
         with Client(nodes=node.url, api_key="k", timeout=2) as client, pytest.raises(Unavailable) as error:
             client.get("ses_1")
-        assert "; on the first attempt: Server disconnected" in str(error.value)
+        assert "; on the first attempt: Remote end closed connection" in str(error.value)
 
 
 def test_read_sends_position_of_last_write() -> None:

@@ -41,9 +41,9 @@ def check_out() -> Path:
         run(["git", "checkout", "--quiet", COMMIT], folder)
         run([sys.executable, "-m", "venv", "--without-pip", "venv"], folder)
         pip = [sys.executable, "-m", "pip", "--python", "venv/bin/python"]
-        run([*pip, "install", "--quiet", "--no-compile", "--requirement", "requirements.txt", "httpx"], folder)
+        run([*pip, "install", "--quiet", "--no-compile", "--requirement", "requirements.txt", "aiohttp"], folder)
 
-    return install.once("ctfd", [COMMIT], fill)
+    return install.once("ctfd", [COMMIT, "aiohttp"], fill)
 
 
 class Ctfd(Application):

@@ -127,6 +127,7 @@ def custom_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: 
     """A call to a route that has no dedicated method."""
     if not path.startswith("/"):
         raise ValueError("path must begin with /")
+    path = quote(path, safe="!$%&'()*+,/:;=?@[]")
     return Call(method.upper(), path, body, bearer, is_write=method.upper() not in ("GET", "HEAD"))
 
 
@@ -179,7 +180,7 @@ def attempts(
             untried = len(order) - index
             timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
             position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
-            request = Request(call.method, f"{node}{call.path}", {**headers, **position}, body, timeout)
+            request = Request(call.method, node, call.path, {**headers, **position}, body, timeout)
             response = yield from _send_in_order(request, call.bearer, api_key, scope)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)

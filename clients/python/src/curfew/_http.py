@@ -1,7 +1,6 @@
-"""Sends requests to one node. This is the only module that uses httpx.
+"""Sends requests to one node, with ``http.client`` from threads and with aiohttp from asyncio.
 
-It uses httpx transports rather than clients, because transports don't follow redirects, store cookies, read proxy
-environment variables, or log URLs.
+Neither sender follows redirects, stores cookies, reads proxy environment variables, or logs URLs.
 """
 
 from __future__ import annotations
@@ -9,25 +8,30 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import encodings.idna  # noqa: F401 - see Sender
-import functools
+import http.client
+import socket
 import ssl
 import time
+import weakref
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-import httpx
+import aiohttp
+from yarl import URL
 
 from ._credentials import Reloadable
 from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
+    from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 
 CONNECT_SECONDS_MAX = 1.0
 BODY_MAX = 16 * 1024 * 1024
+CHUNK_BYTES_MAX = 64 * 1024
 KEEP_ALIVE_SECONDS = 30.0
 KEEP_ALIVE_MAX = 20
+_CLOSED_ERRORS = (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 
 
 class NodeError(Exception):
@@ -37,23 +41,18 @@ class NodeError(Exception):
 @dataclass(frozen=True)
 class Request:
     method: str
-    url: str
+    node: str
+    path: str
+    """The path with the query string, percent-encoded."""
     headers: Mapping[str, str] = field(repr=False)
     body: bytes | None = field(default=None, repr=False)
     timeout: float = 3.0
     """The timeout for the complete response, in seconds."""
 
-    def build(self) -> httpx.Request:
-        connect = min(self.timeout, CONNECT_SECONDS_MAX)
-        timeout = httpx.Timeout(self.timeout, connect=connect).as_dict()
-        return httpx.Request(
-            self.method, self.url, headers=self.headers, content=self.body, extensions={"timeout": timeout}
-        )
-
 
 class Response(NamedTuple):
     status: int
-    headers: Mapping[str, str]
+    headers: Mapping[str, str] | http.client.HTTPMessage
     body: bytes
 
 
@@ -62,19 +61,47 @@ class _BodyBuffer:
 
     def __init__(self, timeout: float) -> None:
         self._deadline = time.monotonic() + timeout
-        self._chunks: list[bytes] = []
-        self._size = 0
+        self.data = bytearray()
 
     def add(self, chunk: bytes) -> None:
-        self._chunks.append(chunk)
-        self._size += len(chunk)
-        if self._size > BODY_MAX:
+        self.data += chunk
+        if len(self.data) > BODY_MAX:
             raise NodeError("the response is too long")
         if time.monotonic() > self._deadline:
             raise NodeError("the response took too long")
 
-    def join(self) -> bytes:
-        return b"".join(self._chunks)
+
+class Stream(NamedTuple):
+    """A response whose body has not been read yet."""
+
+    response: http.client.HTTPResponse
+    connection: http.client.HTTPConnection
+    socket: socket.socket
+    """The connection forgets its socket if the node announces that it will close it."""
+
+    def read(self) -> Iterator[bytes]:
+        """Yields body chunks. Raises :class:`NodeError` if the connection breaks or the socket times out."""
+        try:
+            while chunk := self.response.read1(CHUNK_BYTES_MAX):
+                yield chunk
+        except (OSError, http.client.HTTPException) as error:
+            raise _node_error(error) from None
+        if self.response.length:
+            raise NodeError("the response is incomplete")
+
+    def interrupt(self) -> None:
+        """Ends a read in another thread."""
+        with contextlib.suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)
+
+    def abandon(self) -> None:
+        """Closes the socket in a forked child. :meth:`close` would wait for a lock that the parent's reader held."""
+        with contextlib.suppress(OSError):
+            socket.close(self.socket.detach())
+
+    def close(self) -> None:
+        self.response.close()
+        self.connection.close()
 
 
 class Sender:
@@ -84,93 +111,95 @@ class Sender:
     """
 
     def __init__(self, context: Callable[[], ssl.SSLContext], ca: Reloadable[str | None] | None = None) -> None:
-        _preload_transport_modules()
         self._context = context
         self._ca = ca or Reloadable(None)
         # A running verifier keeps sending while a fake cluster is active, and `close` must find those connections.
-        self._transports: PerProcess[dict[str | None, httpx.HTTPTransport]] = PerProcess(dict, per_fake=False)
-        """Keyed by CA. After the CA changes, other threads may still be using the previous transport."""
+        self._idle: PerProcess[dict[str, list[tuple[Stream, float]]]] = PerProcess(dict, per_fake=False)
+        """Each node's finished streams, and the time until which their connections can be reused."""
 
     def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         body = _BodyBuffer(request.timeout)
+        pools = self._idle.get()
+        idle = pools.setdefault(request.node, [])
+        stream = self.open(request, _take_connection(idle))
         try:
-            response = self._handle(request.build())
-            try:
-                for chunk in response.iter_raw():
-                    body.add(chunk)
-            finally:
-                response.close()
-        except httpx.TransportError as error:
-            raise NodeError(_reason(error)) from None
-        return Response(response.status_code, response.headers, body.join())
+            for chunk in stream.read():
+                body.add(chunk)
+        except BaseException:
+            stream.close()
+            raise
+        stream.response.close()
+        if stream.connection.sock and request.node in pools and len(idle) < KEEP_ALIVE_MAX:
+            idle.append((stream, time.monotonic() + KEEP_ALIVE_SECONDS))
+        else:
+            stream.close()
+        return Response(stream.response.status, stream.response.headers, bytes(body.data))
 
-    def open(self, request: Request) -> httpx.Response:
+    def open(self, request: Request, reused: http.client.HTTPConnection | None = None) -> Stream:
         """Returns a streaming response. The request's timeout applies to the wait for the headers."""
-        httpx_request = request.build()
+        ca = self._ca.value
         try:
-            response = self._handle(httpx_request)
-        except httpx.TransportError as error:
-            raise NodeError(_reason(error)) from None
-        response.request = httpx_request
-        return response
+            return _exchange(reused or self._new_connection(request), request)
+        except (OSError, http.client.HTTPException) as error:
+            # A node can close an idle connection at any time. Every request is safe to repeat.
+            is_stale = reused and isinstance(error, _CLOSED_ERRORS)
+            if not (is_stale or (isinstance(error, ssl.SSLCertVerificationError) and self._ca.reload(ca))):
+                raise _node_error(error) from None
+        finally:
+            leave_openssl()  # Not earlier, because TLS 1.3 session tickets arrive just before the first response.
+        return self.open(request)
 
     def close(self) -> None:
         """Closes the connections. A later request opens new ones."""
-        for transport in list((self._transports.take() or {}).values()):
-            transport.close()
+        pools = self._idle.take()
+        while pools:
+            idle = pools.popitem()[1]
+            while connection := _take_connection(idle):
+                connection.close()
 
-    def _handle(self, request: httpx.Request) -> httpx.Response:
-        request.extensions["trace"] = _block_forks_during_handshake
-        ca = self._ca.value
-        transports = self._transports.get()
-        transport = transports.get(ca) or transports.setdefault(ca, _make_transport(self._context))
-        try:
-            return transport.handle_request(request)
-        except httpx.ConnectError as error:
-            if not (_is_untrusted(error) and self._ca.reload(ca)):
-                raise
-        finally:
-            leave_openssl()  # Not earlier, because TLS 1.3 session tickets arrive just before the first response.
-        return self._handle(request)
-
-
-def _is_untrusted(error: httpx.TransportError) -> bool:
-    return "CERTIFICATE_VERIFY_FAILED" in str(error)
-
-
-def _make_transport(context: Callable[[], ssl.SSLContext]) -> httpx.HTTPTransport:
-    enter_openssl()
-    try:
-        return httpx.HTTPTransport(context(), limits=_LIMITS)
-    finally:
-        leave_openssl()
-
-
-def _block_forks_during_handshake(event: str, _details: object) -> None:
-    if event == "connection.start_tls.started":
+    def _new_connection(self, request: Request) -> http.client.HTTPConnection:
+        scheme, _, host = request.node.partition("://")
+        timeout = min(request.timeout, CONNECT_SECONDS_MAX)
+        if scheme == "http":
+            return http.client.HTTPConnection(host, timeout=timeout)
         enter_openssl()
+        return http.client.HTTPSConnection(host, timeout=timeout, context=self._context())
 
 
-@functools.cache
-def _preload_transport_modules() -> None:
-    httpx.HTTPTransport(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)).close()
+def _take_connection(idle: list[tuple[Stream, float]]) -> http.client.HTTPConnection | None:
+    with contextlib.suppress(IndexError):
+        while True:
+            stream, expires_at = idle.pop()
+            if time.monotonic() < expires_at:
+                return stream.connection
+            stream.close()
+    return None
 
 
-class _LoopConnections(NamedTuple):
-    idle: dict[str | None, list[httpx.AsyncHTTPTransport]]
-    """The transports that no request is using, by CA."""
+def _exchange(connection: http.client.HTTPConnection, request: Request) -> Stream:
+    try:
+        if connection.sock is None:
+            connection.connect()
+        sock = connection.sock
+        sock.settimeout(request.timeout)
+        with contextlib.suppress(*_CLOSED_ERRORS):  # A node can reject a request without reading its body.
+            connection.request(request.method, request.path, request.body, request.headers)
+        return Stream(connection.getresponse(), connection, sock)
+    except BaseException:
+        connection.close()
+        raise
+
+
+class _LoopSession(NamedTuple):
+    session: aiohttp.ClientSession
     closer: AsyncGenerator[None, None]
 
 
-async def _close_with_loop(idle: dict[str | None, list[httpx.AsyncHTTPTransport]]) -> AsyncGenerator[None, None]:
-    """Closes the transports at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
-    try:
+async def _close_with_loop(session: aiohttp.ClientSession) -> AsyncGenerator[None, None]:
+    """Closes the session at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
+    async with session:
         yield
-    finally:
-        while idle:
-            for transport in idle.popitem()[1]:
-                await transport.aclose()
 
 
 class AsyncSender:
@@ -179,77 +208,61 @@ class AsyncSender:
     def __init__(self, context: Callable[[], ssl.SSLContext], ca: Reloadable[str | None]) -> None:
         self._context = context
         self._ca = ca
-        self._loops: PerProcess[dict[asyncio.AbstractEventLoop, _LoopConnections]] = PerProcess(dict)
+        self._loops: PerProcess[dict[asyncio.AbstractEventLoop, _LoopSession]] = PerProcess(dict)
+        # If the garbage collector found a session together with its closer, aiohttp would log it as unclosed.
+        weakref.finalize(self, self._loops.take).atexit = False
 
     async def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         ca = self._ca.value
+        body = _BodyBuffer(request.timeout)
+        timeout = aiohttp.ClientTimeout(request.timeout, sock_connect=CONNECT_SECONDS_MAX, ceil_threshold=float("inf"))
         try:
-            async with self._borrow_transport(ca) as transport:
-                body = _BodyBuffer(request.timeout)
-                response = await transport.handle_async_request(request.build())
-                try:
-                    async for chunk in response.aiter_raw():
-                        body.add(chunk)
-                finally:
-                    await response.aclose()
-        except httpx.TransportError as error:
-            if _is_untrusted(error) and self._ca.reload(ca):
+            async with (await self._session()).request(
+                request.method,
+                URL(request.node + request.path, encoded=True),
+                headers=request.headers,
+                data=request.body,
+                allow_redirects=False,
+                ssl=self._context(),
+                timeout=timeout,
+            ) as response:
+                while chunk := await response.content.readany():
+                    body.add(chunk)
+        except (OSError, aiohttp.ClientError, aiohttp.http.HttpProcessingError, asyncio.TimeoutError) as error:
+            if isinstance(error, aiohttp.ClientConnectorCertificateError) and self._ca.reload(ca):
                 return await self.send(request)
-            raise NodeError(_reason(error)) from None
-        return Response(response.status_code, response.headers, body.join())
+            raise _node_error(error) from None
+        return Response(response.status, response.headers, bytes(body.data))
 
     async def aclose(self) -> None:
         """Closes the connections of this event loop."""
-        if connections := self._loops.get().pop(asyncio.get_running_loop(), None):
-            await connections.closer.aclose()
+        if current := self._loops.get().pop(asyncio.get_running_loop(), None):
+            await current.closer.aclose()
 
-    @contextlib.asynccontextmanager
-    async def _borrow_transport(self, ca: str | None) -> AsyncIterator[httpx.AsyncHTTPTransport]:
-        """Gives a request exclusive use of a transport.
-
-        A shared transport offers one idle connection to all waiting requests, so a request can keep losing the race.
-        """
-        idle = await self._idle_transports()
-        spares = idle.setdefault(ca, [])
-        transport = spares.pop() if spares else httpx.AsyncHTTPTransport(self._context(), limits=_LIMITS)
-        try:
-            yield transport
-        finally:
-            if ca in idle and len(spares) < KEEP_ALIVE_MAX:
-                spares.append(transport)
-            else:
-                await transport.aclose()
-
-    async def _idle_transports(self) -> dict[str | None, list[httpx.AsyncHTTPTransport]]:
+    async def _session(self) -> aiohttp.ClientSession:
         loop = asyncio.get_running_loop()
         loops = self._loops.get()
-        if loop not in loops:
+        if loop not in loops or loops[loop].session.closed:
             for closed_loop in [other_loop for other_loop in list(loops) if other_loop.is_closed()]:
                 loops.pop(closed_loop, None)
-            idle: dict[str | None, list[httpx.AsyncHTTPTransport]] = {}
-            loops[loop] = _LoopConnections(idle, _close_with_loop(idle))
+            connector = aiohttp.TCPConnector(
+                limit=0, keepalive_timeout=KEEP_ALIVE_SECONDS, use_dns_cache=False, resolver=aiohttp.ThreadedResolver()
+            )
+            session = aiohttp.ClientSession(
+                connector=connector,
+                cookie_jar=aiohttp.DummyCookieJar(),
+                skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
+                auto_decompress=False,
+            )
+            loops[loop] = _LoopSession(session, _close_with_loop(session))
             await anext(loops[loop].closer)
-        return loops[loop].idle
+        return loops[loop].session
 
 
-_LIMITS = httpx.Limits(
-    max_connections=None, max_keepalive_connections=KEEP_ALIVE_MAX, keepalive_expiry=KEEP_ALIVE_SECONDS
-)
-
-
-def read(response: httpx.Response, idle_timeout: float) -> Iterator[bytes]:
-    """Yields body chunks. Raises :class:`NodeError` if the connection breaks or is idle for too long."""
-    # httpx rereads the timeout when it starts reading the body.
-    response.request.extensions["timeout"]["read"] = idle_timeout
-    try:
-        yield from response.iter_raw()
-    except httpx.TransportError as error:
-        raise NodeError(_reason(error)) from None
-
-
-def _reason(error: httpx.TransportError) -> str:
-    """Describes the error without including the URL."""
-    if isinstance(error, httpx.TimeoutException):
-        return "it did not respond in time"
-    return str(error) or type(error).__name__
+def _node_error(error: BaseException) -> NodeError:
+    """Describes the error without including the URL, which aiohttp's own messages contain."""
+    if isinstance(error, (TimeoutError, asyncio.TimeoutError)):
+        return NodeError("it did not respond in time")
+    cause = (error.__cause__ or error) if isinstance(error, aiohttp.ClientError) else error
+    return NodeError((isinstance(cause, OSError) and str(cause)) or type(cause).__name__)

@@ -6,20 +6,17 @@ of type :data:`Session`, or the user through a parameter of type :data:`UserId`.
 Names outside ``__all__`` are internal.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+import functools
+from typing import Annotated, Any, NoReturn
 
 from fastapi import Depends, Request, Response
 from fastapi.requests import HTTPConnection
 
 from .asgi import AsyncSession, CurfewMiddleware, session_of
+from .types import AcrName
 from .web import Session as BlockingSession
 from .web.devices import devices as show_devices
 from .web.guard import Guard
-
-if TYPE_CHECKING:
-    from .types import AcrName
 
 __all__ = [
     "AsyncSession",
@@ -33,20 +30,32 @@ __all__ = [
 ]
 
 
-def session(connection: HTTPConnection) -> AsyncSession:
+async def session(connection: HTTPConnection) -> AsyncSession:
     """The dependency behind :data:`Session`."""
     return session_of(connection.scope)
 
 
-def sync_session(connection: HTTPConnection) -> BlockingSession:
+async def sync_session(connection: HTTPConnection) -> BlockingSession:
     """The dependency behind :data:`SyncSession`."""
-    async_session = session(connection)
+    async_session = session_of(connection.scope)
     return BlockingSession(async_session.web, async_session.state)
 
 
-def login_required(connection: HTTPConnection) -> str:
-    """The dependency behind :data:`UserId`. Use it for a whole router: ``dependencies=[Depends(login_required)]``."""
-    return session(connection).state.logged_in().session.user_id
+async def _user_id(connection: HTTPConnection) -> str:
+    return session_of(connection.scope).state.logged_in().session.user_id
+
+
+class _EagerGuard(functools.partial[Any]):
+    """FastAPI awaits this without a thread. Unlike an ``async def``, it rejects even without ``await``."""
+
+    def __call__(self, /, connection: HTTPConnection) -> Any:
+        session_of(connection.scope).state.logged_in()
+        return self.func(connection)
+
+
+login_required = _EagerGuard(_user_id)
+"""The dependency behind :data:`UserId`. Use it for a whole router: ``dependencies=[Depends(login_required)]``."""
+vars(login_required)["__call__"] = _user_id  # Older versions of FastAPI inspect this instead of the partial's function.
 
 
 def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> Any:
@@ -54,14 +63,14 @@ def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, *
     guard = Guard.of(acr, max_age_seconds, unknown)
 
     async def check(connection: HTTPConnection) -> None:
-        await session(connection).check(guard)
+        await session_of(connection.scope).check(guard)
 
     return Depends(check)
 
 
 async def devices(request: Request) -> Response:
     """The "Your devices" page: ``app.add_route("/devices", devices, ["GET", "POST"])``."""
-    response = await show_devices(session(request), await request.body())
+    response = await show_devices(session_of(request.scope), await request.body())
     return Response(response.body, response.status, response.headers)
 
 

@@ -15,7 +15,7 @@ from starlette.responses import Response
 from werkzeug.datastructures import Authorization
 
 from curfew import Client
-from curfew._http import Request
+from curfew._http import AsyncSender, Request, Sender
 from curfew.asgi import CurfewMiddleware
 from curfew.flask import Curfew
 from curfew.testing import StandIn
@@ -100,14 +100,17 @@ def test_calls_carry_the_trace_of_their_request(monkeypatch: pytest.MonkeyPatch,
     trace = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-01", "x-request-id": "request-1"}
     options: Any = {"nodes": cluster.urls, "api_key": cluster.key, "feed": False}
     sent: list[dict[str, str]] = []
-    build = Request.build
 
-    def record(call: Request) -> httpx.Request:
-        if "/v1/sessions" in call.url:
-            sent.append({name: value for name, value in call.headers.items() if name in trace})
-        return build(call)
+    def recording(send: Any) -> Any:
+        def record(sender: object, call: Request) -> Any:
+            if "/v1/sessions" in call.path:
+                sent.append({name: value for name, value in call.headers.items() if name in trace})
+            return send(sender, call)
 
-    monkeypatch.setattr(Request, "build", record)
+        return record
+
+    for sender in (Sender, AsyncSender):
+        monkeypatch.setattr(sender, "send", recording(sender.send))
     app = Flask(__name__)
     extension = Curfew(app, **options)
     app.add_url_rule("/<method>", view_func=call, methods=["POST"])

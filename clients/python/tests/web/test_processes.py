@@ -7,6 +7,7 @@ import os
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -15,7 +16,7 @@ from page import write_examples
 from servers import APPS, serve
 
 from curfew import AsyncClient
-from curfew._http import Request, Sender
+from curfew._http import Request, Sender, _exchange
 from curfew.testing import StandIn
 
 if TYPE_CHECKING:
@@ -98,10 +99,9 @@ def test_async_view_under_wsgi_leaks_no_socket(https: tuple[Cluster, Path]) -> N
 
 def test_connection_opened_during_a_fake_is_closed(cluster: Cluster) -> None:
     sender = Sender(ssl.create_default_context)
-    with StandIn():
-        response = sender.open(Request("GET", f"{cluster.urls[0]}/.well-known/jwks.json", {}))
-        response.read()
-    connection = response.extensions["network_stream"].get_extra_info("socket")
+    with StandIn(), patch("curfew._http._exchange", wraps=_exchange) as exchange:
+        sender.send(Request("GET", cluster.urls[0], "/.well-known/jwks.json", {}))
+    connection = exchange.call_args.args[0].sock
     assert connection.fileno() >= 0
     sender.close()
     assert connection.fileno() == -1

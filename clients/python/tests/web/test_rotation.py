@@ -12,7 +12,7 @@ import pytest
 from flask import Flask, g, request
 from page import examples
 
-from curfew import Client, LoginRequired, Unavailable
+from curfew import AsyncClient, Client, LoginRequired, Unavailable
 from curfew.flask import Curfew
 
 with warnings.catch_warnings():
@@ -79,7 +79,7 @@ def test_outage_returns_503_and_keeps_the_cookie(curfew: StandIn) -> None:
 
 def test_step_up_delivers_its_token_even_without_a_new_jwt(curfew: StandIn) -> None:
     headers = curfew.login("ada", rotation="body").headers
-    with mock.patch.object(Client, "refresh", side_effect=Unavailable()):
+    with mock.patch.object(AsyncClient, "refresh", side_effect=Unavailable()):
         response = make_client().post("/add_factor?method=otp", headers=headers)
     assert response.headers["Cache-Control"] == "no-store"
     assert Client().refresh(response.text)["session"]["user_id"] == "ada"

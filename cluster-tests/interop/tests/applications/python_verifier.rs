@@ -22,7 +22,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use test_support::DEADLINE;
 
-/// Selects the interpreter, which needs `httpx` and `cryptography`.
+/// Selects the interpreter, which needs `aiohttp` and `cryptography`.
 const PYTHON_ENV_VAR: &str = "CURFEW_PYTHON";
 
 #[test]
@@ -196,7 +196,7 @@ fn python(module: &str) -> Command {
 /// Returns a reason if the SDK can't run on this machine.
 fn skip_reason() -> Option<String> {
     let mut check = interpreter();
-    check.args(["-c", "import sys, cryptography, httpx; sys.exit(None if sys.version_info >= (3, 10) else 'it is older than 3.10')"]);
+    check.args(["-c", "import sys, aiohttp, cryptography; sys.exit(None if sys.version_info >= (3, 10) else 'it is older than 3.10')"]);
     match binary::spawn(check.stdout(Stdio::null()).stderr(Stdio::piped()))
         .and_then(Child::wait_with_output)
     {

@@ -128,11 +128,11 @@ class Feed:
     def get(self, node: str, path: str, timeout: float, **query: str | None) -> Request:
         """Builds an authenticated request, omitting parameters that are ``None``."""
         parameters = urlencode({name: value for name, value in query.items() if value is not None})
-        return Request("GET", f"{node}{path}?{parameters}", self._headers, timeout=timeout)
+        return Request("GET", node, f"{path}?{parameters}", self._headers, timeout=timeout)
 
     def post(self, node: str, path: str, timeout: float, body: dict[str, Any]) -> Request:
         headers = {**self._headers, "Content-Type": "application/json"}
-        return Request("POST", f"{node}{path}", headers, json.dumps(body).encode(), timeout)
+        return Request("POST", node, path, headers, json.dumps(body).encode(), timeout)
 
     def read_list(self, sender: Sender, node: str, timeout: float) -> None:
         """Fetches every page of the revocation list."""

@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
 import time
-from typing import TYPE_CHECKING
 
-from .._http import NodeError, read
+from .._http import NodeError, Stream
 from .feed import Feed, StatusError, log
 from .messages import FeedError
 from .nodes import Nodes, idle_timeout_seconds
 from .probe import NodeProbe, StreamHealth
-
-if TYPE_CHECKING:
-    import httpx
 
 HEARTBEAT_MS = 250
 """The default heartbeat interval of a node."""
@@ -45,7 +39,7 @@ class Follower:
         self._heartbeat_ms = HEARTBEAT_MS
         self._stale_node_count = 0
         """The number of consecutive nodes dropped because their heartbeats didn't renew the lease."""
-        self.response: httpx.Response | None = None
+        self._stream: Stream | None = None
 
     def run(self) -> None:
         """Follows the feed until the verifier is closed."""
@@ -90,12 +84,13 @@ class Follower:
         feed.requests_due.set()
 
     def interrupt(self) -> None:
-        _interrupt(self.response)
+        if self._stream is not None:
+            self._stream.interrupt()
 
     def abandon(self) -> None:
         """Closes the socket that a forked child inherited, so that the node does not wait on the parent's stream."""
-        if stream := _socket(self.response):
-            stream.close()
+        if self._stream is not None:
+            self._stream.abandon()
 
     def _record_disconnect(self, node: str, reason: str, rejection_status: int | None) -> None:
         feed = self._feed
@@ -135,25 +130,25 @@ class Follower:
         query = {"after": after, "ack": "1", "stale": "fail_closed", "nonce": feed.new_nonce()}
         if feed.core.accept_seconds:
             query.update(stale="accept", accept_seconds=str(feed.core.accept_seconds))
-        request = feed.get(node, "/v1/revocations/stream", idle_timeout, **query)
-        self.response = self._sender.open(request)
+        stream = self._stream = self._sender.open(feed.get(node, "/v1/revocations/stream", idle_timeout, **query))
         try:
-            if self.response.status_code != 200:
-                raise StatusError(self.response.status_code)
+            if stream.response.status != 200:
+                raise StatusError(stream.response.status)
             with feed.lock:
                 tracker.open()
-            self._read(node, self.response, SILENCE_MAX_SECONDS + idle_timeout)
+            stream.socket.settimeout(SILENCE_MAX_SECONDS + idle_timeout)
+            self._read(node, stream)
         finally:
-            self.response.close()
+            stream.close()
 
-    def _read(self, node: str, response: httpx.Response, idle_timeout: float) -> None:
+    def _read(self, node: str, stream: Stream) -> None:
         """Reads a stream to its end, while a node probe watches it."""
         feed = self._feed
         opened_us = feed.clocks.read().boot_us
-        health = StreamHealth(self._nodes.failover_order(), lambda: _interrupt(response), opened_us)
+        health = StreamHealth(self._nodes.failover_order(), stream.interrupt, opened_us)
         feed.start_thread("curfew-probe", NodeProbe(feed, health).run)
         try:
-            for data in read(response, idle_timeout):
+            for data in stream.read():
                 self._receive(node, data, opened_us, health)
                 if feed.is_closed:
                     return
@@ -207,15 +202,3 @@ class Follower:
         return now_us - renewed_us > renewal_timeout * 1_000_000 or (
             self._stale_node_count == 0 and lease.until_us > 0 and now_us - lease.as_of_us > max_age_us
         )
-
-
-def _interrupt(response: httpx.Response | None) -> None:
-    if stream := _socket(response):
-        with contextlib.suppress(OSError):
-            stream.shutdown(socket.SHUT_RDWR)
-
-
-def _socket(response: httpx.Response | None) -> socket.socket | None:
-    stream = response and response.extensions.get("network_stream")
-    connection = stream and stream.get_extra_info("socket")
-    return connection if isinstance(connection, socket.socket) else None

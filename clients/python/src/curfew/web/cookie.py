@@ -99,9 +99,8 @@ class SessionCookie:
         """The session tokens under the name that the cookie had before ``domain`` was set or removed."""
         if self.own_name is not None or self.secure is False:
             return []
-        tokens = self.found(request)
-        other_name = "__Host-session" if self.domain else "__Secure-session"
-        return [token for token in self._read_tokens([other_name + self._suffix], request) if token not in tokens]
+        other_name = ("__Host-session" if self.domain else "__Secure-session") + self._suffix
+        return [token for token in self._read_tokens([other_name], request) if token not in self.found(request)]
 
     def tokens(self, request: WebRequest) -> list[str]:
         """The session tokens of a request."""

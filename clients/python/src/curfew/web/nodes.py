@@ -18,38 +18,17 @@ from ..errors import Unavailable
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from .._typing import Unpack
+    from .._calls import Call
     from ..settings import SettingsOptions
-    from ..types import (
-        AuthenticateRequest,
-        ChangeRequest,
-        RevokeRequest,
-        SessionAnswer,
-        SessionsEnded,
-        StartRequest,
-    )
 
 T = TypeVar("T")
-
-
-class _SessionClient(Protocol):
-    """The subset of :class:`~curfew.AsyncClient` that the session logic uses."""
-
-    async def start(self, user_id: str, **options: Unpack[StartRequest]) -> SessionAnswer: ...
-    async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer: ...
-    async def refresh(self, refresh_token: str) -> SessionAnswer: ...
-    async def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer: ...
-    async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded: ...
-    async def request(
-        self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str | None = None
-    ) -> Any: ...
 
 
 class Nodes(Protocol):
     """Access to the cluster, either blocking or asynchronous."""
 
     @property
-    def client(self) -> _SessionClient:
+    def client(self) -> AsyncClient:
         """The API client."""
         ...
 
@@ -97,31 +76,14 @@ class Flights:
             flying.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
 
 
-class _BlockingClient:
+class _BlockingClient(AsyncClient):
     """Wraps a client in coroutines that block instead of suspending."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
 
-    async def start(self, user_id: str, **options: Unpack[StartRequest]) -> SessionAnswer:
-        return self._client.start(user_id, **options)
-
-    async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
-        return self._client.authenticate(**credential)
-
-    async def refresh(self, refresh_token: str) -> SessionAnswer:
-        return self._client.refresh(refresh_token)
-
-    async def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
-        return self._client.change(session_id, **changes)
-
-    async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
-        return self._client.revoke(**sessions)
-
-    async def request(
-        self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str | None = None
-    ) -> Any:
-        return self._client.request(method, path, body, bearer=bearer)
+    async def _call(self, call: Call) -> Any:
+        return self._client._call(call)
 
 
 class BlockingNodes:

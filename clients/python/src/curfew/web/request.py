@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
@@ -41,6 +42,11 @@ class WebRequest:
     can_cut: Callable[[], bool] | None = None
     """Returns whether the client could detect an aborted download."""
     _scope: RequestScope = field(default_factory=RequestScope, repr=False, compare=False)
+    is_development: bool = field(init=False)
+    """Whether this is plain HTTP on localhost, with no sign of a proxy."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "is_development", self._detect_development())
 
     @property
     def scope(self) -> RequestScope | None:
@@ -53,20 +59,14 @@ class WebRequest:
         return self.method in SAFE_METHODS
 
     @property
-    def is_local_http(self) -> bool:
-        """Whether this is plain HTTP on localhost, as in development and tests."""
-        return self.scheme in ("http", "ws") and _is_local(self.host)
-
-    @property
     def has_local_host(self) -> bool:
         """Whether ``Host`` is local, which is also true behind a proxy that doesn't forward it."""
         return _is_local(self.host)
 
-    @property
-    def is_development(self) -> bool:
-        """Whether this is plain HTTP on localhost, with no sign of a proxy."""
+    def _detect_development(self) -> bool:
         header = self._lowercase_header
-        if not self.is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
+        is_local_http = self.scheme in ("http", "ws") and self.has_local_host
+        if not is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
             return False
         if self.names_its_origin:
             return _is_local(header("origin").removeprefix("http://"))
@@ -147,6 +147,7 @@ def _site(host: str) -> list[str]:
     return labels if labels[-1].isdigit() else labels[-2:]
 
 
+@functools.lru_cache
 def _is_local(host: str) -> bool:
     name = _host_name(host)
     return name in LOCAL_HOSTS or name.endswith(".localhost") or host in ("::1", "::ffff:127.0.0.1")

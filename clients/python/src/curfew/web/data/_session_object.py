@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ...errors import CurfewError, LoginRequired
 from ..calls import Noted
-from ._entries import decode_value, encode_entries, encode_value
+from ._entries import decode_value, encode_entries, encode_value, invalid_data_error
 from ._errors import report_data_errors
 from ._lifetime import DEADLINE_KEY, RESERVED_PREFIX, Deadlines
 from ._user_keys import FLASK_LOGIN_KEY, find_logins, may_hold_user, parent_of
@@ -111,7 +111,10 @@ class SessionObject:
         entries = await self._session.data_store.read()
         deadlines = Deadlines(self._deadlines.lifetime, entries)
         stored = {key: text for key, text in entries.items() if not key.startswith(RESERVED_PREFIX)}
-        values = {key: self._decode(text) for key, text in stored.items()}
+        decoded = self._decode(f"[{','.join(stored.values())}]")  # One call is much cheaper than one for each key.
+        if len(decoded) != len(stored):
+            raise invalid_data_error()
+        values = dict(zip(stored, decoded, strict=True))
         self._drop_unbacked_users(values)
         if deadlines.has_passed(self._browser.id, is_browser=self.state.by_cookie and self._browser.is_usable):
             has_user = any(login.user_id == self._current_user_id() for login in find_logins(values, self._user_key))
@@ -245,10 +248,10 @@ class SessionObject:
 
     def _changes(self) -> dict[str, str | None]:
         values = self.values
-        changes: dict[str, str | None] = dict.fromkeys(key for key in self._stored if key not in values)
-        for key, value in values.items():
+        changes: dict[str, str | None] = dict.fromkeys(self._stored.keys() - values.keys())
+        for key, value in dict.items(values):  # `values.items()` would count as reading every key.
             stored = None if key in values.assigned or key in values.defaults else self._stored.get(key)
-            if stored is not None and not isinstance(value, (dict, list, tuple)):
+            if stored is not None and (key in values.unread or not isinstance(value, (dict, list, tuple))):
                 continue
             text = self._encode(value)
             # Another SDK may have formatted an equal value differently.

@@ -44,10 +44,10 @@ def find_logins(values: Mapping[str, Any], user_key: str | None = None) -> Itera
         if user is None or isinstance(user, (bool, dict, list)):
             raise TypeError(f"the session's {name} must be a user ID, or a dict with id or sub")
         yield Login(path, str(user), is_guessed=False)
-    matches = filter(None, (_GUESSES.fullmatch(str(key)) for key in values if key not in known))
+    matches = filter(None, map(_GUESSES.fullmatch, map(str, values)))
     keys = [match.string for match in sorted(matches, key=lambda match: (not match[1], match.string))]
-    for key in (*keys, *(key for key in _WEAK_GUESSES if key in values and key not in known)):
-        user = _id_field(values[key], _GUESSED_ID_FIELDS)
+    for key in (*keys, *filter(values.keys().__contains__, _WEAK_GUESSES)):
+        user = None if key in known else _id_field(values[key], _GUESSED_ID_FIELDS)
         if isinstance(user, (str, int, float, UUID)) and not isinstance(user, bool) and user != "":
             yield Login((key,), str(user), is_guessed=True, is_weak=key in _WEAK_GUESSES)
 
@@ -65,7 +65,7 @@ def parent_of(values: Mapping[str, Any], path: tuple[str, ...]) -> Any:
 
 def refuse_foreign_login(values: MutableMapping[str, Any]) -> None:
     """Raises if another library's session holds a login, and empties that session so that the login isn't saved."""
-    if (login := next(find_logins(values), None)) and not login.is_weak:
+    if values and (login := next(find_logins(values), None)) and not login.is_weak:
         values.clear()
         raise wrong_setting(
             f'another session library holds a login under the key "{login.path[0]}", which Curfew cannot revoke; '

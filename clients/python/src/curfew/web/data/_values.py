@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from ..._typing import Self
 
@@ -27,13 +27,23 @@ class TrackedDict(dict[str, Any]):
         self._loaded_items: dict[str, list[Any]] = {}
 
     def fill(self, stored: Mapping[str, Any], on_assign: Callable[[], object]) -> Self:
-        self.on_assign, self._detached = on_assign, {}
-        self._loaded = {
-            key: TrackedDict().fill(item, on_assign) if type(item) is dict else item for key, item in stored.items()
-        }
-        self._loaded_items = {key: list(item) for key, item in stored.items() if type(item) is list}
-        dict.update(self, self._loaded)
+        self.on_assign, self._detached, self._loaded, self._loaded_items = on_assign, {}, dict(stored), {}
+        dict.update(self, stored)
+        self._on_fill()
         return self
+
+    def _on_fill(self) -> None:
+        self._track(self._loaded)
+
+    def _track(self, keys: Iterable[str]) -> None:
+        """Starts to record changes inside these loaded values."""
+        for key in keys:
+            item = self._loaded[key]
+            if type(item) is list:
+                self._loaded_items[key] = list(item)
+            elif dict.get(self, key) is item and type(item) is dict:
+                self._loaded[key] = TrackedDict().fill(item, self.on_assign)
+                dict.__setitem__(self, key, self._loaded[key])
 
     def __setitem__(self, key: str, value: Any) -> None:
         super().__setitem__(key, value)
@@ -103,8 +113,13 @@ class SessionValues(TrackedDict):
         super().__init__(*arguments, **items)
         self.removed: set[str] = set()
         """The keys that the handler tried to remove, even if they were missing."""
+        self.unread: set[str] = set()
+        """The loaded keys that the handler has neither read nor assigned, so their values can't have changed."""
         self.is_cleared = False
         self.on_clear: Callable[[], None] = lambda: None
+
+    def _on_fill(self) -> None:
+        self.unread = set(self._loaded)
 
     def touch(self) -> None:
         self.is_touched = True
@@ -150,18 +165,24 @@ class SessionValues(TrackedDict):
         self.assigned.discard(key)
 
 
-def _touch_first(method: Callable[..., Any]) -> Callable[..., Any]:
+def _touch_first(name: str) -> Callable[..., Any]:
+    method, uses_key, uses_all = getattr(SessionValues, name), name in _KEY_METHODS, name in _ALL_VALUES_METHODS
+
     @functools.wraps(method)
     def call(session: SessionValues, /, *arguments: Any, **options: Any) -> Any:
         session.touch()
+        if uses_all or (uses_key and arguments and arguments[0] in session.unread):
+            keys = session.unread.copy() if uses_all else {arguments[0]}
+            session._track(keys)
+            session.unread -= keys
         return method(session, *arguments, **options)
 
     return call
 
 
-_DICT_METHODS = (
-    "__contains__ __delitem__ __eq__ __getitem__ __ior__ __iter__ __len__ __ne__ __or__ __repr__ __reversed__ __ror__ "
-    "__setitem__ clear copy get items keys pop popitem setdefault update values"
-)
-for _name in _DICT_METHODS.split():
-    setattr(SessionValues, _name, _touch_first(getattr(SessionValues, _name)))
+_KEY_METHODS = ("__delitem__", "__getitem__", "__setitem__", "get", "pop", "setdefault")
+_ALL_VALUES_METHODS = ("__or__", "__ror__", "copy", "items", "popitem", "values")
+# Because `__iter__` is overridden, `dict(session)` and `**session` use `__getitem__`.
+_OTHER_METHODS = "__contains__ __eq__ __ior__ __iter__ __len__ __ne__ __repr__ __reversed__ clear keys update"
+for _name in (*_KEY_METHODS, *_ALL_VALUES_METHODS, *_OTHER_METHODS.split()):
+    setattr(SessionValues, _name, _touch_first(_name))
