@@ -115,13 +115,13 @@ def test_calls_carry_the_trace_of_their_request(monkeypatch: pytest.MonkeyPatch,
     extension = Curfew(app, **options)
     app.add_url_rule("/<method>", view_func=call, methods=["POST"])
     client = app.test_client()
-    client.post("/login", json={"user_id": "ada"}, headers=trace)
+    client.post("/login", json={"user_id": "traced"}, headers=trace)
     client.post("/show", headers=trace)
     client.post("/show", headers={"x-request-id": "not valid"})
     extension.close()
 
     async def log_in(scope: Any, receive: Any, send: Any) -> None:
-        await scope["state"]["curfew"].login("ada")
+        await scope["state"]["curfew"].login("traced")
         await Response()(scope, receive, send)
 
     async def visit() -> None:
