@@ -59,8 +59,10 @@ export function makeMiddleware(
       next();
       return;
     }
+    useDictionaryMode(request, "res");
+    useDictionaryMode(response, "req");
     const onSession = async (session: RequestSession): Promise<void> => {
-      Object.assign(request, { curfew: session });
+      request.curfew = session;
       hideRememberCookies(request);
       if (object === null) refuseOtherLogins(response, request);
       else await attachSessionObject(request, response, session, object);
@@ -100,6 +102,16 @@ export function devices(options?: DevicesOptions): Middleware {
       },
     );
   };
+}
+
+/**
+ * Express replaces the prototypes of the request and the response. From then on, V8 creates a hidden class for each
+ * property that is added to them, so every inline cache misses on every request, in Node.js and Express too. Deleting a
+ * property turns an object into a dictionary, whose hidden class all requests share.
+ */
+function useDictionaryMode(message: object, key: string): void {
+  const value: unknown = Reflect.get(message, key);
+  if (Object.hasOwn(message, key) && Reflect.deleteProperty(message, key)) Reflect.set(message, key, value);
 }
 
 function handleError(error: unknown, response: ServerResponse, next: Next): void {

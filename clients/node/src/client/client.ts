@@ -19,6 +19,8 @@ import type { Untyped } from "./untyped.js";
 import { checkOptions } from "../options.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
+const CALL_OPTIONS = ["signal", "timeoutMs", "idempotencyKey", "ignoreOverlap", "isProbe", "scope"];
+
 export interface CallOptions {
   /** Aborts the call. */
   signal?: AbortSignal | undefined;
@@ -200,29 +202,16 @@ export class Client {
     this.#transport.close();
   }
 
-  async #read<Answer>(path: string, options?: CallOptions): Promise<Answer> {
+  #read<Answer>(path: string, options?: CallOptions): Promise<Answer> {
     return this.#call({ method: "GET", path, isWrite: false }, options);
   }
 
   async #call<Answer>(call: Call, options: WriteOptions = {}): Promise<Answer> {
-    checkOptions("this method of Client", options, [
-      "signal",
-      "timeoutMs",
-      "idempotencyKey",
-      "ignoreOverlap",
-      "isProbe",
-      "scope",
-    ]);
-    return (await this.#transport.call({ ...call, ...options })) as Answer;
+    checkOptions("this method of Client", options, CALL_OPTIONS);
+    return (await this.#transport.call(Object.assign(call, options))) as Answer;
   }
 
-  async #write<Answer>(
-    method: string,
-    path: string,
-    body: object,
-    options?: WriteOptions,
-    isSlow = false,
-  ): Promise<Answer> {
+  #write<Answer>(method: string, path: string, body: object, options?: WriteOptions, isSlow = false): Promise<Answer> {
     return this.#call({ method, path, body, isWrite: true, mayWait: isSlow }, options);
   }
 }

@@ -139,8 +139,8 @@ export class FailoverTransport {
     const { position } = this.#nodes;
     const apiKey = this.#settings.apiKey.value;
     const headers = {
-      ...request.headers,
       authorization: `Bearer ${call.bearer ?? apiKey}`,
+      ...request.headers,
       ...(!call.isWrite && position !== null && { "curfew-position": position }),
     };
     try {
@@ -169,9 +169,9 @@ export class FailoverTransport {
       throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
     }
     return {
+      accept: "application/json",
       ...trace,
       ...(scope && { "curfew-request": scope.id }),
-      accept: "application/json",
       ...(body === undefined ? {} : { "content-type": "application/json" }),
       ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),
     };

@@ -76,6 +76,7 @@ export function isFetchRequest(request: IncomingMessage | Request): request is R
 /** Returns the headers by which a node's log refers to this request, or `null` if it has none that are valid. */
 export function traceHeaders({ header, id }: WebRequest): Record<string, string> | null {
   const requestId = header("x-request-id") ?? (typeof id === "string" || typeof id === "number" ? String(id) : "");
+  if (requestId === "" && header("traceparent") === null) return null;
   const headers = Object.entries({ traceparent: header("traceparent") ?? "", "x-request-id": requestId });
   const valid = headers.filter(([, value]) => /^[\x21-\x7e]{1,128}$/.test(value));
   return valid.length === 0 ? null : Object.fromEntries(valid);

@@ -94,16 +94,12 @@ function isHtml(contentType: string | null): boolean {
 
 /** Overrides `public`, because Express and Fastify set it on every static file by default. */
 function asPrivate(cacheControl: string | null): string {
-  return ["private", ...splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive))].join(
-    ", ",
-  );
+  const others = splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive));
+  return ["private", ...others].join(", ");
 }
 
 function splitList(header: string | null): string[] {
-  return (header ?? "")
-    .split(",")
-    .map((item) => item.trim())
-    .filter(Boolean);
+  return (header?.split(",") ?? []).map((item) => item.trim()).filter(Boolean);
 }
 
 function varyOnCredentials(vary: string | null): string {

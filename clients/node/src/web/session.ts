@@ -28,7 +28,7 @@ import {
 import { type Identity, isDeletable, type PresentedCredential } from "./identity/identify.js";
 import type { InFlightRequest } from "./identity/in-flight.js";
 import { readJwt } from "./identity/jwt.js";
-import { cacheKey } from "./identity/jwt-cache.js";
+import { cacheKey, keyOf } from "./identity/jwt-cache.js";
 import { activeLoginWarning, isUnknownToken } from "./identity/replaced-cookie.js";
 import { NEW_LOGIN_REASON, STEP_UP_MESSAGE } from "./identity/rejection-cache.js";
 import { isSocket, isThirdPartyScript, type WebRequest } from "./request.js";
@@ -471,8 +471,8 @@ export class RequestSession {
     this.#services.scope.hasResponded = true;
     const isShared = isPublic(cacheControl ?? null, this.#wasRead);
     if (this.#wasRead && !isShared && this.#login !== null) {
-      const token = this.#login.credential.value;
-      this.#cookies.extend(token, () => this.#services.checker.cookieExpiries.takePendingMaxAge(cacheKey(token)));
+      const [{ credential }, { cookieExpiries }] = [this.#login, this.#services.checker];
+      this.#cookies.extend(credential.value, () => cookieExpiries.takePendingMaxAge(keyOf(credential)));
     }
     const [login, rolled] = [this.anyLogin, this.#rolled];
     // A late cookie of a session that has ended would overwrite a newer login's cookie.

@@ -59,7 +59,7 @@ export interface WebSettings extends Settings, CookieSettings, CrossSiteSettings
 export class Sessions {
   /** An API client with the same settings. */
   readonly client: Client;
-  readonly #services: Omit<Services, "scope">;
+  readonly #services: Omit<Services, "scope" | "client">;
   readonly #continuesOnOutage: boolean;
 
   constructor(settings: WebSettings = {}) {
@@ -77,12 +77,10 @@ export class Sessions {
     const browserCookie = new SessionCookie(settings, crossSite, "browser");
     const isPassive = matchPassivePaths(settings.passivePaths);
     const lifetimes = readLifetimes(settings);
-    const client = new Client(settings);
+    this.client = new Client(settings);
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
-    const checker = new SessionChecker(client, verifier, resolved);
-    this.client = client;
+    const checker = new SessionChecker(this.client, verifier, resolved);
     this.#services = {
-      client,
       verifier,
       checker,
       cookie,
@@ -109,7 +107,7 @@ export class Sessions {
    *
    * @internal
    */
-  async open(
+  open(
     request: IncomingMessage | Request,
     forwarded?: Forwarded,
     response: WebResponse = UNSENT_RESPONSE,
@@ -127,7 +125,8 @@ export class Sessions {
     // This may be a nested request, such as SvelteKit's `event.fetch`.
     currentFetchSession.getStore()?.markAsRead();
     const client = this.client.forRequest(isSocket(request) ? null : scope, traceHeaders(request));
-    const services = { ...this.#services, scope, client };
+    // V8 is many times slower if fields follow the spread.
+    const services = { scope, client, ...this.#services };
     const cookies = new CookieState(services, request, response);
     try {
       return new RequestSession(services, request, cookies, await identify(services, request, cookies));

@@ -143,3 +143,17 @@ test("the JWT cache is bounded and keeps recently used entries", () => {
   cache.set("huge", "x".repeat(20_000));
   assert.equal(cache.bytes, 0);
 });
+
+test("a lookup doesn't reorder the JWT cache, and a new entry displaces the oldest used one", (t) => {
+  const cache = new JwtCache(3000);
+  for (const key of ["a", "b", "c"]) cache.set(key, "x".repeat(800));
+  const remove = t.mock.method(Map.prototype, "delete");
+  for (const key of ["a", "b", "c"]) cache.get(key);
+  remove.mock.restore();
+  assert.equal(remove.mock.callCount(), 0);
+  cache.set("d", "x".repeat(800));
+  assert.deepEqual(
+    ["a", "b", "c", "d"].filter((key) => cache.get(key) !== undefined),
+    ["b", "c", "d"],
+  );
+});

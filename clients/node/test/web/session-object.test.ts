@@ -5,6 +5,8 @@ import { once } from "node:events";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
+import { setFlagsFromString } from "node:v8";
+import { runInThisContext } from "node:vm";
 import type express from "express";
 import { curfew, type ExpressSession } from "../../src/express.js";
 import { type Handler, Visitor } from "./support/session-libraries.js";
@@ -191,3 +193,33 @@ test("a save encodes only the keys that the handler used", async (t) => {
     !stringify.mock.calls.some(({ arguments: [value] }) => (value as { text?: string } | null)?.text === "untouched"),
   );
 });
+
+test("an assigned value is encoded once for the save, and once to detect a later change", async (t) => {
+  cluster.reset();
+  const visitor = await Visitor.of(t, [curfew({ session: true })]);
+  const toJSON = t.mock.fn(() => "tea");
+  await visitor.store({ cart: { toJSON } });
+  assert.deepEqual([toJSON.mock.callCount(), await visitor.values()], [2, { cart: "tea" }]);
+});
+
+test("a stored key named __proto__ is an ordinary value", async (t) => {
+  cluster.reset();
+  const visitor = await Visitor.of(t, [curfew({ session: true })]);
+  await visitor.run((request) => request.curfew.data.set("__proto__", { isAdmin: true }));
+  const seen = await visitor.run(({ session }) => ["isAdmin" in session, Object.keys(session)]);
+  assert.deepEqual(seen, [false, ["__proto__"]]);
+});
+
+for (const name of ["express", "express4"]) {
+  test(`${name}: requests share their hidden classes, so that V8's inline caches work`, async (t) => {
+    setFlagsFromString("--allow-natives-syntax");
+    const haveSameClass = runInThisContext("(a, b) => %HaveSameMap(a, b)") as (a: unknown, b: unknown) => boolean;
+    const visitor = await Visitor.of(t, [curfew()], name);
+    const seen: express.Request[] = [];
+    // V8 adjusts the size of a class's instances after the first few.
+    for (let count = 0; count < 20; count++) await visitor.run((request) => seen.unshift(request));
+    const [last, previous] = seen;
+    assert.ok(last !== undefined && last.res?.req === last);
+    assert.deepEqual([haveSameClass(last, previous), haveSameClass(last.res, previous?.res)], [true, true]);
+  });
+}

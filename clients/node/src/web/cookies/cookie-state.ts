@@ -16,7 +16,8 @@ export class CookieState {
   readonly #cookie: SessionCookie;
   readonly #request: WebRequest;
   readonly #response: WebResponse;
-  readonly #found: readonly FoundCookie[];
+  /** The request's cookies that look like session tokens. */
+  readonly found: readonly FoundCookie[];
   /** Tokens under the cookie's previous name. They never authenticate a request, but a login or logout revokes them. */
   readonly retired: readonly string[];
   readonly refresh: RefreshTokens;
@@ -39,16 +40,10 @@ export class CookieState {
     this.#cookie = cookie;
     this.#request = request;
     this.#response = response;
-    this.#found = cookie.find(request);
-    this.retired = cookie
-      .findRetired(request)
-      .flatMap(({ token }) => (this.#found.some((candidate) => candidate.token === token) ? [] : token));
+    this.found = cookie.find(request);
+    const retired = cookie.findRetired(request).map(({ token }) => token);
+    this.retired = retired.filter((token) => !this.found.some((candidate) => candidate.token === token));
     this.#initialLoginCount = cookie.loginCount;
-  }
-
-  /** The request's cookies that look like session tokens. */
-  get found(): readonly FoundCookie[] {
-    return this.#found;
   }
 
   /** Whether new cookies outlast the browser. */
@@ -116,14 +111,14 @@ export class CookieState {
 
   /** Extends the cookie's lifetime, unless the response already changes the cookie. */
   extend(token: string, takePendingMaxAge: () => number | null): void {
-    const found = this.#found.find((candidate) => candidate.token === token);
+    const found = this.found.find((candidate) => candidate.token === token);
     if (found === undefined || this.#pendingCookie !== null) return;
     const seconds = takePendingMaxAge();
     if (seconds !== null) this.#pendingCookie = this.#cookie.withMaxAge(this.#request, found, seconds);
   }
 
   remove(): void {
-    const found = this.#found[0];
+    const found = this.found[0];
     this.#pendingCookie = null;
     if (found !== undefined) this.#change(this.#cookie.remove(this.#request, found.name));
   }
@@ -134,7 +129,7 @@ export class CookieState {
    */
   finalize(isPublic: boolean): Cookie | null {
     this.#hasBegun = true;
-    const [pending, found] = [this.#pendingCookie, this.#found[0]];
+    const [pending, found] = [this.#pendingCookie, this.found[0]];
     if (pending !== null)
       return { ...pending, maxAgeSeconds: Math.min(pending.maxAgeSeconds, this.lifetimeSeconds?.() ?? Infinity) };
     if (this.#endedMs === null || isPublic || found === undefined) return null;

@@ -77,27 +77,20 @@ export class SessionCookie {
   /** Returns the request's cookies that contain well-formed tokens. */
   find(request: WebRequest): FoundCookie[] {
     const plain = this.#secure === null && isPlainLoopback(request) ? [this.#plainName] : [];
-    return findByNames([...new Set([this.name, this.#partitioned(this.name), ...plain])], request, this.#isToken);
+    return findByNames([this.name, this.#partitioned(this.name), ...plain], request, this.#isToken);
   }
 
   /** Returns the cookies under the name that the cookie had before `domain` was set or removed. */
   findRetired(request: WebRequest): FoundCookie[] {
     if (this.#customName !== null || this.#secure === false) return [];
     const name = (this.#domain === null ? "__Secure-session" : "__Host-session") + this.#suffix;
-    return findByNames([...new Set([name, this.#partitioned(name)])], request, this.#isToken);
+    return findByNames([name, this.#partitioned(name)], request, this.#isToken);
   }
 
   /** Whether the joined `Set-Cookie` headers of a response set or delete the cookie. */
   isSetBy(header: string | null): boolean {
-    return (
-      header
-        ?.split(",")
-        .some((line) =>
-          [this.name, this.#partitioned(this.name), this.#plainName].some((name) =>
-            line.trimStart().startsWith(`${name}=`),
-          ),
-        ) === true
-    );
+    const names = [this.name, this.#partitioned(this.name), this.#plainName];
+    return (header ?? "").split(",").some((line) => names.some((name) => line.trimStart().startsWith(`${name}=`)));
   }
 
   /** Returns the name of a new cookie. */
@@ -173,8 +166,10 @@ export class SessionCookie {
 
 function findByNames(names: readonly string[], request: WebRequest, isToken: (text: string) => boolean): FoundCookie[] {
   const header = request.header("cookie");
-  const found = names.flatMap((name) => cookieValues(header, name).map((token) => ({ name, token })));
-  return found.filter(({ token }) => isToken(token)).slice(0, COOKIES_MAX);
+  const found: FoundCookie[] = [];
+  for (const name of names.filter((other, index) => names.indexOf(other) === index && header?.includes(other)))
+    for (const token of cookieValues(header, name)) if (isToken(token)) found.push({ name, token });
+  return found.slice(0, COOKIES_MAX);
 }
 
 /** Whether a string looks like a Curfew session token. */

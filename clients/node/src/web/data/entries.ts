@@ -20,8 +20,13 @@ export function decodeEntries(base64: string | null | undefined): Map<string, st
   if (bytes.length === 0) return new Map();
   const object = isUtf8(bytes) ? decodeValue(bytes.toString()) : null;
   if (typeof object !== "object" || object === null || Array.isArray(object)) throw invalidDataError();
-  if (!Object.values(object).every((value) => typeof value === "string")) throw invalidDataError();
-  return new Map(Object.entries(object as Record<string, string>).filter(([key]) => !LEGACY_KEYS.includes(key)));
+  const entries = new Map<string, string>();
+  for (const key of Object.keys(object)) {
+    const text = (object as Record<string, unknown>)[key];
+    if (typeof text !== "string") throw invalidDataError();
+    if (!LEGACY_KEYS.includes(key)) entries.set(key, text);
+  }
+  return entries;
 }
 
 /** Returns `undefined` for a missing entry. */
@@ -39,9 +44,8 @@ export function encodeValue(value: unknown): string | undefined {
   if (value === undefined) return undefined;
   return JSON.stringify(value, (_, item: unknown) => {
     // JSON would silently drop the contents of these.
-    const isLossy =
-      ["function", "symbol"].includes(typeof item) || [Promise, Map, Set].some((type) => item instanceof type);
-    if (isLossy)
+    const isContainer = item instanceof Promise || item instanceof Map || item instanceof Set;
+    if (isContainer || typeof item === "function" || typeof item === "symbol")
       throw new TypeError("session data must be JSON, so it cannot contain a promise, function, symbol, Map, or Set");
     return item;
   });

@@ -111,7 +111,7 @@ export class DataStore {
   async #fetch(request: AuthenticateRequest, isLogin: boolean): Promise<SessionAnswer | null> {
     const { checker, client } = this.#services;
     try {
-      return await checker.breaker.run((options) => client.authenticate({ ...request, with_data: true }, options));
+      return await checker.breaker.run((options) => client.authenticate({ with_data: true, ...request }, options));
     } catch (error) {
       if (!(error instanceof LoginRequired)) throwDataError(error);
       if (!isLogin || hasCode(error, "session_revoked", "session_expired")) return null;
@@ -126,11 +126,11 @@ export class DataStore {
     if (login === null && set.length > 0) this.#requireBrowserId();
     if (this.#owner(login) === undefined) return;
     const body = {
-      ...(login && credentialField(login)),
       browser_id: this.#cookies.browser.id,
-      ...options,
       set: Object.fromEntries(set),
       remove,
+      ...(login && credentialField(login)),
+      ...options,
     };
     await checker.breaker
       .runWrite((call) => client.request({ method: "POST", path: "/v1/sessions/data", body, ...call }))

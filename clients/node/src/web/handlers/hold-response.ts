@@ -19,7 +19,7 @@ export function hasBegun(response: ServerResponse): boolean {
 export function holdResponse(response: ServerResponse, prepare: (status: number) => Promise<unknown> | null): void {
   // During a handshake, Socket.IO passes a stub.
   if (!("once" in response)) return;
-  const methods = response as unknown as Record<"writeHead" | "write" | "end", Method>;
+  const methods = response as unknown as Record<"writeHead" | "write" | "end" | "flushHeaders", Method>;
   const { writeHead, end } = methods;
   let state: "open" | "sending" | "held" | "failed" = "open";
   const queue: (() => unknown)[] = [];
@@ -65,7 +65,7 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
   };
 
   for (const name of ["writeHead", "write", "end", "flushHeaders"] as const) {
-    const original = (methods as Record<string, Method | undefined>)[name];
+    const original = methods[name] as Method | undefined;
     const patched: Method = (...args) => {
       // Later middleware, such as compression, must see the headers before the first chunk.
       if (name === "flushHeaders" && state === "open" && !response.headersSent) response.writeHead(response.statusCode);
@@ -84,6 +84,6 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
       if (state === "held" && (name !== "writeHead" || queue.length === 0)) queue.push(() => patched(...args));
       return name === "write" ? false : response;
     };
-    Object.assign(response, { [name]: patched });
+    methods[name] = patched;
   }
 }

@@ -8,7 +8,7 @@ import type { Verifier } from "../../verifier/verifier.js";
 import { CookieExpiryTracker } from "../cookies/cookie-expiry.js";
 import { CircuitBreaker } from "./circuit-breaker.js";
 import { type InFlightRequest, InFlightRequests } from "./in-flight.js";
-import { JwtCache, cacheKey } from "./jwt-cache.js";
+import { JwtCache, cacheKey, keyOf } from "./jwt-cache.js";
 import { peekClaims, readJwt } from "./jwt.js";
 import type { ActiveSession, Credential, Login, ProvisionalLogin, ProvisionalSession } from "./login.js";
 import { OutageFallback } from "./outage-fallback.js";
@@ -125,7 +125,7 @@ export class SessionChecker {
 
   async #check(credential: Credential, trigger: Trigger): Promise<Checked> {
     if (credential.kind === "jwt") return this.#checkJwt(credential.value, trigger);
-    const key = cacheKey(credential.value);
+    const key = keyOf(credential);
     const rejection = this.#rejections.get(key);
     if (rejection !== null) throw new LoginRequired(rejection.message, rejection);
     const jwt = this.#jwts.get(key);
@@ -174,7 +174,7 @@ export class SessionChecker {
   async #renewIfDue({ credential, session }: Login): Promise<void> {
     const nowMs = this.#verifier.core.nowMs();
     if (credential.kind === "jwt" || nowMs < renewalMs(session.claims)) return;
-    const key = cacheKey(credential.value);
+    const key = keyOf(credential);
     if (this.#rejections.get(key) !== null || nowMs < renewalMs(readJwt(this.#jwts.get(key) ?? session.jwt).claims))
       return;
     await this.#coalesce(`handler${key}`, () => this.#renew(key, credential.value, { kind: "handler" }));
@@ -183,7 +183,7 @@ export class SessionChecker {
   /** Returns a login's JWT, or its cached replacement if the handler has outlasted it. */
   currentJwt({ credential, session }: Login): string {
     if (credential.kind === "jwt" || this.#verifier.core.nowMs() < usableUntilMs(session.claims)) return session.jwt;
-    return this.#jwts.get(cacheKey(credential.value)) ?? session.jwt;
+    return this.#jwts.get(keyOf(credential)) ?? session.jwt;
   }
 
   /** Exchanges a refresh token. The result is never cached or shared, because an attacker and the owner must get different successors. */
@@ -235,7 +235,7 @@ export class SessionChecker {
   /** Whether this process has learned since the request's check that its token is no longer valid. */
   isRejected({ credential, session }: Login | ProvisionalLogin): boolean {
     return (
-      this.#rejections.get(cacheKey(credential.value)) !== null ||
+      this.#rejections.get(keyOf(credential)) !== null ||
       ("claims" in session && this.#verifier.core.revocations.revocationReason(session.claims) !== null)
     );
   }
@@ -373,7 +373,7 @@ export class SessionChecker {
         this.#verifier.core.checkWithoutLease(jwt);
         return new Refused("verifier_stale", "the verifier may have missed revocations", 1);
       }
-      return { ...this.#verifier.verify(jwt), jwt };
+      return { jwt, ...this.#verifier.verify(jwt) };
     } catch (error) {
       if (error instanceof Refused) return error;
       throw error;

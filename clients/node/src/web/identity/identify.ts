@@ -44,10 +44,11 @@ export async function identify(services: Services, request: WebRequest, cookies:
   const { checker, client, crossSite } = services;
   const isForged = crossSite.isForged(request);
   const trigger = { kind: services.isPassive(request.path) ? "passive" : "request", client } as const;
-  const [cookie, bearer] = await Promise.all([
-    checkCookies(checker, cookies, trigger),
-    check(checker, bearerCredential(request), trigger, false),
-  ]);
+  const [credential, pending] = [bearerCredential(request), checkCookies(checker, cookies, trigger)];
+  const [cookie, bearer] =
+    credential === null
+      ? [await pending, ANONYMOUS]
+      : await Promise.all([pending, check(checker, credential, trigger, false)]);
   const presented = [...cookie.presented, ...bearer.presented];
   if (bearer.presented[0] !== undefined && !isSameSession(bearer.presented[0], cookie.login))
     return { ...bearer, presented };
@@ -81,21 +82,17 @@ async function checkCookies(checker: SessionChecker, { found }: CookieState, tri
 
 async function check(
   checker: SessionChecker,
-  credential: Credential | null,
+  credential: Credential,
   trigger: Trigger,
   isCookie: boolean,
 ): Promise<CheckResult> {
-  if (credential === null) return ANONYMOUS;
   try {
     const session = await checker.check(credential, trigger);
     if (session === null) return ANONYMOUS;
-    return {
-      ...("isProvisional" in session
-        ? { login: null, provisional: { credential, session } }
-        : { login: { credential, session } }),
-      rejection: null,
-      presented: [{ credential, isCookie, state: "active", sessionId: session.sessionId }],
-    };
+    const presented = [{ credential, isCookie, state: "active", sessionId: session.sessionId } as const];
+    if ("isProvisional" in session)
+      return { login: null, provisional: { credential, session }, rejection: null, presented };
+    return { login: { credential, session }, rejection: null, presented };
   } catch (error) {
     if (!(error instanceof LoginRequired)) throw error;
     const state = error.code === "token_expired" || error.code === "session_changed" ? "unknown" : "rejected";

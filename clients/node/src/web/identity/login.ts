@@ -3,6 +3,8 @@ import type { VerifiedSession } from "../../verifier/session.js";
 export interface Credential {
   readonly kind: "token" | "jwt";
   readonly value: string;
+  /** The result of `keyOf`. */
+  key?: string;
 }
 
 /** An active session and its JWT. */

@@ -69,7 +69,8 @@ export function deletedCookies(response: ServerResponse): string[] {
 }
 
 function pendingCookies(response: ServerResponse): string[] {
-  return response.headersSent ? [] : [response.getHeader("set-cookie") ?? []].flat().map(String);
+  const lines = response.getHeader("set-cookie");
+  return lines === undefined || response.headersSent ? [] : [lines].flat().map(String);
 }
 
 function lifetimeMs(line: string): number | null {

@@ -130,10 +130,13 @@ export class SessionObject {
   #adopt(entries: Entries): void {
     const session = this.#session;
     const prototype = Object.getPrototypeOf(this.#tracked.values) as object;
-    const isOwn = (key: string): boolean => !key.startsWith("curfew:") && !Object.hasOwn(prototype, key);
-    this.#saved = new Map([...entries].filter(([key]) => isOwn(key)));
-    this.#loaded = new Map(this.#saved);
-    const values = Object.fromEntries([...this.#saved].map(([key, text]) => [key, decodeValue(text)]));
+    const [loaded, values] = [new Map<string, string>(), Object.create(null) as Values];
+    for (const [key, text] of entries) {
+      if (key.startsWith("curfew:") || Object.hasOwn(prototype, key)) continue;
+      loaded.set(key, text);
+      values[key] = decodeValue(text);
+    }
+    [this.#loaded, this.#saved] = [loaded, new Map(loaded)];
     this.#savedUser = this.#settings.userKeys.retain(values, session.anyLogin?.session.userId, !session.hasUser);
     this.#savedSessionId = this.#sessionId;
     this.#record = readRecord(entries);

@@ -63,7 +63,7 @@ export class TrackedValues {
   changesFrom(saved: Entries): Map<string, string | undefined> {
     const changes = new Map<string, string | undefined>();
     for (const key of new Set([...this.assigned, ...this.#exposed])) {
-      const text = encodeValue(Object.hasOwn(this.values, key) ? this.values[key] : undefined);
+      const text = encodeValue(this.#get(key));
       const before = saved.get(key);
       // Another language may have formatted the same value differently.
       const isChanged = this.assigned.has(key)
@@ -74,8 +74,9 @@ export class TrackedValues {
     return changes;
   }
 
-  /** A value that can't be encoded counts as a change, so that the save reports it. */
+  /** An assignment counts without encoding. So does a value that can't be encoded, so that the save reports it. */
   differsFrom(saved: Entries): boolean {
+    for (const key of this.assigned) if (saved.has(key) || this.#get(key) !== undefined) return true;
     try {
       return this.changesFrom(saved).size > 0;
     } catch {
@@ -95,7 +96,9 @@ export class TrackedValues {
   /** Replaces the values with those that were just loaded. */
   load(values: Values): void {
     for (const key of Object.keys(this.values)) Reflect.deleteProperty(this.values, key);
-    Object.defineProperties(this.values, Object.getOwnPropertyDescriptors(values));
+    // An assignment would let a stored `__proto__` replace the prototype.
+    for (const [key, value] of Object.entries(values))
+      Object.defineProperty(this.values, key, { value, writable: true, enumerable: true, configurable: true });
     for (const keys of [this.assigned, this.#exposed, this.#reassigned, this.#copied]) keys.clear();
   }
 
@@ -112,6 +115,10 @@ export class TrackedValues {
       else this.values[key] = added;
     }
     this.assignAll();
+  }
+
+  #get(key: string): unknown {
+    return Object.hasOwn(this.values, key) ? this.values[key] : undefined;
   }
 }
 
