@@ -135,7 +135,8 @@ def repeating(actions: list[Callable[[], Response]]) -> Iterator[Counter[int]]:
 
 def page_quotes_the_example(_: Site) -> None:
     lines = {line.strip() for name in ("front.mjs", "service.go") for line in (EXAMPLE / name).read_text().splitlines()}
-    blocks = re.findall("```(?:js|go)\n(.*?)```", (ROOT / "docs/use/organizations.md").read_text(), re.DOTALL)
+    page = (ROOT / "docs/use/organizations.md").read_text()
+    blocks = re.findall("(?:```js\n|```go\n)(.*?)```", page, re.DOTALL)
     quoted = {line.strip() for block in blocks for line in block.splitlines()}
     assert quoted and quoted <= lines, quoted - lines
 

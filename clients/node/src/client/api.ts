@@ -107,7 +107,7 @@ export interface components {
         ChangeSessionsRequest: {
             /** @description If `true`, the selection may span applications that don't share their users. Otherwise, that fails with 409 `user_ambiguous`. */
             all_applications?: boolean | null;
-            /** @description Narrows the selection to this application and those that share its users. */
+            /** @description Narrows the selection to this application and, if the API key may change their sessions, those that share its users. */
             application?: string | null;
             /** @description A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim. */
             claims?: {

@@ -271,7 +271,8 @@ class ChangeSessionsRequest(TypedDict):
     """If `true`, the selection may span applications that don't share their users. Otherwise, that fails
     with 409 `user_ambiguous`."""
     application: NotRequired[str | None]
-    """Narrows the selection to this application and those that share its users."""
+    """Narrows the selection to this application and, if the API key may change their sessions, those that
+    share its users."""
     claims: NotRequired[dict[str, Any] | None]
     """A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim."""
     confirm: NotRequired[Confirm | None]

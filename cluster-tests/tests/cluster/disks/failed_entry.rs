@@ -241,7 +241,7 @@ fn cluster_recovers_with_failing_task_disabled() {
 #[test]
 fn recovery_keeps_entries_before_the_failed_entry() {
     let plan = ClusterPlan::new("failed_request", 3).settings(LONG_TIMEOUT_SETTINGS);
-    let scenario = Scenario::new(plan, 3, (PANIC_FAULT, "Configure"));
+    let scenario = Scenario::new(plan, 3, (PANIC_FAULT, "RevokeApiKey"));
     let cluster = &scenario.cluster;
     scenario.disable_background_writes();
     let leader = scenario.start_cluster();
@@ -282,7 +282,7 @@ fn recovery_keeps_entries_before_the_failed_entry() {
     });
     let (line, index) = scenario.wait_for_crash(leader, 1);
     assert!(
-        line.contains("(Configure)") && !line.contains("disabled_tasks"),
+        line.contains("(RevokeApiKey)") && !line.contains("disabled_tasks"),
         "{line}"
     );
     followers.iter().for_each(|node| cluster.kill(*node));
@@ -355,7 +355,7 @@ fn recovery_keeps_entries_before_the_failed_entry() {
 
 #[test]
 fn single_node_recovers_from_undecodable_entry() {
-    let fault = ("CURFEW_FAULT_UNDECODABLE", "Configure");
+    let fault = ("CURFEW_FAULT_UNDECODABLE", "RevokeApiKey");
     let plan = ClusterPlan::new("undecodable_entry", 1).settings(crate::SHORT_LOG);
     let scenario = Scenario::new(plan, 1, fault);
     let node = scenario.start_cluster();
@@ -419,7 +419,7 @@ fn recovery_rejects_uncommitted_entry() {
 #[test]
 fn interrupted_recovery_loses_no_data() {
     let plan = ClusterPlan::new("killed_recovery", 1);
-    let scenario = Scenario::new(plan, 1, (PANIC_FAULT, "Configure"));
+    let scenario = Scenario::new(plan, 1, (PANIC_FAULT, "RevokeApiKey"));
     let node = scenario.start_cluster();
     let cluster = &scenario.cluster;
     let client = cluster.client("test");

@@ -2,6 +2,7 @@
 //! and the plan that the caller sees is the difference that it makes there.
 
 use super::declaration::{DeclarationResult, Secret};
+pub(super) use super::owners::Fields;
 use super::owners::{Claim, Owners};
 use super::settings::Settings;
 use crate::caller::Caller;
@@ -15,10 +16,8 @@ use curfew_model::domain::{NodeTiming, Timestamp};
 use curfew_state::State;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-
-pub(super) type Fields = Map<String, Value>;
 
 /// Fields that only control how a change is made, so nobody owns them.
 const OPTIONS: [&str; 3] = ["overlap_seconds", "all_applications", "fields.end_logins"];

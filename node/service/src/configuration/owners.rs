@@ -1,10 +1,11 @@
 //! Tracks which fields each owner of a file sets, and what they return to when it stops.
 
-use super::draft::Fields;
 use curfew_model::command::{Declare, OwnedFields, Step};
 use curfew_state::State;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) type Fields = Map<String, Value>;
 
 /// Is stored in place of a field's name if a file created the object.
 const CREATED: &str = "(created)";

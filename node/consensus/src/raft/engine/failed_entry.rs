@@ -34,7 +34,7 @@ pub(super) struct CommandKind {
 impl CommandKind {
     pub(super) fn new(command: &Command) -> Self {
         Self {
-            name: command.variant(),
+            name: command_name(command),
             tasks: command.rules().tasks,
         }
     }
@@ -96,7 +96,7 @@ pub(super) fn decode(
         .ok_or_else(|| undecodable(&"it is too short to be a proposal"))?;
     let request: Box<Request> = codec::decode(bytes).map_err(|error| undecodable(&error))?;
     if faults::enabled()
-        .is_some_and(|faults| faults.should_fail_decoding(request.command.variant()))
+        .is_some_and(|faults| faults.should_fail_decoding(command_name(&request.command)))
     {
         return Err(undecodable(&"an injected fault"));
     }
@@ -113,13 +113,21 @@ pub(super) fn apply(
     stamp: Stamp,
     request: Request,
 ) -> ApplyResult {
-    let kind = request.command.variant();
+    let kind = command_name(&request.command);
     let result = state.apply(index, state.resolve_stamp(stamp), request);
     assert!(
         !faults::enabled().is_some_and(|faults| faults.should_panic(kind)),
         "an injected fault"
     );
     result
+}
+
+/// Tells the revocation of an API key from other changes to the configuration.
+fn command_name(command: &Command) -> &'static str {
+    match command {
+        Command::Configure(configure) if configure.is_revocation() => "RevokeApiKey",
+        other => other.variant(),
+    }
 }
 
 /// Decodes and applies an entry. After an error, the state may be partially modified and must not
