@@ -233,8 +233,10 @@ fn check_policy_editor(browser: &Browser, client: &RecordingClient) {
     );
 
     wait_for_dialog(browser, false);
+    // Chrome returns the focus to the field without a caret.
+    let _ = browser.run("document.activeElement.blur()");
     browser.type_text("session_ttl_seconds", &format!("{SELECT_ALL}8"));
-    browser.wait_for_text("1 unsaved change");
+    assert_eq!(browser.run(lifetime), json!(["8", "days"]));
     let other_editor = json!({"session_ttl_seconds": 6 * 86_400});
     (client.admin_write(1, "PATCH", "/admin/v1/policy", Some(&other_editor)))
         .expect_applied("another editor's change");
@@ -250,8 +252,8 @@ fn check_policy_editor(browser: &Browser, client: &RecordingClient) {
     browser.click("Discard and leave");
     browser.wait_for_text("No API keys other than the root key");
     browser.back();
-    browser.wait_for_text("Session lifetimes");
-    assert_eq!(browser.run(lifetime), json!(["7", "days"]));
+    browser.wait_for_text("Version 3");
+    assert_eq!(browser.run(lifetime), json!(["6", "days"]));
 }
 
 fn check_api_key_presets(browser: &Browser, client: &RecordingClient) {
