@@ -18,6 +18,7 @@ export const http: typeof import("node:http") =
   builtin?.("node:http") ?? (require("node:http") as typeof import("node:http"));
 export const https: typeof import("node:https") =
   builtin?.("node:https") ?? (require("node:https") as typeof import("node:https"));
+export const { Socket } = builtin?.("node:net") ?? (require("node:net") as typeof import("node:net"));
 export const { uptime } = builtin?.("node:os") ?? (require("node:os") as typeof import("node:os"));
 export const { setTimeout: sleep } =
   builtin?.("node:timers/promises") ?? (require("node:timers/promises") as typeof import("node:timers/promises"));

@@ -1,5 +1,6 @@
 /** Tells the nodes which HTTP request a write belongs to, so that a slow login can't overtake a revocation. */
-import { AsyncLocalStorage, randomUUID } from "../builtins.js";
+import type { EventEmitter } from "node:events";
+import { AsyncLocalStorage, randomUUID, Socket } from "../builtins.js";
 
 /** One request to the application. */
 export class RequestScope {
@@ -20,6 +21,8 @@ export class RequestScope {
   }
 }
 
+type Emit = (name: string | symbol, ...values: unknown[]) => boolean;
+
 interface Ambient {
   readonly storage: InstanceType<typeof AsyncLocalStorage<RequestScope | null>>;
   /** Set by a framework whose handlers this package can't wrap. */
@@ -28,7 +31,22 @@ interface Ambient {
 
 /** Global, because bundlers load this module more than once. */
 export const ambient = ((globalThis as unknown as Record<symbol, Ambient | undefined>)[Symbol.for("curfew.request")] ??=
-  { storage: new AsyncLocalStorage() });
+  createAmbient());
+
+/**
+ * A pooled connection keeps the async context of the request that opened it, and runs the callbacks of other requests
+ * in that context. A login in flight would then take their revocations for its own, so socket events have no request.
+ */
+function createAmbient(): Ambient {
+  const storage = new AsyncLocalStorage<RequestScope | null>();
+  const parent = Object.getPrototypeOf(Socket.prototype) as EventEmitter;
+  const own = Object.getOwnPropertyDescriptor(Socket.prototype, "emit")?.value as Emit | undefined;
+  Socket.prototype.emit = function (this: EventEmitter, ...event: Parameters<Emit>): boolean {
+    const emit = (): boolean => (own ? own.apply(this, event) : parent.emit.apply(this, event));
+    return storage.getStore() ? storage.run(null, emit) : emit();
+  };
+  return { storage };
+}
 
 /** Returns the request whose handler is running, if any. */
 export async function currentScope(): Promise<RequestScope | null> {

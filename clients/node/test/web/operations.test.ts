@@ -1,4 +1,6 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer } from "node:net";
 import { test } from "node:test";
 import { Client } from "../../src/index.js";
 import { Sessions } from "../../src/web/index.js";
@@ -32,6 +34,35 @@ test("only a running handler's writes belong to its request", async (context) =>
     .map(({ headers }) => headers["curfew-request"]);
   assert.equal(typeof first, "string");
   assert.deepEqual(rest, [first, undefined, undefined]);
+});
+
+test("a pooled connection's callback isn't part of the request that opened it", { skip: missingBinary }, async () => {
+  await using cluster = await Cluster.start();
+  await using database = createServer((socket) => socket.pipe(socket)).listen(0, "127.0.0.1");
+  await once(database, "listening");
+  const sessions = new Sessions({ ...cluster.settings, feed: false });
+  await sessions
+    .fetch(request(), async (session) => {
+      const pooled = connect((database.address() as AddressInfo).port, "127.0.0.1");
+      await sessions.fetch(request(), async () => {
+        await new Promise((resolve) => {
+          pooled.end("UPDATE").once("data", () => {
+            resolve(cluster.client.revoke({ user_id: "ada" }));
+          });
+        });
+        return new Response();
+      });
+      await assert.rejects(session.login("ada"), { code: "request_superseded" });
+
+      const own = connect((database.address() as AddressInfo).port, "127.0.0.1");
+      await once(own.end("UPDATE"), "data");
+      await cluster.client.revoke({ user_id: "bob" });
+      await session.login("bob");
+      return new Response();
+    })
+    .finally(() => {
+      sessions.close();
+    });
 });
 
 test("an Upgrade header doesn't exempt a login from the overlap check", { skip: missingBinary }, async (context) => {

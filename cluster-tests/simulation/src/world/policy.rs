@@ -98,7 +98,7 @@ impl PolicyRanges {
 }
 
 fn random_method_sets() -> Vec<Vec<String>> {
-    let method = |_| format!("method{}", below(8));
+    let method = |_| ["pwd", "otp", "sms"][below(3) as usize].to_owned();
     let set = |_| (0..uniform(1..=3)).map(method).collect();
     (0..below(4)).map(set).collect()
 }

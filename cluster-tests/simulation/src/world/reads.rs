@@ -2,7 +2,7 @@
 //! reading the state.
 
 use super::faults::corruption;
-use super::invariants::checked_barrier;
+use super::invariants::{check_auth_time, checked_barrier};
 use super::node::{ISSUER, Node};
 use super::recorder::{self, IssuedJwt, session_id};
 use super::writes::uses_short_defaults;
@@ -115,9 +115,9 @@ fn look_up(node: &Node, call: CallNumber, number: CallNumber) -> Response {
 pub(super) fn issue_jwt_if_needed(node: &Node, number: CallNumber, session: &Session) {
     let Some(keys) = node.keys() else { return };
     let policy = node.cluster.view().read().policy().clone();
-    recorder::with(|recorder| {
+    let issued = recorder::with(|recorder| {
         let Request::Start(params) = recorder.history.calls[number].request else {
-            return;
+            return None;
         };
         let info = JwtInfo {
             session: number,
@@ -130,7 +130,7 @@ pub(super) fn issue_jwt_if_needed(node: &Node, number: CallNumber, session: &Ses
             || params.ttl_ms.is_some()
             || jwts.iter().any(|jwt| jwt.info == info)
         {
-            return;
+            return None;
         }
         let minted = keys.mint(MintParams {
             issuer: ISSUER,
@@ -141,9 +141,13 @@ pub(super) fn issue_jwt_if_needed(node: &Node, number: CallNumber, session: &Ses
         });
         let minted = minted.expect("an active user session gets a JWT");
         jwts.push(IssuedJwt {
-            token: minted.jwt,
+            token: minted.jwt.clone(),
             info,
             expires_at_ms: minted.expires_at.0,
         });
+        Some(minted.jwt)
     });
+    if let Some(jwt) = issued {
+        check_auth_time(node, &policy.acr, &jwt);
+    }
 }

@@ -19,7 +19,7 @@ use curfew_model::command::{
     UserSelector, WithdrawSigningKey, WriteMetadata,
 };
 use curfew_model::domain::{
-    Alg, Blob, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
+    Alg, Blob, Factor, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
     SigningKeyRecord, SigningKeyState, Timestamp, TokenHash,
 };
 use curfew_platform::random;
@@ -37,6 +37,8 @@ pub(super) const SHOP_APP: &str = "shop";
 pub(super) const OPERATOR_NAME: &str = "simulator";
 /// Users from this number up get rotating refresh tokens.
 pub(super) const FIRST_ROTATING_USER: u64 = 1_000;
+/// When every user last entered a one-time password, which is a day before the run.
+pub(super) const OTP_AT: Timestamp = Timestamp(START_WALL_MS - 86_400_000);
 
 pub(super) fn provider() -> Provider {
     Provider {
@@ -247,7 +249,7 @@ fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Comm
                 expected_version: current.version,
                 attributes: None,
                 claims: Some(format!(r#"{{"change":{call}}}"#)),
-                add_factor: None,
+                add_factor: replaces_token.then(|| factor("pwd", now)),
                 token: replaces_token.then_some(current.token),
                 revoke_old_jwts: !replaces_token,
                 tags: None,
@@ -312,7 +314,7 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         idle_timeout_ms: long_ms.filter(|_| has_explicit_lifetimes),
         attributes: corruption::attributes(call),
         claims: "{}".to_owned(),
-        factors: Vec::new(),
+        factors: vec![factor("otp", OTP_AT), factor("pwd", node.cluster.now())],
         audience: vec!["curfew".to_owned()],
         has_custom_token: false,
         anonymous_token: None,
@@ -427,6 +429,11 @@ fn build_removal(key: StoredKey) -> EndStoredSession {
         client_id: WEB_APP.to_owned(),
         revoked_by: OPERATOR_NAME.to_owned(),
     }
+}
+
+fn factor(method: &str, at: Timestamp) -> Factor {
+    let method = method.to_owned();
+    Factor { method, at }
 }
 
 fn user_id(user: u64) -> String {

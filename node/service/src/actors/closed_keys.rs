@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The longest time between closing the old key and reading the new one.
 pub(crate) const RECONNECT_MAX_MS: u64 = 500;
-/// The same limit if the session's value shows that it has moved. Its framework also takes locks.
+/// The same limit if the login had already ended, or if the session's value shows that it has moved.
 const STAMPED_MAX_MS: u64 = 2_000;
 /// Without such a mark, an equal value can be another device's login, unless it follows at once.
 const SAME_LOGIN_MAX_MS: u64 = 100;
@@ -71,6 +71,8 @@ struct Close {
     since: Option<LogIndex>,
     /// Whether a new key has taken over the login.
     is_taken: bool,
+    /// Whether the key has been read since the login ended, as a browser does that still has it.
+    was_read: bool,
     /// Whether only this node knows about it, so that `index` doesn't show when it happened.
     is_local: bool,
 }
@@ -105,8 +107,18 @@ impl ClosedKeys {
             application: hash_owner(&key.application, None),
             since: key.is_stale.then_some(0),
             is_taken: false,
+            was_read: false,
             is_local,
         });
+    }
+
+    /// Records a read of the key of a login that has ended.
+    pub(crate) fn record_read(&self, rev: LogIndex, now: BootTime) {
+        let mut closed = self.lock();
+        (closed.iter_mut().rev())
+            .take_while(|close| now.ms_since(close.at) <= STAMPED_MAX_MS)
+            .filter(|close| close.rev == rev)
+            .for_each(|close| close.was_read = true);
     }
 
     /// Follows a request that deletes the new key that it has just `opened`, as it does when it
@@ -119,7 +131,7 @@ impl ClosedKeys {
         };
         let close = closed[position];
         // A late save is often followed by a real login, which looks just like this.
-        if close.owner != anonymous && (close.is_deleted || close.since.is_none()) {
+        if close.owner != anonymous && (close.is_deleted || !close.was_read) {
             let index = closed.back().map_or(0, |last| last.index);
             closed.push_back(Close {
                 index,
@@ -142,24 +154,35 @@ impl ClosedKeys {
     ) -> Option<MovedLogin> {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
-        let max_ms = if is_stamped {
-            STAMPED_MAX_MS
-        } else {
-            RECONNECT_MAX_MS
-        };
+        let age_ms = |close: &Close| opened.at.ms_since(close.at);
+        let is_unread_and_late = |close: &Close| close.since.is_some() && !close.was_read;
         let close = {
             let mut closed = self.lock();
-            let position = last_move(&closed, anonymous, Some(user), opened, max_ms)?;
-            let close = closed
-                .get_mut(position)
-                .filter(|close| close.owner == user)?;
+            let end = closed.partition_point(|close| close.index < opened.index);
+            // A login page this soon after a late request is more likely part of that request.
+            let position = closed_before(&closed, end, opened, SAME_LOGIN_MAX_MS)
+                .find(|(_, close)| close.owner == user && !close.is_taken)
+                .filter(|(_, close)| is_unread_and_late(close))
+                .map(|(position, _)| position)
+                .or_else(|| last_move(&closed, anonymous, Some(user), opened, STAMPED_MAX_MS))?;
+            let close = closed.get_mut(position).filter(|close| {
+                close.owner == user
+                    && (is_stamped
+                        || age_ms(close) <= RECONNECT_MAX_MS
+                        || is_unread_and_late(close))
+            })?;
             close.is_taken = true;
             *close
         };
-        let is_near = is_stamped || opened.at.ms_since(close.at) <= SAME_LOGIN_MAX_MS;
+        let is_near = is_stamped || age_ms(&close) <= SAME_LOGIN_MAX_MS;
+        // A revocation can arrive while the request reconnects.
+        let since = match age_ms(&close) <= SAME_LOGIN_MAX_MS && !close.was_read {
+            true => close.index + 1,
+            false => opened.index,
+        };
         Some(MovedLogin {
             rev: close.rev,
-            since: close.since.unwrap_or(opened.index),
+            since: close.since.unwrap_or(since),
             is_same_login: is_near && close.since.is_none() && is_copy(close.rev),
         })
     }

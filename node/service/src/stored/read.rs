@@ -68,6 +68,7 @@ impl StoredSessions<'_> {
         let sole_session = current.filter(|_| self.call.state().has_single_record(&token));
         if sole_session.is_none() {
             self.record_read(token).await?;
+            self.record_ended_login_read(&token);
         }
         // Get the index before reading the state, so that a login in between counts as unread.
         let next_index = self.call.service.cluster.last_applied() + 1;

@@ -38,6 +38,17 @@ impl StoredSessions<'_> {
         }
     }
 
+    /// Records a read of an ended login, which shows that its browser didn't get a new key.
+    pub(super) fn record_ended_login_read(self, token: &TokenHash) {
+        let (service, now) = (self.call.service, self.call.now());
+        let state = self.call.state();
+        if let Some(login) = state.last_login(token, self.application())
+            && state.session_status(&login, now) != SessionStatus::Active
+        {
+            (service.actors.closed_keys()).record_read(login.rev, service.clock.boot());
+        }
+    }
+
     /// Whether a login may be between its old key and its new one.
     pub(super) fn may_be_regenerating(self) -> bool {
         let service = self.call.service;

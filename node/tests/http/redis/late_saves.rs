@@ -95,6 +95,26 @@ fn revoked_request_cannot_regenerate_its_id() {
 }
 
 #[test]
+fn late_request_cannot_hide_behind_a_second_regeneration() {
+    let mut app = TestApp::new("late-regenerates-twice");
+    // The last steps are the same for a browser's first login, which follows a look at the old key.
+    for (user, is_same_request) in [(1, true), (2, false)] {
+        let login = php_login(user, "");
+        let (old, second, new) = (app.log_in(&login), new_key(), new_key());
+        let mut request = app.open(&old);
+        app.revoke(&user.to_string());
+        assert_eq!(request.call(&["SETEX", &old, "1440", &login]), OK);
+        if !is_same_request {
+            assert!(!app.has(&old));
+        }
+        assert_eq!(app.open(&second).call(&["DEL", &second]), ":0\r\n");
+        let reply = app.page(&new, &login);
+        assert_eq!(reply.starts_with(REFUSED), is_same_request, "{reply}");
+        assert_eq!(app.has(&new), !is_same_request);
+    }
+}
+
+#[test]
 fn login_keeps_its_own_maximum_age_under_new_keys() {
     let mut app = TestApp::new("late-keeps-age");
     let login = php_login(1, "");
@@ -146,6 +166,7 @@ fn real_login_under_a_new_key_follows_a_revocation_at_once() {
     let old = app.log_in(&login);
     assert_eq!(app.page(&old, &login), OK);
     app.revoke("1");
+    assert!(!app.has(&old));
     let new = app.log_in(&login);
     assert!(app.has(&new));
 

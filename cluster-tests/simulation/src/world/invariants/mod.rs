@@ -6,9 +6,11 @@ pub(super) mod durability;
 use super::machine::START_WALL_MS;
 use super::node::Node;
 use super::recorder::{self, IssuedJwt};
+use super::writes::OTP_AT;
 use curfew_consensus::raft::BarrierError;
-use curfew_model::domain::{HistoryPoint, Session};
+use curfew_model::domain::{AcrTable, HistoryPoint, Session};
 use curfew_state::State;
+use curfew_verifier::jwt::Jws;
 use history_checker::{CLOCK_ERROR_MS, Violation};
 use simulated_machine::network::{self, Host, now_ms};
 
@@ -87,6 +89,17 @@ pub(super) fn check_start_time(node: &Node, start_ms: u64, session: &Session) {
             session.rev
         )
     });
+}
+
+/// Checks that a level which requires the old one-time password is as old as that password.
+pub(super) fn check_auth_time(node: &Node, table: &AcrTable, jwt: &str) {
+    let jws = Jws::parse_jwt(jwt).expect("a minted JWT is well formed");
+    let claims: serde_json::Value = serde_json::from_slice(jws.payload()).expect("valid JSON");
+    let mut sets = table.aal2.iter().chain(&table.aal3);
+    let needs_otp = claims["acr"] != "aal1" && sets.all(|set| set.iter().any(|name| name != "pwd"));
+    let rule = "Levels: a password made an old second factor recent";
+    let is_old = claims["auth_time"] == OTP_AT.unix_seconds();
+    require(!needs_otp || is_old, rule, node, || claims.to_string());
 }
 
 /// The revocation at `index` must be retained until a JWT that it covers has expired, even if the
