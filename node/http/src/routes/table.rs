@@ -437,7 +437,7 @@ routes! {
             => configure::<admin::providers::RemoveProvider>, returns 200 Warned<WritePosition>, or [UnknownProvider];
         /// Lists the webhooks, without their secrets.
         "List webhooks": GET "/admin/v1/webhooks" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::webhooks::ListWebhooks>, returns 200 WebhookList;
+            => admin::webhooks::list, returns 200 WebhookList;
         /// Also requires the `revocations:read` scope. The receiver is notified of all subsequent
         /// revocations.
         "Add a webhook": POST "/admin/v1/webhooks" ADMIN Needs(AdminWrite), StrictWrite, []
@@ -659,7 +659,7 @@ routes! {
         /// until the leases and JWTs that rely on it expire. In the meantime, the response shows
         /// that value under `lingering`.
         "Get the policy": GET "/admin/v1/policy" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::policy::ShowPolicy>, returns 200 PolicyResponse<PolicyView>;
+            => admin::policy::show, returns 200 PolicyResponse<PolicyView>;
 
         /// Lists each setting's purpose, unit, bounds, and whether it can be `null`.
         "List policy settings": GET "/admin/v1/policy/settings" ADMIN Needs(AdminRead), Immediate, []
@@ -705,11 +705,11 @@ routes! {
         /// Returns a declaration that matches the cluster. It has no owner, and omits secrets,
         /// disabled objects, and fields that have their default value.
         "Export the configuration": GET "/admin/v1/apply" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::configuration::Export>, returns 200 ExportedDeclaration;
+            => admin::configuration::export, returns 200 ExportedDeclaration;
 
         /// The response's `connection` contains `YOUR_API_KEY` in place of the key.
         "Get an application": GET "/admin/v1/applications/{application}" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::applications::ShowApplication>,
+            => admin::applications::show,
             returns 200 ApplicationResponse, or [UnknownApplication];
 
         /// The response is 409 while the application has API keys, providers, webhooks or active
@@ -739,7 +739,7 @@ routes! {
     /// An API key authenticates a caller, and its scopes determine what the caller can do.
     "API keys" {
         "List API keys": GET "/admin/v1/api-keys" ADMIN Needs(AdminRead), Read, ["limit" "cursor" "consistency"]
-            => read::<admin::api_keys::ListApiKeys>, returns 200 KeyPage;
+            => admin::api_keys::list, returns 200 KeyPage;
 
         /// Your key must also have every scope that is granted to the new key. The new key is
         /// returned only in this response.
@@ -756,7 +756,7 @@ routes! {
 
         /// Returns an API key by ID or name, without its secret.
         "Get an API key": GET "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminRead), Read, ["consistency"]
-            => read::<admin::api_keys::ShowApiKey>, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
+            => admin::api_keys::show, returns 200 ApiKeySecretResponse, or [UnknownApiKey];
 
         "Revoke an API key": DELETE "/admin/v1/api-keys/{key_id}" ADMIN Needs(AdminWrite), Write, []
             => configure::<admin::api_keys::ResumeOrRevokeKey<false>>,

@@ -150,34 +150,22 @@ impl CreateApiKey {
     /// Builds the API key record, given the log entry's index and timestamp.
     #[must_use]
     pub fn into_api_key(self, index: LogIndex, now: Timestamp) -> ApiKey {
-        let Self {
-            id,
-            name,
-            application,
-            scopes,
-            hash,
-            expires_at,
-            created_by,
-        } = self;
-        let previous = None;
-        let rotated_at = None;
-        let last_used_at = None;
         ApiKey {
+            index,
+            id: self.id,
+            name: self.name,
+            application: self.application,
+            scopes: self.scopes,
+            hash: self.hash,
+            previous: None,
+            created_at: now,
+            rotated_at: None,
+            expires_at: self.expires_at,
+            last_used_at: None,
+            created_by: self.created_by,
             earlier: Vec::new(),
             is_suspended: false,
             is_disabled: false,
-            index,
-            id,
-            name,
-            application,
-            scopes,
-            hash,
-            previous,
-            created_at: now,
-            rotated_at,
-            expires_at,
-            last_used_at,
-            created_by,
         }
     }
 }

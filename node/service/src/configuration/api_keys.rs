@@ -1,6 +1,6 @@
 //! Plans the changes to API keys. A key reaches only what its creator named.
 
-use super::declaration::DeclaredApiKey;
+use super::declaration::{DeclaredApiKey, DeclaredApplication};
 use super::draft::{Current, DISABLED, MISSING, Method, Object, Plan, require, require_unchanged};
 use crate::auth::{API_KEY_MAX_BYTES, API_KEY_MIN_BYTES, is_api_key};
 use crate::error::{Kind, Problem, problems};
@@ -29,10 +29,8 @@ impl Object for DeclaredApiKey {
 
     fn names(state: &State) -> Vec<String> {
         let keys = state.api_keys_after(None, usize::MAX).into_iter();
-        (keys
-            .filter(|key| !key.is_disabled)
-            .map(|key| key.name.clone()))
-        .collect()
+        let enabled = keys.filter(|key| !key.is_disabled);
+        enabled.map(|key| key.name.clone()).collect()
     }
 
     fn read(current: &Current, name: &str) -> Option<Self> {
@@ -195,15 +193,10 @@ fn update(
             true => plan.note("key", change),
             false => plan.note("key", format!("{change}; the current one {overlap_end}")),
         }
-        for hash in old
-            .hashes()
-            .filter(|_| plan.method == Method::Put)
-            .collect::<Vec<_>>()
-        {
-            plan.push(Step::Declare(Declare::EndSecret((
-                hash,
-                SecretEnd::Replaced,
-            ))))?;
+        if plan.method == Method::Put {
+            for hash in old.hashes() {
+                plan.end_secret(hash, SecretEnd::Replaced)?;
+            }
         }
     } else if is_adopted {
         plan.report("key: the file now has the secret that was rotated by hand".to_owned());
@@ -248,11 +241,8 @@ pub(super) fn rotate(plan: &mut Plan, old: &ApiKey, seconds: u64) -> Result<(), 
         let detail = format!("the API key expired at {at}; create a new one");
         return Err(Problem::new(Kind::Conflict, detail));
     }
-    let overlap_end = describe_overlap(seconds, None);
-    plan.note(
-        "key",
-        format!("rotate by hand; the current one {overlap_end}"),
-    );
+    let end = describe_overlap(seconds, None);
+    plan.note("key", format!("rotate by hand; the current one {end}"));
     Ok(())
 }
 
@@ -337,27 +327,24 @@ fn build(
         || (state.cluster()).is_some_and(|cluster| cluster.default_audience == application)
         || own_sessions && !state.has_applications()
         || known.contains(&application);
-    let mut registered = Vec::from_iter(state.applications().map(|other| other.name.clone()));
+    let mut registered = DeclaredApplication::names(state);
     registered.sort();
     if !is_known {
-        let choices = if registered.is_empty() {
-            known
-        } else {
-            &registered
+        let choices = match registered.is_empty() {
+            true => known,
+            false => &registered,
         };
         let remedy = "To add it, run `curfew applications add`";
         return Err(problems::unknown_application(choices, remedy));
     }
     let old_bits = old.map_or(0, |old| old.scopes);
     let keeps_audiences = old_bits & (OWN_SESSIONS | OWN_AUDIENCES) == OWN_SESSIONS;
+    let has_own_audiences = own_sessions && !is_scoped && !keeps_audiences;
     let bit = |is_set, bit| if is_set { bit } else { 0 };
     let mut bits = scopes.bits()
         | bit(is_scoped, APPLICATION_SCOPED | OWN_SESSIONS)
         | bit(own_sessions, OWN_SESSIONS)
-        | bit(
-            own_sessions && !is_scoped && !keeps_audiences,
-            OWN_AUDIENCES,
-        )
+        | bit(has_own_audiences, OWN_AUDIENCES)
         | bit(wanted.new_key_at_login == Some(true), NEW_KEY_AT_LOGIN);
     if reaches_all_applications(bits) {
         let had = |scope| session_scopes(old_bits).any(|had| had == scope);
@@ -376,11 +363,8 @@ fn build(
                 "this API key would reach the sessions of every application. {restriction}, or set all_applications to true (--all-applications)"
             ),
         )?;
-        bits |= bit(
-            is_widened && wanted.all_applications.is_some(),
-            ALL_APPLICATIONS,
-        );
-        bits |= old_bits & ALL_APPLICATIONS;
+        let is_requested = is_widened && wanted.all_applications.is_some();
+        bits |= bit(is_requested, ALL_APPLICATIONS) | (old_bits & ALL_APPLICATIONS);
     }
     Ok(CreateApiKey {
         id: old.map_or_else(|| ApiKeyId(plan.context.random_id()), |old| old.id),
@@ -435,10 +419,8 @@ fn parse_scopes(names: &[String]) -> Result<ApiScopes, Problem> {
 
 fn check_overlap(seconds: u64) -> Result<(), Problem> {
     let max = API_KEY_OVERLAP_MAX_MS / 1000;
-    require(
-        seconds <= max,
-        &format!("overlap_seconds must be at most {max}"),
-    )
+    let detail = format!("overlap_seconds must be at most {max}");
+    require(seconds <= max, &detail)
 }
 
 pub(super) fn too_many_secrets(alternative: &str) -> Problem {

@@ -33,10 +33,8 @@ impl Object for DeclaredApplication {
     const TABLE: &'static str = "applications";
 
     fn names(state: &State) -> Vec<String> {
-        (state
-            .applications()
-            .map(|application| application.name.clone()))
-        .collect()
+        let applications = state.applications();
+        Vec::from_iter(applications.map(|application| application.name.clone()))
     }
 
     fn read(Current { state, .. }: &Current, name: &str) -> Option<Self> {
@@ -251,14 +249,9 @@ impl Object for FieldsRequest {
                 tag_fields: changed(new.tag, old.tag),
             },
         };
-        let paths = [
-            ("user", &set.user),
-            ("browser", &set.browser),
-            ("address", &set.address),
-        ];
-        for (field, paths) in paths {
-            check_paths(field, paths.as_deref().unwrap_or_default())?;
-        }
+        check_paths("user", set.user.as_deref().unwrap_or_default())?;
+        check_paths("browser", set.browser.as_deref().unwrap_or_default())?;
+        check_paths("address", set.address.as_deref().unwrap_or_default())?;
         let tags = set.keys.tag_fields.as_deref().unwrap_or_default();
         check_paths("tag", &tag_paths(tags)?)?;
         let detail = format!("plain_quota_bytes must be at most {QUOTA_MAX_BYTES}");
@@ -267,9 +260,8 @@ impl Object for FieldsRequest {
         let detail = format!("quarantine_ms must be at most {max}, which is 10 minutes");
         require(set.keys.quarantine_ms <= Some(max), &detail)?;
         // An edit without changes still makes the leader reindex the sessions.
-        let is_unchanged =
-            paths.iter().all(|(_, paths)| paths.is_none()) && set.keys == SetKeyRules::default();
-        if is_unchanged && plan.method != Method::Edit {
+        let has_paths = set.user.is_some() || set.browser.is_some() || set.address.is_some();
+        if !has_paths && set.keys == SetKeyRules::default() && plan.method != Method::Edit {
             return Ok(());
         }
         set.keys.revoke_logins = new.end_logins == Some(true);
@@ -280,19 +272,12 @@ impl Object for FieldsRequest {
 impl FieldsRequest {
     fn from_state(state: &State, name: &str) -> Self {
         let store = state.application_store(name).cloned().unwrap_or_default();
-        let NonSessionPatterns {
-            patterns,
-            exceptions,
-        } = store.non_session_patterns.clone();
         Self {
             user: Some(store.fields.user.clone()),
             browser: Some(store.fields.browser.clone()),
             address: Some(store.fields.address.clone()),
             tag: Some(store.fields.tag.clone()),
-            plain: Some(NonSessionKeysView {
-                patterns,
-                exceptions,
-            }),
+            plain: Some((&store.non_session_patterns).into()),
             plain_quota_bytes: Some(state.non_session_quota(name)),
             new_key_at_login: store.new_key_at_login,
             quarantine_ms: Some(state.quarantine_ms(name)),
@@ -303,10 +288,7 @@ impl FieldsRequest {
 }
 
 fn validate_patterns(plain: NonSessionKeysView) -> Result<NonSessionPatterns, Problem> {
-    let NonSessionKeysView {
-        patterns,
-        exceptions,
-    } = plain;
+    let (patterns, exceptions) = (plain.patterns, plain.exceptions);
     require(
         patterns.len().max(exceptions.len()) <= PATTERNS_MAX,
         &format!(

@@ -135,13 +135,11 @@ impl ServiceCall<'_> {
                 applied => AppliedWrite::from_applied(applied?)?.with_secret(plan.secret),
             }
         } else {
-            match self
-                .propose_separately(&plan.command, plan.secret, is_outdated)
-                .await?
-            {
-                Some(write) => write,
-                None => return Ok(None),
-            }
+            let proposed = self.propose_separately(&plan.command, plan.secret, is_outdated);
+            let Some(write) = proposed.await? else {
+                return Ok(None);
+            };
+            write
         };
         let configured = Configured {
             result: plan.result,
@@ -161,25 +159,19 @@ impl ServiceCall<'_> {
         if lines.is_empty() && plan.is_declaration() {
             self.audit.discard();
         }
-        lines.extend(
-            plan.command
-                .steps
-                .iter()
-                .filter_map(|step| match step {
-                    Step::CreateApiKey(key) | Step::Declare(Declare::ApiKey(key)) => Some(key),
-                    Step::AddApplication(add) | Step::Declare(Declare::Application(add)) => {
-                        Some(&add.api_key)
-                    }
-                    _ => None,
-                })
-                .map(|key| format!("key_id {} ({})", key.id, key.name)),
-        );
-        lines.extend(
-            plan.owners
-                .name
-                .iter()
-                .map(|owner| format!("owner: {}", json!(owner))),
-        );
+        for step in &plan.command.steps {
+            let key = match step {
+                Step::CreateApiKey(key) | Step::Declare(Declare::ApiKey(key)) => key,
+                Step::AddApplication(add) | Step::Declare(Declare::Application(add)) => {
+                    &add.api_key
+                }
+                _ => continue,
+            };
+            lines.push(format!("key_id {} ({})", key.id, key.name));
+        }
+        if let Some(owner) = &plan.owners.name {
+            lines.push(format!("owner: {}", json!(owner)));
+        }
         lines.extend(plan.context.is_dry_run.then(|| "(dry run)".to_owned()));
         self.audit.set_target_lines(lines.into_iter());
     }

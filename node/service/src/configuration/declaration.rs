@@ -2,6 +2,7 @@
 
 use super::settings::{DeclaredPolicy, present};
 use crate::json::DateTime;
+use curfew_model::domain::NonSessionPatterns;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -93,7 +94,7 @@ pub struct DeclaredApplication {
 }
 
 /// Omitted settings are left unchanged. Each list can contain up to 16 paths or 32 patterns.
-#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FieldsRequest {
     /// The paths to the user ID in a session value.
@@ -142,6 +143,15 @@ pub struct NonSessionKeysView {
     /// The patterns of keys that are sessions even if they match `patterns` or have no TTL.
     #[serde(default)]
     pub exceptions: Vec<String>,
+}
+
+impl From<&NonSessionPatterns> for NonSessionKeysView {
+    fn from(stored: &NonSessionPatterns) -> Self {
+        Self {
+            patterns: stored.patterns.clone(),
+            exceptions: stored.exceptions.clone(),
+        }
+    }
 }
 
 /// An API key. If it exists, an omitted option keeps its value.

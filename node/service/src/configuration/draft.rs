@@ -10,9 +10,9 @@ use crate::error::{Kind, Problem, problems};
 use crate::json::{JsonObject, sanitize_name};
 use crate::scope::ApiScope;
 use curfew_crypto::secret::SecretRing;
-use curfew_model::command::{Command, Configure, SecretEnd, Step};
+use curfew_model::command::{Command, Configure, Declare, SecretEnd, Step};
 use curfew_model::command_rules::Permission;
-use curfew_model::domain::{NodeTiming, Timestamp};
+use curfew_model::domain::{NodeTiming, SecretHash, Timestamp};
 use curfew_state::State;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -358,8 +358,7 @@ impl<'a> Plan<'a> {
             is_remembered |= self.owners.set_by_hand(&T::path(name), field, value);
         }
         if is_remembered {
-            (self.owners.steps(&self.draft.state).into_iter())
-                .try_for_each(|step| self.push(step))?;
+            self.save_owners()?;
         }
         Ok(changed)
     }
@@ -484,6 +483,17 @@ impl<'a> Plan<'a> {
         outcome.map_err(problems::from_rejection)?;
         self.command.steps.push(step);
         Ok(())
+    }
+
+    /// Adds the steps that record the changes to the owners.
+    pub(super) fn save_owners(&mut self) -> Result<(), Problem> {
+        let steps = self.owners.steps(&self.draft.state);
+        steps.into_iter().try_for_each(|step| self.push(step))
+    }
+
+    /// Adds a step that records why a secret is no longer current.
+    pub(super) fn end_secret(&mut self, hash: SecretHash, end: SecretEnd) -> Result<(), Problem> {
+        self.push(Step::Declare(Declare::EndSecret((hash, end))))
     }
 
     /// A review lists the steps that its caller can't take, and never takes them.

@@ -117,13 +117,7 @@ fn add_steps(plan: &mut Plan, change: &Change) -> Result<(), Problem> {
             }
             webhooks::push(plan, name, change.clone())
         }),
-        Change::RevokeWebhookSecrets => Vec::from_iter(plan.draft.state.webhooks().cloned())
-            .iter()
-            .try_for_each(|webhook| {
-                let headers = webhooks::read_headers(plan, &webhook.name);
-                webhooks::end_headers(plan, &webhook.name, &headers)?;
-                webhooks::end_secrets(plan, &webhook.name, SecretEnd::Revoked)
-            }),
+        Change::RevokeWebhookSecrets => webhooks::revoke_all_secrets(plan),
     }
 }
 
@@ -177,23 +171,11 @@ fn apply(plan: &mut Plan, file: &Configuration) -> Result<(), Problem> {
         plan.command.steps.clear();
         return Ok(());
     }
-    (plan.owners.steps(&plan.draft.state).into_iter()).try_for_each(|step| plan.push(step))
+    plan.save_owners()
 }
 
 /// Plans each object after the ones that it refers to.
 fn declare(plan: &mut Plan, objects: &Configuration) -> Result<(), Problem> {
-    fn each<T: Object>(
-        plan: &mut Plan,
-        table: Option<&BTreeMap<String, T>>,
-    ) -> Result<(), Problem> {
-        table
-            .into_iter()
-            .flatten()
-            .try_for_each(|(name, declared)| {
-                plan.begin::<T>(name);
-                plan.declare(name, declared)
-            })
-    }
     let mut pending = Vec::from_iter(objects.applications.iter().flatten());
     while !pending.is_empty() {
         let ready = pending.iter().position(|(_, application)| {
@@ -202,16 +184,22 @@ fn declare(plan: &mut Plan, objects: &Configuration) -> Result<(), Problem> {
         });
         let (name, application) = pending.remove(ready.unwrap_or(0));
         plan.begin::<DeclaredApplication>(name);
-        applications::declare(
-            plan,
-            name,
-            application,
-            contains(objects.api_keys.as_ref(), name),
-        )?;
+        let has_key_entry = contains(objects.api_keys.as_ref(), name);
+        applications::declare(plan, name, application, has_key_entry)?;
     }
-    each(plan, objects.api_keys.as_ref())?;
-    each(plan, objects.providers.as_ref())?;
-    each(plan, objects.webhooks.as_ref())
+    declare_each(plan, objects.api_keys.iter().flatten())?;
+    declare_each(plan, objects.providers.iter().flatten())?;
+    declare_each(plan, objects.webhooks.iter().flatten())
+}
+
+fn declare_each<'a, T: Object + 'a>(
+    plan: &mut Plan,
+    mut objects: impl Iterator<Item = (&'a String, &'a T)>,
+) -> Result<(), Problem> {
+    objects.try_for_each(|(name, declared)| {
+        plan.begin::<T>(name);
+        plan.declare(name, declared)
+    })
 }
 
 /// Handles the objects that the file doesn't declare. One that its owner used to declare is disabled
@@ -295,25 +283,24 @@ pub fn export(state: &State) -> ExportedDeclaration {
     let mut api_keys = table::<DeclaredApiKey>(current);
     let mut webhooks = table::<DeclaredWebhook>(current);
     for (name, application) in &mut applications {
-        if let Some(mut key) = is_application_key(state, name)
-            .then(|| api_keys.remove(name))
-            .flatten()
+        if is_application_key(state, name)
+            && let Some(mut key) = api_keys.remove(name)
         {
             application.extend(key.remove_entry("new_key_at_login"));
         }
         let fields = FieldsRequest::customized(current, name);
         application.extend((!fields.is_empty()).then(|| ("fields".to_owned(), fields.into())));
     }
-    api_keys.retain(|name, fields| {
-        state.api_key_by_name(name).is_some_and(|key| {
-            fields.extend(
-                reaches_all_applications(key.scopes)
-                    .then(|| ("all_applications".to_owned(), true.into())),
-            );
+    for key in state.api_keys_after(None, usize::MAX) {
+        if is_unrestricted(state, &key) {
             // Declaring such a key would restrict it.
-            !is_unrestricted(state, key)
-        })
-    });
+            api_keys.remove(&key.name);
+        } else if reaches_all_applications(key.scopes)
+            && let Some(fields) = api_keys.get_mut(&key.name)
+        {
+            fields.insert("all_applications".to_owned(), true.into());
+        }
+    }
     for webhook in state.webhooks() {
         if let Some(fields) = webhooks.get_mut(&webhook.name) {
             fields.remove("headers");

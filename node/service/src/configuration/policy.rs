@@ -45,17 +45,12 @@ impl Object for DeclaredPolicy {
             return Ok(());
         }
         if !plan.context.is_review() {
-            plan.context
-                .caller
-                .authorize_policy(&old.policy, &new.policy)?;
+            let caller = plan.context.caller;
+            caller.authorize_policy(&old.policy, &new.policy)?;
         }
         for change in diff_settings(&DeclaredPolicy::from(&old), &DeclaredPolicy::from(&new)) {
-            let effect = plan.locate(&format!(
-                "{}: {}",
-                change.name,
-                setting_effect(&change.name)
-            ));
-            plan.result.effects.push(effect);
+            let effect = format!("{}: {}", change.name, setting_effect(&change.name));
+            plan.result.effects.push(plan.locate(&effect));
         }
         plan.command.settings = Some(SetSettings {
             policy: SetPolicy {

@@ -223,17 +223,15 @@ impl PolicyOverrides {
         {
             limit.mode = mode.into();
         }
-        Policy {
-            refresh_by_expired_jwt: self
-                .refresh_by_expired_jwt
-                .map_or(policy.refresh_by_expired_jwt, Into::into),
-            rotate_on_reauthentication: self
-                .rotate_on_reauthentication
-                .unwrap_or(policy.rotate_on_reauthentication),
-            jwt_alg: self.jwt_alg.map_or(policy.jwt_alg, Into::into),
-            acr: self.acr.clone().unwrap_or_else(|| policy.acr.clone()),
-            ..policy
+        if let Some(rule) = self.refresh_by_expired_jwt {
+            policy.refresh_by_expired_jwt = rule.into();
         }
+        if let Some(rotates) = self.rotate_on_reauthentication {
+            policy.rotate_on_reauthentication = rotates;
+        }
+        policy.jwt_alg = self.jwt_alg.map_or(policy.jwt_alg, Into::into);
+        policy.acr = self.acr.clone().unwrap_or(policy.acr);
+        policy
     }
 
     /// Applies the preset's lifetimes, raising its maximums to fit any explicit lifetimes. If the
@@ -314,15 +312,11 @@ impl DeclaredPolicy {
         let schema = |setting: &Setting| {
             let mut schema = match (&setting.number, setting.name) {
                 (Some(number), _) => number_schema(number),
-                (None, "refresh_by_expired_jwt") => {
-                    generator.subschema_for::<Exchange>().to_value()
-                }
-                (None, "sessions_per_user_mode") => {
-                    generator.subschema_for::<LimitName>().to_value()
-                }
-                (None, "jwt_alg") => generator.subschema_for::<AlgName>().to_value(),
-                (None, "jwt_typ") => generator.subschema_for::<TypName>().to_value(),
-                (None, "acr") => generator.subschema_for::<AcrRequest>().to_value(),
+                (None, "refresh_by_expired_jwt") => generator.subschema_for::<Exchange>().into(),
+                (None, "sessions_per_user_mode") => generator.subschema_for::<LimitName>().into(),
+                (None, "jwt_alg") => generator.subschema_for::<AlgName>().into(),
+                (None, "jwt_typ") => generator.subschema_for::<TypName>().into(),
+                (None, "acr") => generator.subschema_for::<AcrRequest>().into(),
                 (None, "issuer") => json!({"type": "string"}),
                 (None, "audit_entries_max") => {
                     json!({"type": "integer", "format": "uint64", "minimum": 0, "maximum": AUDIT_ENTRIES_MAX})

@@ -44,15 +44,12 @@ impl Object for DeclaredWebhook {
     fn read(current: &Current, name: &str) -> Option<Self> {
         let webhook = current.state.webhook(name)?;
         let names = webhook.headers.names.iter();
+        let headers = names.map(|name| (name.clone(), Secret::default()));
         Some(Self {
             url: webhook.url.clone(),
             secret: None,
             application: webhook.application.clone().map(|(name, _)| name),
-            headers: Some(
-                names
-                    .map(|name| (name.clone(), Secret::default()))
-                    .collect(),
-            ),
+            headers: Some(headers.collect()),
         })
     }
 
@@ -166,24 +163,26 @@ pub(super) fn rotate(plan: &mut Plan, name: &str) -> Result<(), Problem> {
     plan.require_enabled::<DeclaredWebhook>(name)?;
     end_secrets(plan, name, SecretEnd::Rotated)?;
     let secret = plan.generate("secret", false)?;
-    plan.note(
-        "secret",
-        "rotate by hand; the current one signs for one more day",
-    );
-    push(
-        plan,
-        name,
-        WebhookChange::Rotate(encrypt(plan, name, &secret)),
-    )
+    let description = "rotate by hand; the current one signs for one more day";
+    plan.note("secret", description);
+    let sealed = encrypt(plan, name, &secret);
+    push(plan, name, WebhookChange::Rotate(sealed))
 }
 
 /// Records why a webhook's secrets end, because the state machine can't decrypt them.
 pub(super) fn end_secrets(plan: &mut Plan, name: &str, end: SecretEnd) -> Result<(), Problem> {
-    let hashes = known_secrets(plan, name)
-        .into_iter()
-        .flat_map(|(hashes, _)| hashes);
-    (hashes.map(|hash| Step::Declare(Declare::EndSecret((hash, end)))))
-        .try_for_each(|step| plan.push(step))
+    let secrets = known_secrets(plan, name).into_iter();
+    let mut hashes = secrets.flat_map(|(hashes, _)| hashes);
+    hashes.try_for_each(|hash| plan.end_secret(hash, end))
+}
+
+/// Keeps files from restoring the secrets and headers of any webhook.
+pub(super) fn revoke_all_secrets(plan: &mut Plan) -> Result<(), Problem> {
+    for webhook in Vec::from_iter(plan.draft.state.webhooks().cloned()) {
+        end_headers(plan, &webhook.name, &read_headers(plan, &webhook.name))?;
+        end_secrets(plan, &webhook.name, SecretEnd::Revoked)?;
+    }
+    Ok(())
 }
 
 /// Returns the hashes by which the state remembers a secret: for this webhook, and for any webhook.
@@ -258,13 +257,11 @@ fn replace_secret(plan: &mut Plan, old: &Webhook, secret: &[u8]) -> Result<(), P
         Method::Apply => end_secrets(plan, name, SecretEnd::Expired)?,
         _ => end_secrets(plan, name, SecretEnd::Replaced)?,
     }
-    match active_count {
-        0 => plan.note("secret", description),
-        _ => plan.note(
-            "secret",
-            format!("{description}; the current one signs for one more day"),
-        ),
-    }
+    let overlap = match active_count {
+        0 => "",
+        _ => "; the current one signs for one more day",
+    };
+    plan.note("secret", format!("{description}{overlap}"));
     push(plan, name, change)
 }
 
@@ -287,9 +284,9 @@ fn hash_header(name: &str, (header, value): (&String, &String)) -> SecretHash {
 }
 
 /// Keeps files from restoring these headers.
-pub(super) fn end_headers(plan: &mut Plan, name: &str, headers: &Headers) -> Result<(), Problem> {
-    let end = |header| Declare::EndSecret((hash_header(name, header), SecretEnd::Rotated));
-    (headers.iter()).try_for_each(|header| plan.push(Step::Declare(end(header))))
+fn end_headers(plan: &mut Plan, name: &str, headers: &Headers) -> Result<(), Problem> {
+    let mut hashes = headers.iter().map(|header| hash_header(name, header));
+    hashes.try_for_each(|hash| plan.end_secret(hash, SecretEnd::Rotated))
 }
 
 /// `old` has the headers from before the plan, because changing the URL removes them from the draft.
@@ -331,11 +328,8 @@ pub(super) fn set_headers(
     }
     let values = Vec::from_iter(headers.into_values()).join("\n");
     let values = (!names.is_empty()).then(|| encrypt(plan, name, values.as_bytes()));
-    push(
-        plan,
-        name,
-        WebhookChange::SetHeaders(WebhookHeaders { names, values }),
-    )
+    let headers = WebhookHeaders { names, values };
+    push(plan, name, WebhookChange::SetHeaders(headers))
 }
 
 /// Validates the headers and lowercases their names. Errors don't echo the input, because it may

@@ -4,6 +4,7 @@
 //! as part of the JSON response with `--json`. If writing the key to its destination fails, the
 //! command prints it instead so that it isn't lost.
 
+use super::output::Details;
 use crate::cli::Console;
 use crate::cli::args::{
     ApiKeysArgs, ApiKeysCommand, CreateKeyArgs, ListKeysArgs, RotateKeyArgs, ServeArgs, TargetArgs,
@@ -24,6 +25,7 @@ use curfew_server::boot::{BootError, ResetRootRequest};
 use curfew_server::config::{ROOT_KEY_FILE, Secret, SecretWriter};
 use curfew_service::auth::API_KEY_MIN_BYTES;
 use curfew_store::check_owner;
+use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -68,13 +70,8 @@ fn create(
     };
     let output = KeyOutput::open(console, args.output.out.as_deref(), target, true)?;
     let recovery_hint = "the API key may have been created without its secret being delivered: if `curfew api-keys list` shows it, revoke it and create a new one";
-    deliver_key(
-        console,
-        output,
-        None,
-        client.post(PATH, &body),
-        recovery_hint,
-    )
+    let result = client.post(PATH, &body);
+    deliver_key(console, output, None, result, recovery_hint)
 }
 
 fn rotate(
@@ -90,13 +87,8 @@ fn rotate(
         overlap_seconds: Some(args.overlap_seconds),
     };
     let recovery_hint = "the API key may have been rotated without its new secret being delivered: if the old secret is rejected, rotate the key again";
-    deliver_key(
-        console,
-        output,
-        template,
-        client.post(&path, &body),
-        recovery_hint,
-    )
+    let result = client.post(&path, &body);
+    deliver_key(console, output, template, result, recovery_hint)
 }
 
 fn revoke(
@@ -166,20 +158,13 @@ fn list(
 }
 
 fn format_scopes(key: &ApiKeyView) -> String {
-    let mut text = format_value(&key.scopes);
-    if key.own_sessions {
-        text.push_str(" (own sessions only)");
-    }
-    if key.new_key_at_login {
-        text.push_str(" (new key at login)");
-    }
-    if key.disabled {
-        text.push_str(" (disabled)");
-    }
-    if key.suspended {
-        text.push_str(" (suspended)");
-    }
-    text
+    let notes = [
+        key.own_sessions.then_some(" (own sessions only)"),
+        key.new_key_at_login.then_some(" (new key at login)"),
+        key.disabled.then_some(" (disabled)"),
+        key.suspended.then_some(" (suspended)"),
+    ];
+    format_value(&key.scopes) + &String::from_iter(notes.into_iter().flatten())
 }
 
 fn list_path(limit: u64, cursor: Option<&str>) -> String {
@@ -280,63 +265,62 @@ impl KeyOutput {
     }
 }
 
-/// Writes the key in `response` to `output`. Prints `recovery_hint` if the request failed but may
-/// still have created a key.
+/// Parses a response that contains a new key, and prints its warnings. Prints `recovery_hint` if the
+/// request failed but may still have created a key.
+pub(super) fn receive_key<T: DeserializeOwned>(
+    console: &mut Console<'_>,
+    result: Result<NodeResponse, CliError>,
+    recovery_hint: &str,
+) -> Result<(T, NodeResponse), CliError> {
+    let result = result.and_then(|response| Ok((response.parse()?, response)));
+    match &result {
+        Ok((_, response)) => response.print_warnings(console),
+        Err(error) if error.is_outcome_unknown() => console.eprint(recovery_hint),
+        Err(_) => {}
+    }
+    result
+}
+
+pub(super) fn require_key(key: Option<&str>) -> Result<&str, CliError> {
+    key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))
+}
+
+/// Writes the key in a response to `output`.
 fn deliver_key(
     console: &mut Console<'_>,
     output: KeyOutput,
     template: Option<Vec<String>>,
-    response: Result<NodeResponse, CliError>,
+    result: Result<NodeResponse, CliError>,
     recovery_hint: &str,
 ) -> Result<(), CliError> {
-    let result =
-        response.and_then(|response| Ok((response.parse::<ApiKeySecretResponse>()?, response)));
-    let (issued_key, response) = result.inspect_err(|error| {
-        if error.is_outcome_unknown() {
-            console.eprint(recovery_hint);
-        }
-    })?;
-    response.print_warnings(console);
-    let key = issued_key.key.as_deref();
-    let key =
-        key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;
-    let describe = |secret| describe_key(&issued_key.api_key, secret);
-    let result = match output {
-        KeyOutput::Json => {
-            return console
-                .print(&response.text)
-                .map_err(|error| print_unsaved_key(console, key, &error));
-        }
+    let (issued, response) = receive_key::<ApiKeySecretResponse>(console, result, recovery_hint)?;
+    let key = require_key(issued.key.as_deref())?;
+    let describe = |secret| describe_key(&issued.api_key, secret);
+    match output {
+        KeyOutput::Json => return print_key(console, key, &response.text),
         KeyOutput::Pipe => {
             console.eprint(describe(None).trim_end());
-            return console
-                .print(key)
-                .map_err(|error| print_unsaved_key(console, key, &error));
+            return print_key(console, key, key);
         }
-        KeyOutput::Terminal => console
-            .print(&describe(Some(format_value(&key))))
-            .map_err(|error| print_unsaved_key(console, key, &error)),
+        KeyOutput::Terminal => print_key(console, key, &describe(Some(format_value(&key))))?,
         KeyOutput::File(path, file) => {
             let contents = template.map_or_else(|| key.to_owned(), |parts| parts.join(key));
-            save_contents(console, key, contents, &path, file)?;
-            console.print(&describe(Some(format!("in {}", path.display()))))
+            save_key(console, key, contents, &path, file)?;
+            console.print(&describe(Some(format!("in {}", path.display()))))?;
         }
-    };
-    result?;
+    }
     console.eprint("the API key cannot be shown again: the cluster stores only its hash");
     Ok(())
 }
 
-pub(crate) fn save_key(
-    console: &mut Console<'_>,
-    key: &str,
-    path: &Path,
-    file: SecretWriter,
-) -> Result<(), CliError> {
-    save_contents(console, key, key.to_owned(), path, file)
+/// Prints `text`, which contains a new key.
+pub(super) fn print_key(console: &mut Console<'_>, key: &str, text: &str) -> Result<(), CliError> {
+    let result = console.print(text);
+    result.map_err(|error| print_unsaved_key(console, key, &error))
 }
 
-fn save_contents(
+/// Writes `contents`, which contains a new key.
+pub(super) fn save_key(
     console: &mut Console<'_>,
     key: &str,
     contents: String,
@@ -350,11 +334,7 @@ fn save_contents(
 }
 
 /// Prints a key that could not be written to its destination, so that it isn't lost.
-pub(crate) fn print_unsaved_key(
-    console: &mut Console<'_>,
-    key: &str,
-    reason: &dyn Display,
-) -> CliError {
+fn print_unsaved_key(console: &mut Console<'_>, key: &str, reason: &dyn Display) -> CliError {
     if console.print(key).is_err() {
         console.eprint(key);
     }
@@ -365,18 +345,15 @@ pub(crate) fn print_unsaved_key(
 
 /// Describes a new key. `secret` is either the secret itself or its location.
 fn describe_key(key: &ApiKeyView, secret: Option<String>) -> String {
-    render::optional_fields([
-        ("API key", Some(format_value(&key.id))),
-        ("name", Some(format_value(&key.name))),
-        ("application", Some(format_value(&key.application))),
-        ("scopes", Some(format_scopes(key))),
-        ("expires", key.expires_at.as_ref().map(format_value)),
-        (
-            "old key until",
-            key.overlap_until.as_ref().map(format_value),
-        ),
-        ("key", secret),
-    ])
+    Details::default()
+        .value("API key", &key.id)
+        .value("name", &key.name)
+        .value("application", &key.application)
+        .text("scopes", format_scopes(key))
+        .optional("expires", key.expires_at.as_ref())
+        .optional("old key until", key.overlap_until.as_ref())
+        .text("key", secret)
+        .render()
 }
 
 /// How long to wait for the node to apply the new root key.
@@ -417,7 +394,8 @@ fn reset_root_key(
             data_dir.display()
         ))
     };
-    let key = Secret::new(tokens::encode_api_key(random::token_bytes()));
+    let secret = Secret::new(tokens::encode_api_key(random::token_bytes()));
+    let key = secret.reveal();
     let key_file = std::path::absolute(data_dir)
         .unwrap_or_else(|_| data_dir.to_owned())
         .join(ROOT_KEY_FILE);
@@ -425,24 +403,17 @@ fn reset_root_key(
     // submission leaves the old key intact.
     let file = SecretWriter::create_or_open(&key_file)
         .map_err(|error| write_error("the new key", error))?;
-    let request = ResetRootRequest::submit(data_dir, tokens::hash_api_key(key.reveal()))
+    let request = ResetRootRequest::submit(data_dir, tokens::hash_api_key(key))
         .map_err(|error| write_error("the request", error))?;
-    file.write(&key).map_err(|error| {
-        print_unsaved_key(
-            console,
-            key.reveal(),
-            &format!("{} cannot be written: {error}", key_file.display()),
-        )
-    })?;
+    save_key(console, key, key.to_owned(), &key_file, file)?;
     console.print(&format!(
         "the new root API key is in {}",
         key_file.display()
     ))?;
     if let Some(source) = external_source {
         console.print(&format!(
-            "commands still read the old key from {source}. Pass --key-file {} until you have replaced it with this key:\n{}",
-            key_file.display(),
-            key.reveal()
+            "commands still read the old key from {source}. Pass --key-file {} until you have replaced it with this key:\n{key}",
+            key_file.display()
         ))?;
     }
     let attempts = timeout.as_millis() / POLL_INTERVAL.as_millis();

@@ -1,6 +1,7 @@
 //! `curfew applications fields`, and the summary of what Curfew detects in stored sessions.
 
 use super::api_keys::admin_client;
+use super::output::Details;
 use crate::cli::Console;
 use crate::cli::args::{FieldsArgs, KeyRuleArgs, TargetArgs};
 use crate::cli::error::CliError;
@@ -37,27 +38,15 @@ pub(crate) fn run(
         no_logins: args.no_logins,
         dry_run: None,
     };
-    let has_changes = [
-        &request.user,
-        &request.browser,
-        &request.address,
-        &request.tag,
-    ]
-    .iter()
-    .any(|field| field.is_some())
-        || request.plain.is_some()
-        || request.plain_quota_bytes.is_some()
-        || request.quarantine_ms.is_some()
-        || request.no_logins.is_some()
-        || request.new_key_at_login.is_some();
+    let has_changes = request != FieldsRequest::default();
     let client = admin_client(target)?;
     let path = format!("{application_path}/fields");
     if request.plain.is_some() {
         request.dry_run = Some(true);
         let preview: FieldsView = client.post(&path, &request)?.parse()?;
-        preview.keys.moves.map_or(Ok(()), |moves| {
-            confirm_reclassification(console, keys, &moves)
-        })?;
+        if let Some(moves) = &preview.keys.moves {
+            confirm_reclassification(console, keys, moves)?;
+        }
         request.dry_run = None;
     }
     let response = if has_changes {
@@ -159,23 +148,19 @@ fn format_settings(view: &FieldsView) -> String {
         keys.plain_bytes.div_ceil(1 << 20),
         keys.plain_quota_bytes >> 20
     );
-    let format_non_empty = |items: &Vec<String>| (!items.is_empty()).then(|| format_value(items));
-    render::optional_fields([
-        ("user", Some(user)),
-        ("user IDs look like", format_non_empty(&view.example_users)),
-        ("browser", Some(format_value(&view.browser))),
-        ("address", Some(format_value(&view.address))),
-        ("tag", format_non_empty(&view.tag)),
-        ("in no session", format_non_empty(&view.unmatched)),
-        ("plain keys", format_non_empty(&keys.plain.patterns)),
-        ("except", format_non_empty(&keys.plain.exceptions)),
-        ("quota", has_non_session_patterns.then_some(quota)),
-        ("quarantine", Some(format_duration(keys.quarantine_ms))),
-        (
-            "new key at login",
-            keys.new_key_at_login.map(|enabled| format_value(&enabled)),
-        ),
-    ])
+    Details::default()
+        .text("user", user)
+        .list("user IDs look like", &view.example_users)
+        .value("browser", &view.browser)
+        .value("address", &view.address)
+        .list("tag", &view.tag)
+        .list("in no session", &view.unmatched)
+        .list("plain keys", &keys.plain.patterns)
+        .list("except", &keys.plain.exceptions)
+        .text("quota", has_non_session_patterns.then_some(quota))
+        .text("quarantine", format_duration(keys.quarantine_ms))
+        .optional("new key at login", keys.new_key_at_login)
+        .render()
 }
 
 fn format_key_patterns(keys: &KeysView) -> String {
@@ -236,38 +221,24 @@ fn suggest_command(application: &str, view: &FieldsView) -> Option<String> {
     });
     let fields: String = flags.collect();
     let plain = pattern_flags(&view.keys);
-    let flags = format!("{fields}{plain}");
-    (!flags.is_empty()).then(|| {
-        let checks = [
-            (
-                fields.starts_with(" --user"),
-                "only a completed login sets the user field, because it will also get JWTs",
-            ),
-            (!plain.is_empty(), "no session matches the --plain patterns"),
-        ];
-        let checks: Vec<_> = checks
-            .iter()
-            .filter_map(|(applies, check)| applies.then_some(*check))
-            .collect();
-        let check = match checks.is_empty() {
-            true => "To identify devices, run".to_owned(),
-            false => format!("Check that {}, then run", checks.join(", and that ")),
-        };
-        format!(
-            "\nThis suggestion is based on the names. {check}:\n  curfew applications fields {}{flags}",
-            quote(application)
-        )
-    })
+    let user_check = "only a completed login sets the user field, because it will also get JWTs";
+    let plain_check = "no session matches the --plain patterns";
+    let check = match (fields.starts_with(" --user"), !plain.is_empty()) {
+        (true, true) => format!("Check that {user_check}, and that {plain_check}, then run"),
+        (true, false) => format!("Check that {user_check}, then run"),
+        (false, true) => format!("Check that {plain_check}, then run"),
+        (false, false) if fields.is_empty() => return None,
+        (false, false) => "To identify devices, run".to_owned(),
+    };
+    Some(format!(
+        "\nThis suggestion is based on the names. {check}:\n  curfew applications fields {}{fields}{plain}",
+        quote(application)
+    ))
 }
 
 /// The flags replace all existing patterns, so the suggestion includes the current ones.
-fn pattern_flags(
-    KeysView {
-        plain,
-        proposed_plain: new,
-        ..
-    }: &KeysView,
-) -> String {
+fn pattern_flags(keys: &KeysView) -> String {
+    let (plain, new) = (&keys.plain, &keys.proposed_plain);
     let lists = [
         ("plain", &plain.patterns, &new.patterns),
         ("except", &plain.exceptions, &new.exceptions),

@@ -1,13 +1,14 @@
 //! `curfew applications add|list|show|fields|remove`.
 
-use super::api_keys::{KeyOutput, admin_client, print_unsaved_key, save_key};
+use super::api_keys::{KeyOutput, admin_client, print_key, receive_key, require_key, save_key};
 use super::application_fields;
+use super::output::Details;
 use crate::cli::Console;
 use crate::cli::args::{AddApplicationArgs, ApplicationsArgs, ApplicationsCommand, TargetArgs};
 use crate::cli::client::http::encode_segment;
 use crate::cli::error::CliError;
 use crate::cli::terminal::env_file::EnvFileOutput;
-use crate::cli::terminal::render::{self, format_value};
+use crate::cli::terminal::render::{self, escape_text, format_value};
 use curfew_http::types::{
     ApplicationList, ApplicationRequest, ApplicationResponse, ApplicationView, KEY_PLACEHOLDER,
     WritePosition,
@@ -35,12 +36,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: ApplicationsArgs) -> Result<(
     let text = match command {
         _ if target.json => response.text.clone(),
         ApplicationsCommand::Remove { name } => {
-            let position = response.parse::<WritePosition>()?.position;
-            format!(
-                "{} is removed at position {}",
-                render::escape_text(&name),
-                format_value(&position)
-            )
+            let position = format_value(&response.parse::<WritePosition>()?.position);
+            format!("{} is removed at position {position}", escape_text(&name))
         }
         ApplicationsCommand::List => {
             format_table(&response.parse::<ApplicationList>()?.applications)
@@ -56,10 +53,8 @@ fn show_application(
 ) -> Result<(), CliError> {
     let EnvFileOutput { lines, notes } =
         EnvFileOutput::prepare(&details.connection, Path::new("."));
-    console.print(&format!(
-        "{}\n\n{lines}",
-        describe_application(&details.application).trim_end()
-    ))?;
+    let description = describe_application(&details.application);
+    console.print(&format!("{}\n\n{lines}", description.trim_end()))?;
     notes.iter().for_each(|note| console.eprint(note));
     Ok(())
 }
@@ -87,44 +82,28 @@ fn add(
         new_key_at_login: args.new_key_at_login.then_some(true),
     };
     let output = KeyOutput::open(console, args.output.out.as_deref(), target, true)?;
-    let result = client
-        .post(PATH, &body)
-        .and_then(|response| Ok((response.parse::<ApplicationResponse>()?, response)));
-    let (details, response) = result.inspect_err(|error| {
-        if error.is_outcome_unknown() {
-            console.eprint("the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`");
-        }
-    })?;
-    response.print_warnings(console);
-    let key = details.key.as_deref();
-    let key =
-        key.ok_or_else(|| CliError::Failed("the response does not contain an API key".to_owned()))?;
+    let recovery_hint = "the application may have been created: if `curfew applications list` shows it, get a new secret with `curfew api-keys rotate`";
+    let result = client.post(PATH, &body);
+    let (details, response) = receive_key::<ApplicationResponse>(console, result, recovery_hint)?;
+    let key = require_key(details.key.as_deref())?;
     if target.json {
-        return console
-            .print(&response.text)
-            .map_err(|error| print_unsaved_key(console, key, &error));
+        return print_key(console, key, &response.text);
     }
-    let EnvFileOutput { mut lines, notes } =
+    let EnvFileOutput { lines, notes } =
         EnvFileOutput::prepare(&details.connection, Path::new("."));
     let key_notice = if let KeyOutput::File(path, file) = output {
-        save_key(console, key, &path, file)?;
-        lines = lines.replace(key, KEY_PLACEHOLDER);
-        console.print(&lines)?;
+        save_key(console, key, key.to_owned(), &path, file)?;
+        console.print(&lines.replace(key, KEY_PLACEHOLDER))?;
         format!(
             "the API key is in {} and cannot be shown again: use it in place of {KEY_PLACEHOLDER} in these variables",
             path.display()
         )
     } else {
-        console
-            .print(&lines)
-            .map_err(|error| print_unsaved_key(console, key, &error))?;
+        print_key(console, key, &lines)?;
         "set these environment variables for the application. Keep them secret: they include its API key, which cannot be shown again".to_owned()
     };
     console.eprint(&key_notice);
-    for note in notes
-        .into_iter()
-        .chain(access_notices(&details.application))
-    {
+    for note in [notes, access_notices(&details.application)].concat() {
         console.eprint(&note);
     }
     Ok(())
@@ -174,20 +153,14 @@ fn format_table(applications: &[ApplicationView]) -> String {
 }
 
 fn describe_application(application: &ApplicationView) -> String {
-    render::format_table(&render::named_values([
-        ("application", format_value(&application.name)),
-        ("audience", format_value(&application.audience)),
-        (
-            "shares users with",
-            format_value(&application.shares_users_with),
-        ),
-        ("API keys", format_value(&application.api_keys)),
-        ("also reached by", format_value(&application.reached_by)),
-        (
-            "audience named by",
-            format_value(&application.audience_named_by),
-        ),
-        ("added", format_value(&application.created_at)),
-        ("added by", format_value(&application.created_by)),
-    ]))
+    Details::default()
+        .value("application", &application.name)
+        .value("audience", &application.audience)
+        .value("shares users with", &application.shares_users_with)
+        .value("API keys", &application.api_keys)
+        .value("also reached by", &application.reached_by)
+        .value("audience named by", &application.audience_named_by)
+        .value("added", &application.created_at)
+        .value("added by", &application.created_by)
+        .render()
 }

@@ -1,5 +1,6 @@
 //! `curfew apply`.
 
+use super::api_keys::admin_client;
 use super::declaration_file::{DeclarationFile, to_toml};
 use super::policy::confirm_shortening;
 use crate::cli::Console;
@@ -28,8 +29,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), Cli
 }
 
 fn export(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), CliError> {
-    let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
-    let response = client.get("/admin/v1/apply")?;
+    let response = admin_client(&args.target)?.get("/admin/v1/apply")?;
     match args.target.json {
         true => console.print(&response.text),
         false => console.print(to_toml(&response.parse()?)?.trim_end()),
@@ -51,18 +51,15 @@ fn apply(
     if args.target.json {
         return console.print(&response.text).map(|()| result);
     }
-    let mut lines = Vec::new();
     for (objects, note) in [
         (&result.changes, ""),
         (&result.drift, "drift: "),
         (&result.kept, "not declared, keeps "),
     ] {
         for (object, fields) in objects {
-            lines.extend(
-                fields
-                    .iter()
-                    .map(|field| format!("{object}: {note}{field}")),
-            );
+            for field in fields {
+                console.print(&escape_text(&format!("{object}: {note}{field}")))?;
+            }
         }
     }
     for (objects, note) in [
@@ -72,10 +69,9 @@ fn apply(
             "not compared, because the secret is not available or your key lacks admin:write",
         ),
     ] {
-        lines.extend(objects.iter().map(|object| format!("{object}: {note}")));
-    }
-    for line in lines {
-        console.print(&escape_text(&line))?;
+        for object in objects {
+            console.print(&escape_text(&format!("{object}: {note}")))?;
+        }
     }
     for effect in &result.effects {
         console.eprint(&escape_text(&format!("note: {effect}")));

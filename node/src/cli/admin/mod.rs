@@ -8,6 +8,7 @@ pub(crate) mod audit;
 pub(crate) mod ca;
 pub(crate) mod cluster;
 mod declaration_file;
+mod output;
 pub(crate) mod policy;
 pub(crate) mod providers;
 mod replace_secret;

@@ -1,5 +1,6 @@
 //! `curfew policy get|settings|set|diff`.
 
+use super::api_keys::admin_client;
 use super::saved_policy;
 use crate::cli::Console;
 use crate::cli::args::{PolicyArgs, PolicyChangeArgs, PolicyCommand, parse_duration};
@@ -22,7 +23,7 @@ const DURATION_SUFFIXES: [(&str, u64); 3] =
     [("_ms", 1), ("_seconds", 1_000), ("_days", 86_400_000)];
 
 pub(crate) fn run(console: &mut Console<'_>, args: PolicyArgs) -> Result<(), CliError> {
-    let client = NodeClient::new(args.target.admin()?, args.target.api_key()?);
+    let client = admin_client(&args.target)?;
     let json = args.target.json;
     match args.command {
         PolicyCommand::Get => get(console, &client, json),
@@ -205,12 +206,10 @@ fn build_body(
     client: &NodeClient,
     change: &PolicyChangeArgs,
 ) -> Result<Map<String, Value>, CliError> {
-    let mut body = change
-        .file
-        .as_deref()
-        .map(|file| read_policy_file(console, file))
-        .transpose()?
-        .unwrap_or_default();
+    let mut body = match &change.file {
+        Some(file) => read_policy_file(console, file)?,
+        None => Map::new(),
+    };
     if let Some(preset) = &change.preset {
         body.insert("preset".to_owned(), json!(preset));
     }

@@ -1,14 +1,14 @@
 //! `curfew providers add|list|remove`.
 
+use super::output::{Details, join_paragraphs};
 use crate::cli::Console;
 use crate::cli::args::ProvidersArgs;
 use crate::cli::args::providers::{AddProviderArgs, ProvidersCommand};
 use crate::cli::client::http::{NodeClient, encode_segment};
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::{self, escape_text, format_value};
+use crate::cli::terminal::render::escape_text;
 use curfew_http::types::{
-    AddProviderResponse, DeclaredProvider, DeliveryStatus, ProviderList, ProviderRequest,
-    ProviderView,
+    AddProviderResponse, DeclaredProvider, ProviderList, ProviderRequest, ProviderView,
 };
 
 const PATH: &str = "/admin/v1/providers";
@@ -29,16 +29,14 @@ pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), 
         _ if target.json => console.print(&response.text),
         ProvidersCommand::Add(_) => {
             let AddProviderResponse { provider, .. } = response.parse()?;
-            console.print(&render::optional_fields(url_rows(&provider)))?;
+            console.print(&add_urls(Details::default(), &provider).render())?;
             console.eprint("enter the logout URL as the client's back-channel logout URL at the identity provider. Then log in, log out on the provider's page, and run `curfew doctor`");
             Ok(())
         }
         ProvidersCommand::List => {
             let providers = response.parse::<ProviderList>()?.providers;
-            console.print(&join_paragraphs(
-                providers.iter().map(describe_provider),
-                "no providers",
-            ))
+            let paragraphs = providers.iter().map(describe_provider);
+            console.print(&join_paragraphs(paragraphs, "no providers"))
         }
         ProvidersCommand::Remove { name } => {
             console.print(&format!("{} is removed", escape_text(&name)))
@@ -64,79 +62,31 @@ fn build_request(args: &AddProviderArgs) -> ProviderRequest {
     ProviderRequest { name, settings }
 }
 
-type Row = (&'static str, Option<String>);
-
-fn url_rows(provider: &ProviderView) -> [Row; 2] {
-    [
-        ("logout URL", Some(format_value(&provider.logout_url))),
-        ("events URL", provider.events_url.as_ref().map(format_value)),
-    ]
+fn add_urls(details: Details, provider: &ProviderView) -> Details {
+    details
+        .value("logout URL", &provider.logout_url)
+        .optional("events URL", provider.events_url.as_ref())
 }
 
 fn describe_provider(provider: &ProviderView) -> String {
-    let fields = &provider.id_token_fields;
-    let rows = [
-        ("provider", Some(format_value(&provider.name))),
-        ("issuer", Some(format_value(&provider.issuer))),
-        (
-            "metadata URL",
-            provider.metadata_url.as_ref().map(format_value),
-        ),
-        ("keys URL", provider.keys_url.as_ref().map(format_value)),
-        ("client id", Some(format_value(&provider.client_id))),
-        ("application", Some(format_value(&provider.application))),
-        ("sub is user", Some(format_value(&provider.sub_is_user))),
-        (
-            "ID token fields",
-            (!fields.is_empty()).then(|| format_value(fields)),
-        ),
-        (
-            "signals issuer",
-            provider.signals_issuer.as_ref().map(format_value),
-        ),
-        (
-            "signals audience",
-            provider.signals_audience.as_ref().map(format_value),
-        ),
-        (
+    let lifetime = provider.max_session_lifetime_seconds;
+    let details = Details::default()
+        .value("provider", &provider.name)
+        .value("issuer", &provider.issuer)
+        .optional("metadata URL", provider.metadata_url.as_ref())
+        .optional("keys URL", provider.keys_url.as_ref())
+        .value("client id", &provider.client_id)
+        .value("application", &provider.application)
+        .value("sub is user", &provider.sub_is_user)
+        .list("ID token fields", &provider.id_token_fields)
+        .optional("signals issuer", provider.signals_issuer.as_ref())
+        .optional("signals audience", provider.signals_audience.as_ref())
+        .text(
             "max session lifetime",
-            provider
-                .max_session_lifetime_seconds
-                .map(|seconds| format!("{seconds}s")),
-        ),
-        (
-            "linked sessions",
-            Some(format_value(&provider.linked_sessions)),
-        ),
-    ];
-    render::optional_fields(
-        rows.into_iter()
-            .chain(url_rows(provider))
-            .chain(attempt_rows(&provider.attempts)),
-    )
-}
-
-pub(crate) fn attempt_rows(attempts: &DeliveryStatus) -> [Row; 2] {
-    let error = attempts.last_error.as_ref();
-    let error = error.map(|error| {
-        format!(
-            "{} {}",
-            format_value(&attempts.last_error_at),
-            escape_text(error)
+            lifetime.map(|seconds| format!("{seconds}s")),
         )
-    });
-    [
-        (
-            "last success",
-            Some(format_value(&attempts.last_success_at)),
-        ),
-        ("last error", error.or(Some("-".to_owned()))),
-    ]
-}
-
-/// Joins paragraphs with blank lines, or returns `fallback` if there are none.
-pub(crate) fn join_paragraphs(paragraphs: impl Iterator<Item = String>, fallback: &str) -> String {
-    paragraphs
-        .reduce(|text, next| format!("{}\n\n{next}", text.trim_end()))
-        .unwrap_or(fallback.to_owned())
+        .value("linked sessions", &provider.linked_sessions);
+    add_urls(details, provider)
+        .attempts(&provider.attempts)
+        .render()
 }

@@ -1,14 +1,14 @@
 //! `curfew webhooks`.
 
 use super::api_keys::KeyOutput;
-use super::providers::{attempt_rows, join_paragraphs};
+use super::output::{Details, join_paragraphs};
 use crate::cli::Console;
 use crate::cli::args::WebhooksArgs;
 use crate::cli::args::providers::{HeaderArgs, WebhooksCommand};
 use crate::cli::client::http::{NodeClient, NodeResponse, encode_segment};
 use crate::cli::client::target::read_text;
 use crate::cli::error::CliError;
-use crate::cli::terminal::render::{self, escape_text, format_value};
+use crate::cli::terminal::render::{escape_text, format_value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_http::types::{
@@ -17,6 +17,7 @@ use curfew_http::types::{
 };
 use curfew_server::config::Secret;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 const PATH: &str = "/admin/v1/webhooks";
 
@@ -41,15 +42,12 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
             out,
         } => {
             let output = KeyOutput::open(console, out.as_deref(), &target, true)?;
-            let response = client.post(
-                PATH,
-                &WebhookRequest {
-                    name,
-                    url,
-                    application,
-                },
-            );
-            return deliver_secret(console, output, response);
+            let request = WebhookRequest {
+                name,
+                url,
+                application,
+            };
+            return deliver_secret(console, output, client.post(PATH, &request));
         }
         WebhooksCommand::Rotate { name, out } => {
             let output = KeyOutput::open(console, out.as_deref(), &target, false)?;
@@ -59,10 +57,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
         WebhooksCommand::List => {
             let response = client.get(PATH)?;
             let webhooks = response.parse::<WebhookList>()?.webhooks;
-            (
-                response,
-                join_paragraphs(webhooks.iter().map(describe_webhook), "no webhooks"),
-            )
+            let paragraphs = webhooks.iter().map(describe_webhook);
+            (response, join_paragraphs(paragraphs, "no webhooks"))
         }
         WebhooksCommand::Test { name } => {
             let response = post(&name, "test")?;
@@ -73,18 +69,13 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
                     escape_text(&error)
                 )));
             }
-            (
-                response,
-                format!("node {node_id} delivered the test message"),
-            )
+            let text = format!("node {node_id} delivered the test message");
+            (response, text)
         }
         WebhooksCommand::Headers { name, source } => {
             let headers = read_headers(console, &source)?;
-            let text = format!(
-                "custom headers for {}: {}",
-                escape_text(&name),
-                headers.len()
-            );
+            let count = headers.len();
+            let text = format!("custom headers for {}: {count}", escape_text(&name));
             let request = WebhookHeadersRequest { headers };
             (client.post(&path(&name, "headers"), &request)?, text)
         }
@@ -98,10 +89,8 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
                 true => "the message was skipped, so the receiver will not be notified of the gap",
                 false => "the message was skipped; the receiver gets events.dropped next",
             };
-            (
-                client.post(&path(&name, "skip"), &SkipRequest { id })?,
-                text.to_owned(),
-            )
+            let response = client.post(&path(&name, "skip"), &SkipRequest { id })?;
+            (response, text.to_owned())
         }
         WebhooksCommand::Resume { name } => (
             post(&name, "resume")?,
@@ -120,14 +109,9 @@ fn read_headers(
     console: &mut Console<'_>,
     source: &HeaderArgs,
 ) -> Result<BTreeMap<String, String>, CliError> {
-    let mut read = |file: &Option<_>| {
-        let text = file
-            .as_ref()
-            .map(|path: &std::path::PathBuf| read_text(console, path));
-        text.transpose()
-    };
-    let lines = read(&source.file)?;
-    let basic = read(&source.basic_file)?;
+    let mut read = |file: Option<&Path>| file.map(|path| read_text(console, path)).transpose();
+    let lines = read(source.file.as_deref())?;
+    let basic = read(source.basic_file.as_deref())?;
     parse_headers(lines.as_deref(), basic.as_deref())
         .map_err(|message| CliError::Usage(message.to_owned()))
 }
@@ -169,17 +153,11 @@ fn describe_queued_messages(name: &str, NextMessages { messages }: &NextMessages
         return "no messages are queued".to_owned();
     };
     let paragraphs = messages.iter().map(|message| {
-        format!(
-            "{}\n{}\n\n",
-            escape_text(&message.id),
-            escape_text(&message.body)
-        )
+        let (id, body) = (escape_text(&message.id), escape_text(&message.body));
+        format!("{id}\n{body}\n\n")
     });
-    let skip_hint = format!(
-        "To skip this, run: curfew webhooks skip {} {}",
-        escape_text(name),
-        escape_text(&first.id)
-    );
+    let (name, id) = (escape_text(name), escape_text(&first.id));
+    let skip_hint = format!("To skip this, run: curfew webhooks skip {name} {id}");
     paragraphs.chain([skip_hint]).collect()
 }
 
@@ -222,34 +200,18 @@ fn describe_webhook(webhook: &WebhookView) -> String {
         None if webhook.attempts.is_failing => "failing".to_owned(),
         None => "active".to_owned(),
     };
-    let rows = [
-        ("webhook", Some(format_value(&webhook.name))),
-        ("URL", Some(format_value(&webhook.url))),
-        (
-            "application",
-            Some(
-                webhook
-                    .application
-                    .as_ref()
-                    .map_or("all".to_owned(), format_value),
-            ),
-        ),
-        (
-            "headers",
-            (!webhook.headers.is_empty()).then(|| format_value(&webhook.headers)),
-        ),
-        ("state", Some(state)),
-        ("backlog", Some(format_value(&webhook.backlog))),
-        (
-            "oldest message",
-            webhook.backlog_since.as_ref().map(format_value),
-        ),
-        (
-            "dropped messages",
-            webhook.has_dropped.then(|| "yes".to_owned()),
-        ),
-    ];
-    render::optional_fields(rows.into_iter().chain(attempt_rows(&webhook.attempts)))
+    let application = webhook.application.as_deref().unwrap_or("all");
+    Details::default()
+        .value("webhook", &webhook.name)
+        .value("URL", &webhook.url)
+        .value("application", &application)
+        .list("headers", &webhook.headers)
+        .text("state", state)
+        .value("backlog", &webhook.backlog)
+        .optional("oldest message", webhook.backlog_since.as_ref())
+        .optional("dropped messages", webhook.has_dropped.then_some(true))
+        .attempts(&webhook.attempts)
+        .render()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::State;
 use crate::limits::APPLICATIONS_MAX;
 use crate::rows::StoredOutcome;
 use curfew_model::command::{AddApplication, Rejection};
-use curfew_model::domain::{Application, StateLimit, UserGroup, Webhook};
+use curfew_model::domain::{Application, StateLimit, UserGroup};
 
 impl State {
     /// Atomically adds an application and its first API key.
@@ -19,15 +19,9 @@ impl State {
         if self.application(&name).is_some() {
             return Err(Rejection::ApplicationExists);
         }
-        let is_default = |audience| {
-            self.cluster()
-                .is_some_and(|cluster| cluster.default_audience == audience)
-        };
-        if is_default(&*add.audience)
-            || self
-                .applications()
-                .any(|existing| existing.audience == add.audience)
-        {
+        let default = self.cluster().map(|cluster| &cluster.default_audience);
+        let audiences = self.applications().map(|existing| &existing.audience);
+        if audiences.chain(default).any(|used| *used == add.audience) {
             return Err(Rejection::AudienceTaken);
         }
         if self.tables.applications.len() >= APPLICATIONS_MAX {
@@ -65,17 +59,10 @@ impl State {
         if has_key {
             return Err(Rejection::ApplicationHasApiKeys);
         }
-        let uses_application = |webhook: &Webhook| {
-            webhook
-                .application
-                .as_ref()
-                .is_some_and(|(owner, _)| owner == name)
-        };
+        let has_webhook = (self.webhooks().flat_map(|webhook| &webhook.application))
+            .any(|(owner, _)| owner == name);
         let has_values = self.non_session_counts(name).values > 0;
-        if has_values
-            || self.application_providers(name).is_some()
-            || self.webhooks().any(|webhook| uses_application(webhook))
-        {
+        if has_values || has_webhook || self.application_providers(name).is_some() {
             return Err(Rejection::ApplicationInUse);
         }
         if let Some(store) = self.indexes.stores.remove(name) {

@@ -5,7 +5,7 @@ use super::deduplication::CommandResult;
 use crate::rows::{AuditChain, AuditCounts, StoredOutcome};
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
 use curfew_model::command::{Outcome, Rejection, SetAuditEntriesMax};
-use curfew_model::domain::{ActivePolicy, AuditEntry, AuditRecord, Timestamp};
+use curfew_model::domain::{AuditEntry, AuditRecord, Timestamp};
 
 /// A working copy of the audit log's two metadata rows.
 struct AuditMetadata {
@@ -57,10 +57,7 @@ impl State {
         entry: Entry,
         set: SetAuditEntriesMax,
     ) -> Result<CommandResult, Rejection> {
-        let policy = self.active_policy().clone();
-        if policy.version != set.expected_version {
-            return Err(Rejection::PolicyChanged(policy.version));
-        }
+        self.require_policy_version(set.expected_version)?;
         if set.max > AUDIT_ENTRIES_MAX {
             return Err(Rejection::AboveCap(AUDIT_ENTRIES_MAX));
         }
@@ -80,15 +77,7 @@ impl State {
             return;
         }
         self.tables.audit_chain.put(chain, &mut self.ledger);
-        let policy = self.active_policy().clone();
-        self.tables.policy.put(
-            ActivePolicy {
-                version: policy.version + 1,
-                since: entry.at,
-                ..ActivePolicy::clone(&policy)
-            },
-            &mut self.ledger,
-        );
+        self.increment_policy_version(entry);
     }
 
     /// Switches audit log pruning to drop entries of the most common kind first. All members must

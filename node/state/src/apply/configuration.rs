@@ -215,14 +215,14 @@ impl State {
         self.record_rotations_by_hand(&old);
         let CreateApiKey { id, hash, .. } = *key;
         let is_rotated = hash != old.hash;
+        let rotation = RotateApiKey {
+            id,
+            hash,
+            overlap_ms,
+        };
         let mut new = match is_rotated {
             false => ApiKey::clone(&old),
-            true => RotateApiKey {
-                id,
-                hash,
-                overlap_ms,
-            }
-            .apply_to(&old, entry.at),
+            true => rotation.apply_to(&old, entry.at),
         };
         let mut secrets: Vec<PreviousApiKey> = new.previous_secrets().cloned().collect();
         secrets.retain(|_| overlap_ms > 0);

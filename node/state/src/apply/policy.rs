@@ -8,11 +8,9 @@ use super::deduplication::CommandResult;
 use super::signing_keys::as_next_key;
 use crate::rows::{Issuers, StoredOutcome};
 use crate::{AUDIT_ENTRIES_MAX, PREVIOUS_ISSUERS_MAX, State};
-use curfew_model::command::{
-    Event, Rejection, SetAuditEntriesMax, SetIssuer, SetJwtTyp, SetPolicy, SetSettings,
-};
+use curfew_model::command::{Event, Rejection, SetIssuer, SetJwtTyp, SetPolicy, SetSettings};
 use curfew_model::domain::{
-    ActivePolicy, Keyring, LogIndex, Policy, SigningKeyRecord, SigningKeyState,
+    ActivePolicy, JwtTyp, Keyring, LogIndex, Policy, SigningKeyRecord, SigningKeyState,
 };
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,19 +62,12 @@ impl State {
         entry: Entry,
         command: SetPolicy,
     ) -> Result<CommandResult, Rejection> {
-        let SetPolicy {
-            expected_version,
-            policy,
-            next,
-        } = command;
-        let current = self.active_policy().clone();
-        if current.version != expected_version {
-            return Err(Rejection::PolicyChanged(current.version));
-        }
+        self.require_policy_version(command.expected_version)?;
+        let (current, policy) = (self.active_policy().clone(), command.policy);
         if *current.policy == policy {
             return Ok(CommandResult::applied(StoredOutcome::Done));
         }
-        self.adapt_keyring_to_policy(entry, &current.policy, &policy, next)?;
+        self.adapt_keyring_to_policy(entry, &current.policy, &policy, command.next)?;
         self.adapt_sessions_to_policy(&current.policy, &policy);
         self.policy_history.add(entry.index, current.policy.clone());
         let longest_jwt_seconds = self.longest_jwt_ttl_seconds();
@@ -94,41 +85,8 @@ impl State {
         entry: Entry,
         command: SetIssuer,
     ) -> Result<CommandResult, Rejection> {
-        let SetIssuer {
-            expected_version,
-            issuer,
-        } = command;
-        let policy = self.active_policy().clone();
-        if policy.version != expected_version {
-            return Err(Rejection::PolicyChanged(policy.version));
-        }
-        let current = self.issuer().unwrap_or_default().to_owned();
-        if current == issuer {
-            return Ok(CommandResult::applied(StoredOutcome::Done));
-        }
-        let mut previous: Vec<String> = self
-            .previous_issuers()
-            .filter(|previous| *previous != issuer)
-            .map(str::to_owned)
-            .collect();
-        previous.push(current);
-        let excess = previous.len().saturating_sub(PREVIOUS_ISSUERS_MAX);
-        previous.drain(..excess);
-        self.tables.issuers.put(
-            Issuers {
-                current: issuer,
-                previous,
-            },
-            &mut self.ledger,
-        );
-        self.tables.policy.put(
-            ActivePolicy {
-                version: policy.version + 1,
-                since: entry.at,
-                ..ActivePolicy::clone(&policy)
-            },
-            &mut self.ledger,
-        );
+        self.require_policy_version(command.expected_version)?;
+        self.replace_issuer(entry, command.issuer);
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
@@ -137,27 +95,8 @@ impl State {
         entry: Entry,
         command: SetJwtTyp,
     ) -> Result<CommandResult, Rejection> {
-        let SetJwtTyp {
-            expected_version,
-            typ,
-        } = command;
-        let policy = self.active_policy().clone();
-        if policy.version != expected_version {
-            return Err(Rejection::PolicyChanged(policy.version));
-        }
-        if self.jwt_typ() != typ {
-            self.tables.jwt_typ.put(typ, &mut self.ledger);
-            self.tables.policy.put(
-                ActivePolicy {
-                    version: policy.version + 1,
-                    since: entry.at,
-                    ..ActivePolicy::clone(&policy)
-                },
-                &mut self.ledger,
-            );
-            // Every node must sign with the new header from now on.
-            self.ledger.emit_once(Event::SigningKeys);
-        }
+        self.require_policy_version(command.expected_version)?;
+        self.replace_jwt_typ(entry, command.typ);
         Ok(CommandResult::applied(StoredOutcome::Done))
     }
 
@@ -166,62 +105,70 @@ impl State {
         entry: Entry,
         command: SetSettings,
     ) -> Result<CommandResult, Rejection> {
-        let SetSettings {
-            policy,
-            issuer,
-            jwt_typ,
-            audit_entries_max,
-            audit_retention_seconds,
-        } = command;
         // Only this check and `set_policy` can fail, so the update is atomic.
-        if audit_entries_max.is_some_and(|max| max > AUDIT_ENTRIES_MAX) {
+        if command.audit_entries_max > Some(AUDIT_ENTRIES_MAX) {
             return Err(Rejection::AboveCap(AUDIT_ENTRIES_MAX));
         }
-        let version = policy.expected_version;
-        let mut result = self.set_policy(entry, policy)?;
-        if let Some(issuer) = issuer {
-            result = self.set_issuer(
-                entry,
-                SetIssuer {
-                    expected_version: self.active_policy().version,
-                    issuer,
-                },
-            )?;
+        let version = command.policy.expected_version;
+        let result = self.set_policy(entry, command.policy)?;
+        if let Some(issuer) = command.issuer {
+            self.replace_issuer(entry, issuer);
         }
-        if let Some(typ) = jwt_typ {
-            result = self.set_jwt_typ(
-                entry,
-                SetJwtTyp {
-                    expected_version: self.active_policy().version,
-                    typ,
-                },
-            )?;
+        if let Some(typ) = command.jwt_typ {
+            self.replace_jwt_typ(entry, typ);
         }
-        if let Some(max) = audit_entries_max {
-            result = self.set_audit_entries_max(
-                entry,
-                SetAuditEntriesMax {
-                    expected_version: self.active_policy().version,
-                    max,
-                },
-            )?;
+        if let Some(max) = command.audit_entries_max {
+            self.update_audit_limits(entry, |chain| chain.entries_max = max);
         }
-        if let Some(seconds) = audit_retention_seconds {
+        if let Some(seconds) = command.audit_retention_seconds {
             let limit = (seconds > 0).then_some(seconds);
             self.update_audit_limits(entry, |chain| chain.retention_seconds = limit);
         }
         // Each step incremented the version, but callers should see a single change.
-        let updated = self.active_policy().clone();
+        let mut updated = ActivePolicy::clone(self.active_policy());
         if updated.version > version {
-            self.tables.policy.put(
-                ActivePolicy {
-                    version: version + 1,
-                    ..ActivePolicy::clone(&updated)
-                },
-                &mut self.ledger,
-            );
+            updated.version = version + 1;
+            self.tables.policy.put(updated, &mut self.ledger);
         }
         Ok(result)
+    }
+
+    pub(super) fn require_policy_version(&self, expected: u64) -> Result<(), Rejection> {
+        match self.active_policy().version {
+            version if version == expected => Ok(()),
+            version => Err(Rejection::PolicyChanged(version)),
+        }
+    }
+
+    /// Records a change to a setting that is stored alongside the policy.
+    pub(super) fn increment_policy_version(&mut self, entry: Entry) {
+        let mut policy = ActivePolicy::clone(self.active_policy());
+        policy.version += 1;
+        policy.since = entry.at;
+        self.tables.policy.put(policy, &mut self.ledger);
+    }
+
+    fn replace_issuer(&mut self, entry: Entry, current: String) {
+        let old = self.issuer().unwrap_or_default();
+        if old == current {
+            return;
+        }
+        let others = self.previous_issuers().filter(|other| *other != current);
+        let mut previous = Vec::from_iter(others.chain([old]).map(str::to_owned));
+        let excess = previous.len().saturating_sub(PREVIOUS_ISSUERS_MAX);
+        previous.drain(..excess);
+        let issuers = Issuers { current, previous };
+        self.tables.issuers.put(issuers, &mut self.ledger);
+        self.increment_policy_version(entry);
+    }
+
+    fn replace_jwt_typ(&mut self, entry: Entry, typ: JwtTyp) {
+        if self.jwt_typ() != typ {
+            self.tables.jwt_typ.put(typ, &mut self.ledger);
+            self.increment_policy_version(entry);
+            // Every node must sign with the new header from now on.
+            self.ledger.emit_once(Event::SigningKeys);
+        }
     }
 
     /// Adapts the keyring to a new policy. The next key must use the policy's algorithm, and the

@@ -26,71 +26,64 @@ impl State {
         ChangeWebhook { name, change }: ChangeWebhook,
     ) -> Result<CommandResult, Rejection> {
         let result = CommandResult::applied(StoredOutcome::Done);
-        let existing = self.webhook(&name).map(|webhook| Webhook::clone(webhook));
-        let mut webhook = match (change, existing) {
-            (WebhookChange::Add(_), Some(_)) => return Err(Rejection::WebhookExists),
-            (WebhookChange::Add(new), None) => self.new_webhook(entry, name, new)?,
-            (_, None) => return Err(Rejection::UnknownWebhook),
-            (WebhookChange::Remove, Some(webhook)) => {
+        let Some(mut webhook) = self.webhook(&name).map(|webhook| Webhook::clone(webhook)) else {
+            let WebhookChange::Add(new) = change else {
+                return Err(Rejection::UnknownWebhook);
+            };
+            return self.add_webhook(entry, name, new).map(|()| result);
+        };
+        match change {
+            WebhookChange::Add(_) => return Err(Rejection::WebhookExists),
+            WebhookChange::Remove => {
                 self.tables.webhooks.remove(webhook.index, &mut self.ledger);
                 self.indexes.outbox.backlogs.remove(&webhook.index);
                 self.disown("webhooks", &name);
                 return Ok(result);
             }
-            (WebhookChange::Resume, Some(webhook)) if webhook.secrets.is_empty() => {
+            WebhookChange::Resume if webhook.secrets.is_empty() => {
                 return Err(Rejection::WebhookSecretMissing);
             }
-            (WebhookChange::Resume, Some(webhook)) => Webhook {
-                pause: None,
-                ..webhook
-            },
-            (change @ (WebhookChange::Disable | WebhookChange::Enable), Some(webhook)) => Webhook {
-                is_disabled: change == WebhookChange::Disable,
-                ..webhook
-            },
-            (WebhookChange::SetHeaders(headers), Some(webhook)) => Webhook { headers, ..webhook },
-            (WebhookChange::SetUrl(url), Some(webhook)) => Webhook {
-                url,
-                headers: WebhookHeaders::default(),
-                pause: webhook.pause.filter(|pause| *pause != WebhookPause::Gone),
-                ..webhook
-            },
-            (WebhookChange::Skip(index), Some(mut webhook)) => {
+            WebhookChange::Resume => webhook.pause = None,
+            WebhookChange::Disable => webhook.is_disabled = true,
+            WebhookChange::Enable => webhook.is_disabled = false,
+            WebhookChange::SetHeaders(headers) => webhook.headers = headers,
+            WebhookChange::SetUrl(url) => {
+                webhook.url = url;
+                webhook.headers = WebhookHeaders::default();
+                webhook.pause.take_if(|pause| *pause == WebhookPause::Gone);
+            }
+            WebhookChange::Skip(index) => {
                 if self.advance_cursor(&mut webhook, index..=index) {
                     webhook.dropped_through = webhook.dropped_through.max(Some(index));
                 }
-                webhook
             }
-            (WebhookChange::SkipGap(through), Some(mut webhook)) => {
+            WebhookChange::SkipGap(through) => {
                 webhook.dropped_through.take_if(|index| *index == through);
-                webhook
             }
-            (WebhookChange::Rotate(sealed), Some(mut webhook)) => {
+            WebhookChange::Rotate(sealed) => {
                 webhook.secrets.truncate(1);
-                with_current_secret(webhook, sealed, entry.at)
+                set_current_secret(&mut webhook, sealed, entry.at);
             }
-            (WebhookChange::AddSecret(sealed), Some(webhook)) => {
-                with_current_secret(webhook, sealed, entry.at)
-            }
-            (WebhookChange::RestoreSecret(sealed), Some(mut webhook)) => {
+            WebhookChange::AddSecret(sealed) => set_current_secret(&mut webhook, sealed, entry.at),
+            WebhookChange::RestoreSecret(sealed) => {
                 if !(webhook.active_secrets(entry.at)).any(|secret| *secret == sealed) {
                     return Err(Rejection::SecretReused);
                 }
                 webhook.secrets.retain(|secret| secret.sealed != sealed);
-                with_current_secret(webhook, sealed, entry.at)
+                set_current_secret(&mut webhook, sealed, entry.at);
             }
-        };
+        }
         webhook.changed_at = entry.index;
         self.tables.webhooks.put(webhook, &mut self.ledger);
         Ok(result)
     }
 
-    fn new_webhook(
+    fn add_webhook(
         &mut self,
         entry: Entry,
         name: String,
         new: NewWebhook,
-    ) -> Result<Webhook, Rejection> {
+    ) -> Result<(), Rejection> {
         if self.tables.webhooks.len() >= WEBHOOKS_MAX {
             return Err(Rejection::Overloaded(StateLimit::Webhooks));
         }
@@ -101,7 +94,7 @@ impl State {
         let application = application.transpose()?;
         let index = self.tables.webhooks.next_key(entry.index);
         self.indexes.outbox.backlogs.insert(index, BTreeSet::new());
-        Ok(Webhook {
+        let webhook = Webhook {
             index,
             name,
             url: new.url,
@@ -119,7 +112,9 @@ impl State {
             created_by: new.created_by,
             headers: WebhookHeaders::default(),
             is_disabled: false,
-        })
+        };
+        self.tables.webhooks.put(webhook, &mut self.ledger);
+        Ok(())
     }
 
     /// Removes up to [`SWEEP_ENTRY_MAX`] delivered messages from the backlog.
@@ -298,7 +293,7 @@ impl State {
 }
 
 /// Makes `sealed` the current secret. The secret that it replaces signs for one more day.
-fn with_current_secret(mut webhook: Webhook, sealed: SealedSecret, now: Timestamp) -> Webhook {
+fn set_current_secret(webhook: &mut Webhook, sealed: SealedSecret, now: Timestamp) {
     webhook.secrets.retain_mut(|secret| {
         let until = secret.until.get_or_insert(now.plus_ms(WEBHOOK_OVERLAP_MS));
         now < *until
@@ -307,5 +302,4 @@ fn with_current_secret(mut webhook: Webhook, sealed: SealedSecret, now: Timestam
     let until = None;
     webhook.secrets.insert(0, WebhookSecret { sealed, until });
     (webhook.pause).take_if(|pause| *pause == WebhookPause::Compromised);
-    webhook
 }

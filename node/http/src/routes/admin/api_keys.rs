@@ -1,16 +1,15 @@
 //! Routes to create, list, rotate, resume, and revoke API keys. A secret is returned only when it is
 //! created, or in a retry with the same `Idempotency-Key`.
 
-use super::configuration::{Done, Translation};
+use super::configuration::{Done, Translation, query};
 use crate::format::cursor::CursorKind;
 use crate::format::pagination::{parse_page_params, truncate_to_page};
 use crate::request::call::{Call, HandlerResult, set_log_subject};
-use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
 use curfew_crypto::tokens;
 use curfew_model::command::Rejection;
-use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, Timestamp};
+use curfew_model::domain::{ApiKey, ApiKeyId, Timestamp};
 use curfew_model::serde_string::AsText;
 use curfew_service::configuration::{Change, Configuration, DeclaredApiKey, Method};
 use curfew_service::error::{Kind, Problem, problems};
@@ -20,7 +19,6 @@ use curfew_service::write::require_for_replay;
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// Ten years. Callers can use `expires_at` for a longer lifetime.
 const EXPIRES_IN_MAX_SECONDS: u64 = 10 * 365 * 86_400;
@@ -33,57 +31,30 @@ pub struct KeyPage {
 }
 
 /// `GET /admin/v1/api-keys`
-pub(crate) struct ListApiKeys {
-    limit: usize,
-    after: Option<LogIndex>,
-}
-
-impl ReadRequest for ListApiKeys {
-    type Output = (Vec<Arc<ApiKey>>, Timestamp);
-
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        parse_page_params(&call.query, CursorKind::ApiKeys)
-            .map(|(limit, after)| Self { limit, after })
-    }
-
-    fn evaluate(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Output, Problem> {
-        Ok((state.api_keys_after(self.after, self.limit + 1), now))
-    }
-
-    fn respond(&self, _: &Call, (mut keys, now): Self::Output) -> HandlerResult {
-        let next_cursor =
-            truncate_to_page(&mut keys, self.limit, CursorKind::ApiKeys, |key| key.index);
-        Ok(HttpResponse::Ok().json(KeyPage {
-            api_keys: keys.iter().map(|key| ApiKeyView::new(key, now)).collect(),
-            next_cursor,
-        }))
-    }
+pub(crate) async fn list(call: Call) -> HandlerResult {
+    let (limit, after) = parse_page_params(&call.query, CursorKind::ApiKeys)?;
+    let read = |state: &State, now| Ok((state.api_keys_after(after, limit + 1), now));
+    let (mut keys, now) = query(&call, read).await?;
+    let next_cursor = truncate_to_page(&mut keys, limit, CursorKind::ApiKeys, |key| key.index);
+    Ok(HttpResponse::Ok().json(KeyPage {
+        api_keys: keys.iter().map(|key| ApiKeyView::new(key, now)).collect(),
+        next_cursor,
+    }))
 }
 
 /// `GET /admin/v1/api-keys/{key_id}`
-pub(crate) struct ShowApiKey(String);
-
-impl ReadRequest for ShowApiKey {
-    type Output = (Arc<ApiKey>, Timestamp);
-
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        call.path_param("key_id").map(Self)
-    }
-
-    fn evaluate(&self, _: &Call, state: &State, now: Timestamp) -> Result<Self::Output, Problem> {
-        let key = match self.0.parse() {
+pub(crate) async fn show(call: Call) -> HandlerResult {
+    let id_or_name = call.path_param("key_id")?;
+    let read = |state: &State, now| {
+        let key = match id_or_name.parse() {
             Ok(id) => state.api_key(id),
-            Err(_) => state.api_key_by_name(&self.0),
+            Err(_) => state.api_key_by_name(&id_or_name),
         };
-        Ok((key.cloned().ok_or_else(unknown_key_error)?, now))
-    }
-
-    fn respond(&self, _: &Call, (key, now): Self::Output) -> HandlerResult {
-        Ok(HttpResponse::Ok().json(ApiKeySecretResponse {
-            api_key: ApiKeyView::new(&key, now),
-            key: None,
-        }))
-    }
+        let key = key.ok_or_else(|| problems::from_rejection(Rejection::UnknownApiKey))?;
+        Ok(ApiKeyView::new(key, now))
+    };
+    let api_key = query(&call, read).await?;
+    Ok(HttpResponse::Ok().json(ApiKeySecretResponse { api_key, key: None }))
 }
 
 /// `POST /admin/v1/api-keys` or `POST /admin/v1/api-keys/{key_id}/rotate`
@@ -157,15 +128,9 @@ impl<const RESUMES: bool> Translation for ResumeOrRevokeKey<RESUMES> {
 
 fn parse_key_id(call: &Call) -> Result<ApiKeyId, Problem> {
     call.path_param("key_id")?.parse().map_err(|error| {
-        Problem::new(
-            Kind::UnknownApiKey,
-            format!("there is no such API key: {error}"),
-        )
+        let detail = format!("there is no such API key: {error}");
+        Problem::new(Kind::UnknownApiKey, detail)
     })
-}
-
-fn unknown_key_error() -> Problem {
-    problems::from_rejection(Rejection::UnknownApiKey)
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -213,15 +178,12 @@ pub struct ApiKeyView {
 
 impl ApiKeyView {
     pub(super) fn new(key: &ApiKey, now: Timestamp) -> Self {
+        let scopes = ApiScopes::from_bits(key.scopes).names();
         Self {
             id: AsText(key.id),
             name: key.name.clone(),
             application: key.application.clone(),
-            scopes: ApiScopes::from_bits(key.scopes)
-                .names()
-                .into_iter()
-                .map(str::to_owned)
-                .collect(),
+            scopes: scopes.into_iter().map(str::to_owned).collect(),
             own_sessions: key.is_limited_to_own_sessions(),
             new_key_at_login: key.uses_new_key_at_login(),
             suspended: key.is_suspended,

@@ -2,10 +2,9 @@
 //! its own sessions.
 
 use super::api_keys::{ApiKeyView, find_issued_key};
-use super::configuration::{Done, Translation};
+use super::configuration::{Done, Translation, query};
 use super::connection::{ClusterEndpoints, ConnectionView, KEY_PLACEHOLDER};
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use curfew_model::command::Rejection;
 use curfew_model::domain::{Application, Timestamp};
@@ -13,7 +12,6 @@ use curfew_service::caller::{Access, Caller};
 use curfew_service::configuration::{
     APPLICATION_SCOPES, Change, Configuration, DeclaredApplication, Method,
 };
-use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
 use curfew_service::write::require_for_replay;
@@ -133,10 +131,8 @@ pub struct ApplicationResponse {
 
 /// `GET /admin/v1/applications`
 pub(crate) async fn list(call: Call) -> HandlerResult {
-    let consistency =
-        ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
-    let now = consistency.ensure_readable(call.service()).await?;
-    let applications: Vec<_> = call.service().state().applications().cloned().collect();
+    let read = |state: &State, now| Ok((Vec::from_iter(state.applications().cloned()), now));
+    let (applications, now) = query(&call, read).await?;
     // Building each view scans all API keys, so release the lock between applications.
     let views = applications
         .iter()
@@ -146,43 +142,20 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
 }
 
 /// `GET /admin/v1/applications/{application}`
-pub(crate) struct ShowApplication {
-    name: String,
-    endpoints: ClusterEndpoints,
-}
-
-impl ReadRequest for ShowApplication {
-    type Output = ApplicationView;
-
-    async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        Ok(Self {
-            name: call.path_param("application")?,
-            endpoints: ClusterEndpoints::fetch(&call.shared).await,
-        })
-    }
-
-    fn evaluate(
-        &self,
-        _: &Call,
-        state: &State,
-        now: Timestamp,
-    ) -> Result<ApplicationView, Problem> {
-        let application = state
-            .application(&self.name)
-            .ok_or_else(unknown_application_error)?;
-        Ok(ApplicationView::new(state, application, now))
-    }
-
-    fn respond(&self, _: &Call, application: ApplicationView) -> HandlerResult {
-        Ok(HttpResponse::Ok().json(ApplicationResponse {
-            connection: self
-                .endpoints
-                .connection_settings(&application.audience, KEY_PLACEHOLDER),
-            application,
-            api_key: None,
-            key: None,
-        }))
-    }
+pub(crate) async fn show(call: Call) -> HandlerResult {
+    let name = call.path_param("application")?;
+    let endpoints = ClusterEndpoints::fetch(&call.shared).await;
+    let read = |state: &State, now| match state.application(&name) {
+        Some(application) => Ok(ApplicationView::new(state, application, now)),
+        None => Err(problems::from_rejection(Rejection::UnknownApplication)),
+    };
+    let application = query(&call, read).await?;
+    Ok(HttpResponse::Ok().json(ApplicationResponse {
+        connection: endpoints.connection_settings(&application.audience, KEY_PLACEHOLDER),
+        application,
+        api_key: None,
+        key: None,
+    }))
 }
 
 /// The application to add.
@@ -226,11 +199,8 @@ impl Translation for CreateApplication {
         let (api_key, key) = find_issued_key(call, &done)?;
         let now = call.service().now();
         let application = done.read(call, |state| {
-            Some(ApplicationView::new(
-                state,
-                state.application(&api_key.application)?,
-                now,
-            ))
+            let application = state.application(&api_key.application)?;
+            Some(ApplicationView::new(state, application, now))
         });
         let application = require_for_replay("the application", application)?;
         let body = ApplicationResponse {
@@ -248,13 +218,7 @@ pub(crate) struct DeleteApplication;
 
 impl Translation for DeleteApplication {
     async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
-        Ok((
-            Self,
-            Change::RemoveApplication(call.path_param("application")?),
-        ))
+        let name = call.path_param("application")?;
+        Ok((Self, Change::RemoveApplication(name)))
     }
-}
-
-fn unknown_application_error() -> Problem {
-    problems::from_rejection(Rejection::UnknownApplication)
 }

@@ -1,15 +1,14 @@
 //! What the routes that change the configuration share, and the routes that declare objects by name.
 
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::{self, EarlyReturn, ReadRequest, WriteRequest};
+use crate::request::handler::{self, EarlyReturn, WriteRequest};
 use crate::request::position::{self, WritePosition};
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use curfew_crypto::tokens::encode_api_key;
 use curfew_model::domain::Timestamp;
-use curfew_service::configuration::{
-    self, Change, Configuration, Configured, ExportedDeclaration, Method,
-};
+use curfew_service::configuration::{self, Change, Configuration, Configured, Method};
+use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
 use curfew_service::webhooks::message::encode_secret;
@@ -44,12 +43,9 @@ impl Done<'_> {
     /// Reads the configuration after the change.
     pub(super) fn read<T>(&self, call: &Call, read: impl FnOnce(&State) -> T) -> T {
         let state = call.service().state();
-        match self
-            .configured
-            .filter(|_| state.last_applied() < self.write.index)
-        {
-            Some(configured) => read(&configured.state),
-            None => read(&state),
+        match self.configured {
+            Some(configured) if state.last_applied() < self.write.index => read(&configured.state),
+            _ => read(&state),
         }
     }
 
@@ -91,10 +87,8 @@ impl<T: Translation> WriteRequest for Request<T> {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let (write, configured) = call
-            .service()
-            .configure(&self.1, self.0.is_dry_run())
-            .await?;
+        let is_dry_run = self.0.is_dry_run();
+        let (write, configured) = call.service().configure(&self.1, is_dry_run).await?;
         self.2 = Some(configured);
         Ok(write)
     }
@@ -105,23 +99,20 @@ impl<T: Translation> WriteRequest for Request<T> {
     }
 }
 
+/// Reads the state at the consistency level that the request asks for.
+pub(super) async fn query<T>(
+    call: &Call,
+    read: impl Fn(&State, Timestamp) -> Result<T, Problem>,
+) -> Result<T, Problem> {
+    let level = call.query.get("consistency");
+    let consistency = ReadConsistency::parse(level, ReadConsistency::PreferStrict)?;
+    consistency.run_query(call.service(), read).await
+}
+
 /// `GET /admin/v1/apply`
-pub(crate) struct Export;
-
-impl ReadRequest for Export {
-    type Output = ExportedDeclaration;
-
-    async fn parse(_: &mut Call) -> Result<Self, Problem> {
-        Ok(Self)
-    }
-
-    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Output, Problem> {
-        Ok(configuration::export(state))
-    }
-
-    fn respond(&self, _: &Call, declaration: Self::Output) -> HandlerResult {
-        Ok(HttpResponse::Ok().json(declaration))
-    }
+pub(crate) async fn export(call: Call) -> HandlerResult {
+    let declaration = query(&call, |state, _| Ok(configuration::export(state))).await?;
+    Ok(HttpResponse::Ok().json(declaration))
 }
 
 /// `POST /admin/v1/apply`, and `PUT` for an application, API key, or webhook.
@@ -150,10 +141,8 @@ impl Translation for Declare {
             (method, declared) = (Method::Apply, file?);
         }
         let is_dry_run = declared.dry_run == Some(true);
-        Ok((
-            Self { is_dry_run },
-            Change::Declare(method, declared.into()),
-        ))
+        let change = Change::Declare(method, declared.into());
+        Ok((Self { is_dry_run }, change))
     }
 
     fn is_dry_run(&self) -> bool {

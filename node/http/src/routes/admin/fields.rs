@@ -153,13 +153,11 @@ impl Translation for ChangeFields {
         let application = call.path_param("application")?;
         let is_dry_run = request.dry_run.take() == Some(true);
         let change = Change::Fields(application.clone(), request.into());
-        Ok((
-            Self {
-                application,
-                is_dry_run,
-            },
-            change,
-        ))
+        let route = Self {
+            application,
+            is_dry_run,
+        };
+        Ok((route, change))
     }
 
     fn is_dry_run(&self) -> bool {
@@ -215,10 +213,7 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
         with_user: group.with_user,
     });
     let keys = KeysView {
-        plain: NonSessionKeysView {
-            patterns: store.non_session_patterns.patterns.clone(),
-            exceptions: store.non_session_patterns.exceptions.clone(),
-        },
+        plain: (&store.non_session_patterns).into(),
         plain_bytes: state.non_session_counts(application).bytes,
         plain_quota_bytes: state.non_session_quota(application),
         new_key_at_login: store.new_key_at_login,

@@ -1,9 +1,8 @@
 //! Routes that show and change the policy. Field names match the `[policy]` configuration section.
 
-use super::configuration::{Done, Translation};
+use super::configuration::{Done, Translation, query};
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::ReadRequest;
 use crate::request::position;
 use crate::routes::sessions::update::PATCH_CONTENT_TYPES;
 use actix_web::HttpResponse;
@@ -110,22 +109,9 @@ impl PolicyResponse<PolicyView> {
 }
 
 /// `GET /admin/v1/policy`
-pub(crate) struct ShowPolicy;
-
-impl ReadRequest for ShowPolicy {
-    type Output = PolicyResponse<PolicyView>;
-
-    async fn parse(_: &mut Call) -> Result<Self, Problem> {
-        Ok(Self)
-    }
-
-    fn evaluate(&self, call: &Call, state: &State, _: Timestamp) -> Result<Self::Output, Problem> {
-        PolicyResponse::new(call, state, state.last_applied())
-    }
-
-    fn respond(&self, _: &Call, policy: Self::Output) -> HandlerResult {
-        Ok(policy.respond())
-    }
+pub(crate) async fn show(call: Call) -> HandlerResult {
+    let read = |state: &State, _| PolicyResponse::new(&call, state, state.last_applied());
+    Ok(query(&call, read).await?.respond())
 }
 
 /// The settings to change. Omitted settings are left unchanged. `null` is allowed only where it

@@ -147,11 +147,8 @@ impl Translation for AddProvider {
         let base_url = ClusterEndpoints::public_url(&call.shared).await;
         let access = ClusterEndpoints::fetch(&call.shared).await;
         let provider = done.read(call, |state| {
-            Some(ProviderView::new(
-                state,
-                state.provider(&self.0)?,
-                &base_url,
-            ))
+            let record = state.provider(&self.0)?;
+            Some(ProviderView::new(state, record, &base_url))
         });
         let provider = require_for_replay("the provider", provider)?;
         let mut warnings = done.warnings();

@@ -1,14 +1,13 @@
 //! Routes to add, list, test, rotate, resume, and remove webhooks.
 
-use super::configuration::{Done, Translation};
+use super::configuration::{Done, Translation, query};
 use super::delivery_status::DeliveryStatus;
 use crate::request::call::{Call, HandlerResult};
-use crate::request::handler::ReadRequest;
 use actix_web::HttpResponse;
 use actix_web::http::header::LOCATION;
 use curfew_model::command::{Rejection, WebhookChange};
 use curfew_model::command_rules::Permission;
-use curfew_model::domain::{NodeId, Timestamp, Webhook, WebhookPause};
+use curfew_model::domain::{NodeId, Webhook, WebhookPause};
 use curfew_service::configuration::{
     Change, Configuration, DeclaredWebhook, Method, disabled_error, hide_query,
 };
@@ -104,25 +103,15 @@ pub struct WebhookTestResponse {
 }
 
 /// `GET /admin/v1/webhooks`
-pub(crate) struct ListWebhooks;
-
-impl ReadRequest for ListWebhooks {
-    type Output = Vec<WebhookView>;
-
-    async fn parse(_: &mut Call) -> Result<Self, Problem> {
-        Ok(Self)
-    }
-
-    fn evaluate(&self, _: &Call, state: &State, _: Timestamp) -> Result<Self::Output, Problem> {
-        Ok(state
-            .webhooks()
+pub(crate) async fn list(call: Call) -> HandlerResult {
+    let read = |state: &State, _| {
+        let webhooks = state.webhooks();
+        Ok(webhooks
             .map(|webhook| WebhookView::new(state, webhook))
             .collect())
-    }
-
-    fn respond(&self, _: &Call, webhooks: Self::Output) -> HandlerResult {
-        Ok(HttpResponse::Ok().json(WebhookList { webhooks }))
-    }
+    };
+    let webhooks = query(&call, read).await?;
+    Ok(HttpResponse::Ok().json(WebhookList { webhooks }))
 }
 
 /// `GET /admin/v1/webhooks/{webhook}`
@@ -158,14 +147,11 @@ impl Translation for IssueSecret {
             let name = call.path_param("webhook")?;
             return Ok((Self(name.clone()), Change::RotateWebhook(name)));
         }
-        let WebhookRequest {
-            name,
-            url,
-            application,
-        } = call.body().await?.deserialize()?;
+        let request: WebhookRequest = call.body().await?.deserialize()?;
+        let name = request.name;
         let webhook = DeclaredWebhook {
-            url,
-            application,
+            url: request.url,
+            application: request.application,
             ..DeclaredWebhook::default()
         };
         let declared = Configuration {
