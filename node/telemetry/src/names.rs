@@ -114,7 +114,7 @@ names! {
         Counter Count RAFT_LATE_ATTEMPTS_TOTAL = "curfew_raft_late_attempts_total":
             "Write attempts that reached the log too late to take effect. Either another attempt had decided the outcome, or the caller had given up.";
         Histogram Seconds RAFT_COMMIT_SECONDS = "curfew_raft_commit_seconds":
-            "Time from this node's receipt of a write until it learned that the write was committed.";
+            "Time from when this node proposed a write until it learned that the write was committed.";
         Histogram Seconds RAFT_ROUND_TRIP_SECONDS = "curfew_raft_round_trip_seconds" {peer}:
             "Round-trip time of this node's pings to another member.";
         Gauge Count RAFT_REPLICATION_LAG_ENTRIES = "curfew_raft_replication_lag_entries" {peer}:

@@ -1659,6 +1659,7 @@ fn level_26_commands() -> Vec<Command> {
             rev: 7,
             is_deleted: true,
             is_stale: false,
+            has_moved: false,
         }),
         Command::Start(Start {
             sessions_per_user_max: Some(100),
@@ -1783,6 +1784,7 @@ fn level_27_matches_golden_bytes() {
             rev: 7,
             is_deleted: true,
             is_stale: true,
+            has_moved: false,
         }),
         Command::Configure(Box::new(Configure {
             version: 3,

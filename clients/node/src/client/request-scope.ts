@@ -1,6 +1,6 @@
 /** Tells the nodes which HTTP request a write belongs to, so that a slow login can't overtake a revocation. */
 import type { EventEmitter } from "node:events";
-import { AsyncLocalStorage, randomUUID, Socket } from "../builtins.js";
+import { AsyncLocalStorage, randomUUID, sleep, Socket } from "../builtins.js";
 
 /** One request to the application. */
 export class RequestScope {
@@ -8,9 +8,35 @@ export class RequestScope {
   /** Timers and workers can inherit a request's async context, so it applies only until the response begins. */
   hasResponded = false;
   #id: string | undefined;
+  /** Settles when the writes that only the async context attributes to this request have returned. */
+  #ambientWrites: Promise<unknown> | undefined;
 
   get id(): string {
     return (this.#id ??= randomUUID());
+  }
+
+  /**
+   * A pool can also start a waiting callback in the context of the request that releases a connection. That shows when
+   * the callback responds, so the other request then gives up the ID that the callback has used.
+   */
+  beginResponse(): void {
+    this.hasResponded = true;
+    const current = ambient.storage.getStore();
+    if (current && current !== this) current.disownWrites();
+  }
+
+  disownWrites(): void {
+    this.#id = undefined;
+  }
+
+  trackAmbientWrite(write: Promise<unknown>): void {
+    this.#ambientWrites = Promise.allSettled([this.#ambientWrites, write]).then(() => sleep(0));
+  }
+
+  /** Waits until any callback that borrowed this request's context has had its turn to respond. */
+  async settle(): Promise<this> {
+    await this.#ambientWrites;
+    return this;
   }
 
   /** Returns a scope with the same ID whose age is measured from now. */

@@ -70,12 +70,20 @@ export class FailoverTransport {
 
   /** Returns the parsed response body. */
   async call(call: Call): Promise<unknown> {
+    if (!call.isWrite || call.ignoreOverlap === true || call.scope === null) return this.#send(call, null);
+    const isData = call.path === "/v1/sessions/data";
+    if (call.scope !== undefined) return this.#send(call, isData ? call.scope : await call.scope.settle());
+    const scope = await currentScope();
+    const response = this.#send(call, scope);
+    // A test may have replaced the timers.
+    if (!this.#fakeCluster) scope?.trackAmbientWrite(response);
+    return response;
+  }
+
+  async #send(call: Call, scope: RequestScope | null): Promise<unknown> {
     const timeoutMs = call.timeoutMs ?? this.#settings.timeoutMs;
     let deadline = performance.now() + timeoutMs;
     const body = call.body && JSON.stringify(call.body);
-    let scope: RequestScope | null = null;
-    if (call.isWrite && call.ignoreOverlap !== true)
-      scope = call.scope === undefined ? await currentScope() : call.scope;
     const request = { headers: this.#headers(call, scope), body, scope };
     const fakeResponse = this.#fakeCluster?.respond({ ...call, body, scope });
     if (fakeResponse !== undefined) {

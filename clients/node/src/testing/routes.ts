@@ -166,6 +166,8 @@ function tokenOf({ token, rotation }: SessionRecord): object {
 
 function select(records: SessionRecord[], selector: Selector): SessionRecord[] {
   if (selector.user_id == null && selector.tag == null) throw apiError(400, "invalid_field", "specify user_id or tag");
+  if (selector.tag != null && (typeof selector.tag !== "string" || selector.tag === ""))
+    throw apiError(400, "invalid_field", "tag must be a string that isn't empty");
   return records.filter(
     ({ session }) => matches(selector, session) && session.session_id !== selector.except_session_id,
   );
@@ -175,6 +177,11 @@ function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null
   const fields = ["session_id", "session_token", "session_jwt", "browser_id", "replace_token"];
   checkFields(request, [...fields, ...SELECTOR_FIELDS, "reason", "confirm", "dry_run"]);
   const isOperation = (request.user_id ?? request.tag) != null;
+  if (
+    isOperation ===
+    ((request.session_id ?? request.session_token ?? request.session_jwt ?? request.browser_id) != null)
+  )
+    throw apiError(400, "invalid_field", "specify either one session, or user_id or tag");
   const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
   const presented = isOperation ? select(store.active(), request) : store.active().filter((each) => each === target);
   if (request.dry_run === true) return { ...revokeAll(store, [], null), revoked: presented.length, dry_run: true };

@@ -468,7 +468,7 @@ export class RequestSession {
 
   /** @internal Returns the cookies to set just before the headers are sent. Some gateways keep only the last one. */
   cookiesAtBegin(cacheControl?: string): Cookie[] {
-    this.#services.scope.hasResponded = true;
+    this.#services.scope.beginResponse();
     const isShared = isPublic(cacheControl ?? null, this.#wasRead);
     if (this.#wasRead && !isShared && this.#login !== null) {
       const [{ credential }, { cookieExpiries }] = [this.#login, this.#services.checker];

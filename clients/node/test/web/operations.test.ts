@@ -65,6 +65,27 @@ test("a pooled connection's callback isn't part of the request that opened it", 
     });
 });
 
+test("a callback that waited for a request's connection isn't part of it", { skip: missingBinary }, async (context) => {
+  await using cluster = await Cluster.start();
+  const sessions = new Sessions({ ...cluster.settings, feed: false });
+  context.after(() => {
+    sessions.close();
+  });
+  for (const isResponseFirst of [true, false]) {
+    const passwordChange = await sessions.open(request());
+    const callback = async (): Promise<void> => {
+      await cluster.client.revoke({ user_id: "ada" });
+      passwordChange.cookiesAtBegin();
+    };
+    await sessions.fetch(request(), async (session) => {
+      const response = callback();
+      await (isResponseFirst ? response : Promise.resolve());
+      await assert.rejects(session.login("ada"), { code: "request_superseded" });
+      return new Response();
+    });
+  }
+});
+
 test("an Upgrade header doesn't exempt a login from the overlap check", { skip: missingBinary }, async (context) => {
   await using cluster = await Cluster.start();
   const sessions = new Sessions({ ...cluster.settings, feed: false });

@@ -160,6 +160,9 @@ pub struct ClosedKey {
     /// Whether the login had ended since the request read it.
     #[serde(with = "Since::<27>")]
     pub is_stale: bool,
+    /// Whether the save brought the login from another key. Only `apply` knows that.
+    #[serde(skip)]
+    pub has_moved: bool,
 }
 
 impl ClosedKey {
@@ -171,6 +174,7 @@ impl ClosedKey {
             rev: session.rev,
             is_deleted,
             is_stale: false,
+            has_moved: false,
         }
     }
 

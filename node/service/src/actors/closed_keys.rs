@@ -69,12 +69,27 @@ struct Close {
     is_deleted: bool,
     /// A revocation from this log index on makes a move late, if that is known already.
     since: Option<LogIndex>,
-    /// Whether a new key has taken over the login.
+    /// Whether the save created its session, so that the next key may be another device's.
+    is_first_save: bool,
+    /// Whether a new key has taken over the login, or none can because the save was itself a login.
     is_taken: bool,
     /// Whether the key has been read since the login ended, as a browser does that still has it.
     was_read: bool,
     /// Whether only this node knows about it, so that `index` doesn't show when it happened.
     is_local: bool,
+}
+
+impl Close {
+    /// Returns the log index from which a revocation makes a move to `opened` late.
+    fn late_since(&self, opened: Read) -> LogIndex {
+        // A revocation can arrive while the request reconnects.
+        let is_reconnect = opened.at.ms_since(self.at) <= SAME_LOGIN_MAX_MS && !self.was_read;
+        (self.since).unwrap_or(if is_reconnect {
+            self.index + 1
+        } else {
+            opened.index
+        })
+    }
 }
 
 /// Closed keys in log order.
@@ -98,6 +113,7 @@ impl ClosedKeys {
         while closed.len() >= memory::scale(CLOSED_MAX) || closed.front().is_some_and(is_old) {
             closed.pop_front();
         }
+        let is_first_save = !is_local && key.rev == index;
         closed.push_back(Close {
             index,
             at: now,
@@ -106,7 +122,8 @@ impl ClosedKeys {
             is_deleted: key.is_deleted,
             application: hash_owner(&key.application, None),
             since: key.is_stale.then_some(0),
-            is_taken: false,
+            is_first_save,
+            is_taken: is_first_save && !key.has_moved,
             was_read: false,
             is_local,
         });
@@ -136,7 +153,7 @@ impl ClosedKeys {
             closed.push_back(Close {
                 index,
                 at: now,
-                since: close.since.or(Some(opened.index)),
+                since: Some(close.late_since(opened)),
                 is_local: true,
                 ..close
             });
@@ -175,15 +192,13 @@ impl ClosedKeys {
             *close
         };
         let is_near = is_stamped || age_ms(&close) <= SAME_LOGIN_MAX_MS;
-        // A revocation can arrive while the request reconnects.
-        let since = match age_ms(&close) <= SAME_LOGIN_MAX_MS && !close.was_read {
-            true => close.index + 1,
-            false => opened.index,
-        };
         Some(MovedLogin {
             rev: close.rev,
-            since: close.since.unwrap_or(since),
-            is_same_login: is_near && close.since.is_none() && is_copy(close.rev),
+            since: close.late_since(opened),
+            is_same_login: is_near
+                && close.since.is_none()
+                && !close.is_first_save
+                && is_copy(close.rev),
         })
     }
 
@@ -249,14 +264,11 @@ fn last_move(
 ) -> Option<usize> {
     let end = closed.partition_point(|close| close.index < opened.index);
     let found = closed_before(closed, end, opened, max_ms).find(|(_, close)| {
-        // A save that created its session is a login itself.
-        let is_update = close.is_local || close.rev != close.index;
         match close.owner == anonymous {
             true => close.is_deleted,
             false => {
                 close.application == anonymous
                     && user.is_none_or(|user| user == close.owner)
-                    && is_update
                     && !close.is_taken
             }
         }
@@ -309,6 +321,7 @@ mod tests {
                     rev,
                     is_deleted,
                     is_stale: false,
+                    has_moved: false,
                 };
                 closed.push(index, &key, clock.boot());
             }

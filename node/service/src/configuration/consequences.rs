@@ -53,7 +53,7 @@ pub fn setting_effect(name: &str) -> &'static str {
         "tombstone_retention_seconds" => "Also applies to sessions that have already ended.",
         "audit_entries_max" => "The oldest entries over the limit are permanently deleted within seconds.",
         "audit_retention_seconds" => "Older entries are permanently deleted within seconds.",
-        "voters" => "Spares are promoted up to this number. Voters over it are removed once they stay unreachable.",
+        "voters" => "Spares are promoted up to this number. Voters over it become spares.",
         _ => "Applies immediately on all nodes.",
     }
 }

@@ -391,6 +391,11 @@ impl<'a> Plan<'a> {
                 self.warn(&format!(
                     "the owner {owner} sets {field}, so update that file too"
                 ));
+            } else if self.is_undoing {
+                // Returning a webhook's URL removes its headers.
+                self.drift(format!(
+                    "{field}: unset until the owner {owner} applies its file"
+                ));
             } else if self.is_forced {
                 let value = get(before, field.trim_start_matches(T::PREFIX));
                 self.owners.take_field(object, field, value);

@@ -283,6 +283,11 @@ fn hash_header(name: &str, (header, value): (&String, &String)) -> SecretHash {
     hash_api_key(&format!("{name} {header}: {value}"))
 }
 
+/// Identifies a value that a file replaced, or with no header, the change by hand that ended `era`.
+fn hash_in_era(name: &str, era: usize, header: Option<(&String, &String)>) -> SecretHash {
+    hash_api_key(&format!("{name} {era} {header:?}"))
+}
+
 /// Keeps files from restoring these headers.
 fn end_headers(plan: &mut Plan, name: &str, headers: &Headers) -> Result<(), Problem> {
     let mut hashes = headers.iter().map(|header| hash_header(name, header));
@@ -303,28 +308,38 @@ pub(super) fn set_headers(
         (header.as_str(), value.unwrap_or("unknown"))
     });
     let headers = validate_headers(&Vec::from_iter(headers))?;
+    let mut replaced = old.clone();
+    replaced.retain(|header, value| is_compared && headers.get(header) != Some(&*value));
+    // Each change by hand begins an era, and a file can't return to the values of an earlier one.
+    let has_ended = |hash| plan.draft.state.secret_end(&hash).is_some();
+    let era = (0..)
+        .take_while(|era| has_ended(hash_in_era(name, *era, None)))
+        .count();
     if plan.method == Method::Apply {
-        let replaced = headers.iter().find(|&(header, value)| {
-            let end = (plan.draft.state).secret_end(&hash_header(name, (header, value)));
-            is_compared && end.is_some() && old.get(header) != Some(value)
+        let withdrawn = headers.iter().find(|&header| {
+            let earlier = (0..era).map(|era| hash_in_era(name, era, Some(header)));
+            let mut hashes = earlier.chain([hash_header(name, header)]);
+            is_compared && old.get(header.0) != Some(header.1) && hashes.any(has_ended)
         });
-        if let Some((header, _)) = replaced {
+        if let Some((header, _)) = withdrawn {
             return plan.skip(&format!(
                 "headers.{header}: this value was replaced by hand; declare a different one"
             ));
         }
-    } else {
-        let mut replaced = old.clone();
-        replaced.retain(|header, value| headers.get(header) != Some(&*value));
+        for header in &replaced {
+            plan.end_secret(hash_in_era(name, era, Some(header)), SecretEnd::Expired)?;
+        }
+    } else if !replaced.is_empty() {
         end_headers(plan, name, &replaced)?;
+        plan.end_secret(hash_in_era(name, era, None), SecretEnd::Rotated)?;
     }
     let names = Vec::from_iter(headers.keys().cloned());
-    if (plan.draft.state.webhook(name)).is_some_and(|webhook| webhook.headers.names == names) {
-        if is_compared && read_headers(plan, name) != headers {
-            plan.note("headers", "replace the values");
-        } else if plan.method != Method::Edit {
-            return Ok(());
-        }
+    let current = plan.draft.state.webhook(name);
+    let has_names = current.is_some_and(|webhook| webhook.headers.names == names);
+    if is_compared && *old != headers && (has_names || old.keys().eq(&names)) {
+        plan.note("headers", "replace the values");
+    } else if has_names && plan.method != Method::Edit {
+        return Ok(());
     }
     let values = Vec::from_iter(headers.into_values()).join("\n");
     let values = (!names.is_empty()).then(|| encrypt(plan, name, values.as_bytes()));

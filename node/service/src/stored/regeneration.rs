@@ -93,6 +93,7 @@ impl StoredSessions<'_> {
             rev: read.index,
             is_deleted: true,
             is_stale: false,
+            has_moved: false,
         };
         self.announce_close(key).await;
         if last_login.is_none() {

@@ -136,7 +136,13 @@ pub(super) fn application_findings(
         findings.push(check_clock(response));
     }
     findings.extend(check_failover(application, probes, &response.checkup.nodes));
+    with_cluster_findings(findings, response)
+}
+
+/// A lost quorum comes first, because it is the reason that the addresses fail.
+fn with_cluster_findings(mut findings: Vec<Finding>, response: &TimedCheckup) -> Vec<Finding> {
     findings.extend(response.checkup.findings.iter().cloned());
+    findings.sort_by_key(|finding| finding.name != Check::NoMajority.name());
     findings
 }
 
@@ -146,9 +152,7 @@ pub(super) fn node_findings(
     has_ca_file: bool,
 ) -> Vec<Finding> {
     if let Some(response) = &admin_probe.checkup {
-        let mut findings = check_addresses(probes, has_ca_file);
-        findings.extend(response.checkup.findings.iter().cloned());
-        return findings;
+        return with_cluster_findings(check_addresses(probes, has_ca_file), response);
     }
     let finding = match &admin_probe.error {
         None => not_checked("Run `curfew cluster status`."),

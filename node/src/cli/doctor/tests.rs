@@ -449,6 +449,23 @@ fn reports_sentinel_with_unreachable_master() {
 }
 
 #[test]
+fn lost_quorum_precedes_the_addresses_that_it_breaks() {
+    let mut survivor = healthy_probe(1);
+    survivor.error = Some(ProbeError::NotReady(String::new()));
+    let finding = Check::NoMajority
+        .finding("title", "effect")
+        .step("Restart.");
+    survivor
+        .checkup
+        .as_mut()
+        .unwrap()
+        .checkup
+        .findings
+        .push(finding);
+    assert_eq!(problems_for_probes("", &[survivor])[0], "no_majority");
+}
+
+#[test]
 fn clock_is_not_compared_with_a_stale_node() {
     let mut stale = healthy_probe(1);
     stale.error = Some(ProbeError::NotReady(String::new()));

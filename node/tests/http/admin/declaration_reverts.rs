@@ -313,6 +313,59 @@ fn header_that_was_replaced_by_hand_stays_replaced() {
 }
 
 #[test]
+fn revert_cannot_undo_a_later_change_of_a_header_by_hand() {
+    let (node, _stop) = start_with_receivers("limits-earlier-header");
+    let base = base(&format!("http://{}", node.api));
+    let file = |token| {
+        with(
+            base.clone(),
+            "webhooks/crm/headers",
+            json!({"Authorization": token}),
+        )
+    };
+    for (one, two, by_hand) in [
+        ("a", "b", json!({"Authorization": "c"})),
+        ("d", "e", json!({})),
+    ] {
+        for token in [one, two, one, two] {
+            assert_eq!(apply(node, &file(token)).get("drift"), None);
+        }
+        let change = json!({"headers": by_hand});
+        node.post("/admin/v1/webhooks/crm/headers", &change)
+            .expect(200, "");
+        let result = apply(node, &file(one));
+        assert_drift(&result, "webhooks.crm", "replaced by hand");
+        assert_eq!(result["changes"], json!({}));
+    }
+}
+
+#[test]
+fn forced_url_and_headers_return_to_their_owner() {
+    let (node, _stop) = start_with_receivers("limits-forced-url");
+    let url = format!("http://{}", node.api);
+    let file = with(
+        base(&url),
+        "webhooks/crm/headers",
+        json!({"Authorization": "one"}),
+    );
+    for token in ["one", "two"] {
+        apply(node, &file);
+        let webhook = json!({"url": format!("{url}/other"), "headers": {"Authorization": token}});
+        apply(
+            node,
+            &forced(json!({"owner": "other", "webhooks": {"crm": webhook}})),
+        );
+        assert_drift(
+            &withdraw(node, "other"),
+            "webhooks.crm",
+            "until the owner git applies",
+        );
+        let webhooks = node.get("/admin/v1/webhooks").body;
+        assert!(!webhooks.to_string().contains("/other"), "{webhooks}");
+    }
+}
+
+#[test]
 fn provider_that_was_removed_by_hand_returns_only_by_hand() {
     let (node, _stop) = start_with_receivers("limits-provider");
     let file = base(&format!("http://{}", node.api));

@@ -115,6 +115,43 @@ fn late_request_cannot_hide_behind_a_second_regeneration() {
 }
 
 #[test]
+fn revocation_reaches_a_request_at_every_step_of_two_regenerations() {
+    let mut app = TestApp::new("late-every-step");
+    let mut user = 0;
+    for closes in [
+        ["DEL", "DEL"],
+        ["DEL", "SETEX"],
+        ["SETEX", "DEL"],
+        ["SETEX", "SETEX"],
+    ] {
+        for revoked_after in 0..3 {
+            user += 1;
+            let login = php_login(user, "");
+            let keys = [app.log_in(&login), new_key(), new_key()];
+            for (step, (key, close)) in keys.iter().zip([closes[0], closes[1], "SETEX"]).enumerate()
+            {
+                let mut request = app.open(key);
+                if step == revoked_after {
+                    app.revoke(&user.to_string());
+                }
+                let reply = match close {
+                    "DEL" => request.call(&["DEL", key]),
+                    _ => request.call(&["SETEX", key, "1440", &login]),
+                };
+                // phpredis throws an exception.
+                if reply.starts_with(REFUSED) {
+                    break;
+                }
+            }
+            assert!(
+                !keys.iter().any(|key| app.has(key)),
+                "{closes:?} {revoked_after}"
+            );
+        }
+    }
+}
+
+#[test]
 fn login_keeps_its_own_maximum_age_under_new_keys() {
     let mut app = TestApp::new("late-keeps-age");
     let login = php_login(1, "");

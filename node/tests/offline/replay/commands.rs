@@ -123,6 +123,7 @@ impl<'a> Generator<'a> {
                 rev: state.last_applied(),
                 is_deleted: self.one_in(2),
                 is_stale: self.one_in_at_27(2),
+                has_moved: false,
             }),
             Kind::ResumeApiKey => {
                 Command::ResumeApiKey(self.pick(state.api_keys_after(None, usize::MAX))?.id)

@@ -248,6 +248,8 @@ class Routes:
     def _select(self, selector: dict[str, Any]) -> list[Record]:
         if selector.keys().isdisjoint({"user_id", "tag"}):
             raise _problem(400, "invalid_field", "specify user_id or tag")
+        if "tag" in selector and not (isinstance(selector["tag"], str) and selector["tag"]):
+            raise _problem(400, "invalid_field", "tag must be a string that isn't empty")
         exempt = self.store.records.get(selector.get("except_session_id", ""))
         return [each for each in self.store.records.values() if each is not exempt and matches(selector, each.session)]
 
@@ -330,6 +332,8 @@ class Routes:
     def _revoke(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
         is_operation = "user_id" in fields or "tag" in fields
+        if is_operation == bool(request.name or _has_credential(fields) or fields.keys() & {"session_id", "browser_id"}):
+            raise _problem(400, "invalid_field", "specify either one session, or user_id or tag")
         if is_operation:
             records = self._select(fields)
         else:

@@ -140,6 +140,7 @@ impl State {
         let may_move = put.condition != PutCondition::Import
             && put.writer == SessionWriter::ReadsBeforeWrite
             && put.user_id.is_some();
+        let has_moved = put.metadata.moved_from.is_some();
         let (rev, version) = match existing {
             Some(existing) if existing.user_id == put.user_id => (
                 existing.rev,
@@ -162,7 +163,10 @@ impl State {
             self.remove_non_session_value(id);
         }
         if let Some(session) = may_move.then(|| self.session_by_rev(rev)).flatten() {
-            self.announce_closed_key(ClosedKey::new(&session, false));
+            self.announce_closed_key(ClosedKey {
+                has_moved,
+                ..ClosedKey::new(&session, false)
+            });
         }
         Ok(SaveOutcome::decode(version))
     }

@@ -86,6 +86,8 @@ impl Writes {
         command: Command,
         idempotency: Option<Idempotency>,
     ) -> Result<CommittedWrite, ProposeError> {
+        // `started_at` is the earliest time at which the request can have arrived.
+        let proposed_at = self.local.clock.boot();
         let age_ms = || self.local.clock.boot().ms_since(limits.started_at);
         // Read cluster time before the age, so that a stall between the two readings makes the
         // write look older, not newer.
@@ -177,7 +179,7 @@ impl Writes {
                 }
                 ProposalResult::Applied((index, outcome)) => {
                     let observed_at = self.local.clock.boot();
-                    let elapsed_us = observed_at.us_since(limits.started_at);
+                    let elapsed_us = observed_at.us_since(proposed_at);
                     self.commit_seconds
                         .record(Duration::from_micros(elapsed_us));
                     let lease_bound_ms = self

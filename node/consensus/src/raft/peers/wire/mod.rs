@@ -367,7 +367,7 @@ impl std::fmt::Display for MemberFault {
             Self::Unreachable => "is unreachable",
             Self::CannotWrite => "cannot write to its disk",
             Self::Behind => "is behind",
-            Self::Stopping => "has begun to shut down",
+            Self::Stopping => "was told to shut down",
             Self::Recovering => "has only just recovered",
             Self::LowMemory => "has too little memory for the cluster's data",
         })

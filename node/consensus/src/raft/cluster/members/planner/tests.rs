@@ -87,7 +87,7 @@ fn each_situation_has_one_step() {
         (
             "V V V V- V-",
             Some(5),
-            "node 5 has begun to shut down; no healthy spare can take its vote",
+            "node 5 was told to shut down; no healthy spare can take its vote",
         ),
         ("Va Vb Vcx Sa Sc Sb", Some(3), "replace node 3 with node 5"),
         ("Va Vb Sc Va", Some(3), "replace node 4 with node 3"),
