@@ -291,7 +291,7 @@ impl<'a> Plan<'a> {
             self.report(format!("{field}: returned to the owner {owner}"));
             if ["key", "secret", "headers"].contains(&field.as_str()) {
                 self.drift(format!(
-                    "{field}: stays in effect until the owner {owner} applies its file"
+                    "{field}: is not restored until the owner {owner} applies its file"
                 ));
             }
         }
@@ -394,7 +394,7 @@ impl<'a> Plan<'a> {
             } else if self.is_undoing {
                 // Returning a webhook's URL removes its headers.
                 self.drift(format!(
-                    "{field}: unset until the owner {owner} applies its file"
+                    "{field}: is not restored until the owner {owner} applies its file"
                 ));
             } else if self.is_forced {
                 let value = get(before, field.trim_start_matches(T::PREFIX));

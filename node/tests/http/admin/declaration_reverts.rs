@@ -159,7 +159,7 @@ fn revert_returns_forced_fields_to_their_owner() {
     assert_drift(
         &withdraw(node, "helm"),
         "api_keys.edge",
-        "key: stays in effect",
+        "key: is not restored until",
     );
     apply(node, &with(git, "api_keys/edge/overlap_seconds", json!(0)));
     assert_eq!(

@@ -332,7 +332,8 @@ class Routes:
     def _revoke(self, request: Asked) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
         is_operation = "user_id" in fields or "tag" in fields
-        if is_operation == bool(request.name or _has_credential(fields) or fields.keys() & {"session_id", "browser_id"}):
+        has_session = request.name or _has_credential(fields) or fields.keys() & {"session_id", "browser_id"}
+        if is_operation == bool(has_session):
             raise _problem(400, "invalid_field", "specify either one session, or user_id or tag")
         if is_operation:
             records = self._select(fields)
