@@ -182,12 +182,14 @@ impl ClosedKeys {
                 .filter(|(_, close)| is_unread_and_late(close))
                 .map(|(position, _)| position)
                 .or_else(|| last_move(&closed, anonymous, Some(user), opened, STAMPED_MAX_MS))?;
-            let close = closed.get_mut(position).filter(|close| {
-                close.owner == user
-                    && (is_stamped
-                        || age_ms(close) <= RECONNECT_MAX_MS
-                        || is_unread_and_late(close))
-            })?;
+            let max_ms = |close: &Close| match close.since {
+                _ if is_stamped || is_unread_and_late(close) => STAMPED_MAX_MS,
+                // The browser came back with its old key, so a real login is likely to follow.
+                Some(_) => SAME_LOGIN_MAX_MS,
+                None => RECONNECT_MAX_MS,
+            };
+            let close = (closed.get_mut(position))
+                .filter(|close| close.owner == user && age_ms(close) <= max_ms(close))?;
             close.is_taken = true;
             *close
         };
@@ -337,6 +339,34 @@ mod tests {
         push(100, after);
         let found = closed.find_login("shop", "ada", opened, |rev| rev == 2);
         (found.login, found.is_uncertain)
+    }
+
+    #[test]
+    fn late_request_may_reconnect_slowly_unless_its_browser_returns() {
+        for (was_read, max_ms) in [(false, STAMPED_MAX_MS), (true, SAME_LOGIN_MAX_MS)] {
+            for delay_ms in [max_ms, max_ms + 1] {
+                let (clock, control) = Clock::manual();
+                let closed = ClosedKeys::default();
+                let key = ClosedKey {
+                    application: "shop".to_owned(),
+                    user_id: Some("ada".to_owned()),
+                    rev: 1,
+                    is_deleted: false,
+                    is_stale: true,
+                    has_moved: false,
+                };
+                closed.push(10, &key, clock.boot());
+                closed.record_read(if was_read { 1 } else { 2 }, clock.boot());
+                control.advance_ms(delay_ms);
+                let opened = Read {
+                    index: 11,
+                    at: clock.boot(),
+                    found: Found::Nothing,
+                };
+                let moved = closed.take_move(("shop", "ada"), opened, false, |_| false);
+                assert_eq!(moved.is_some(), delay_ms == max_ms, "{was_read} {delay_ms}");
+            }
+        }
     }
 
     #[test]
