@@ -16,5 +16,5 @@ export default [
       "prefer-const": "error",
     },
   },
-  { files: ["clients/examples/**"], languageOptions: { globals: globals.node } },
+  { files: ["clients/examples/**", "cluster-tests/bench/**"], languageOptions: { globals: globals.node } },
 ];

@@ -20,6 +20,7 @@ export const https: typeof import("node:https") =
   builtin?.("node:https") ?? (require("node:https") as typeof import("node:https"));
 export const { Socket } = builtin?.("node:net") ?? (require("node:net") as typeof import("node:net"));
 export const { uptime } = builtin?.("node:os") ?? (require("node:os") as typeof import("node:os"));
+export const { setImmediate } = builtin?.("node:timers") ?? (require("node:timers") as typeof import("node:timers"));
 export const { setTimeout: sleep } =
   builtin?.("node:timers/promises") ?? (require("node:timers/promises") as typeof import("node:timers/promises"));
 export const tls: typeof import("node:tls") =

@@ -26,6 +26,7 @@ pub(crate) enum Benchmark {
     Archive,
     Restore,
     Express,
+    Pages,
     Actix,
     Failover,
     Regions,
@@ -71,7 +72,7 @@ impl BenchOptions {
         } else {
             0
         };
-        Duration::from_secs(900 + self.rounds() * 520 + self.sessions() / 1_000 + scale_seconds)
+        Duration::from_secs(900 + self.rounds() * 680 + self.sessions() / 1_000 + scale_seconds)
     }
 
     pub(crate) fn benchmarks(&self) -> Vec<Benchmark> {

@@ -5,6 +5,7 @@ use crate::request::context::{
     ApiContext, ApiDeps, BoundListener, HttpSettings, sweep_response_cache,
 };
 use crate::request::dispatch::handle_request;
+use crate::request::incoming::Incoming;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
 use crate::routes::health;
@@ -218,7 +219,9 @@ fn listen(
             let dispatcher = dispatcher.clone();
             async move {
                 match dispatcher.node.get() {
-                    Some(shared) => handle_request(shared, &path, request, payload).await,
+                    Some(shared) => {
+                        handle_request(shared, &path, Incoming::Alone(request), payload).await
+                    }
                     None => dispatcher.startup.handle(&path, &request),
                 }
             }

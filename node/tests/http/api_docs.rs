@@ -255,6 +255,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("POST", "/v1/sessions/revoke"),
     ("GET", "/v1/sessions/{session_id}/explain"),
     ("POST", "/v1/sessions/explain"),
+    ("POST", "/v1/batch"),
     ("GET", "/v1/devices"),
     ("POST", "/v1/devices/end"),
     ("GET", "/.well-known/jwks.json"),

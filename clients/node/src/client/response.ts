@@ -24,8 +24,16 @@ export interface Failure {
   readonly progress: number | undefined;
 }
 
-export function parseResponse({ status, headers, body }: HttpResponse): { readonly value: unknown } | Failure {
-  const value = status === 204 ? null : parseJson(body);
+/** A response whose body has been parsed. The body is `undefined` if it isn't JSON. */
+export interface NodeResponse extends Omit<HttpResponse, "body"> {
+  readonly body: unknown;
+}
+
+export function decodeResponse({ status, headers, body }: HttpResponse): NodeResponse {
+  return { status, headers, body: status === 204 ? null : parseJson(body) };
+}
+
+export function parseResponse({ status, headers, body: value }: NodeResponse): { readonly value: unknown } | Failure {
   if (status >= 200 && status < 300 && value !== undefined) return { value };
   const problem = (typeof value === "object" ? value : null) as Record<string, unknown> | null;
   const code = typeof problem?.code === "string" ? problem.code : "unexpected_response";

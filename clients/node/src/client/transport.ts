@@ -5,7 +5,8 @@ import { HttpClient, NodeError } from "../http/http.js";
 import { withHttpProperties } from "../problem.js";
 import type { ResolvedSettings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
-import { parseResponse, type Failure } from "./response.js";
+import { Batcher } from "./batch.js";
+import { decodeResponse, parseResponse, type Failure } from "./response.js";
 import { NodeList } from "./node-list.js";
 import { currentScope, type RequestScope } from "./request-scope.js";
 
@@ -16,7 +17,6 @@ const MAX_TIMEOUT_SHARES = 5;
 const OVERLAP_RETRIES_MAX = 4;
 const BACKOFF_MS = { min: 50, max: 1_000 };
 const NO_RESPONSE_CODE = "no_answer";
-const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
 
 export interface Call {
   readonly method: string;
@@ -55,12 +55,14 @@ export type Transport = Pick<FailoverTransport, "call" | "close">;
 export class FailoverTransport {
   readonly #settings: ResolvedSettings;
   readonly #http: HttpClient;
+  readonly #batcher: Batcher;
   readonly #nodes: NodeList;
   readonly #fakeCluster = activeFakeCluster();
 
   constructor(settings: ResolvedSettings) {
     this.#settings = settings;
     this.#http = new HttpClient(settings, { isBackground: false });
+    this.#batcher = new Batcher(this.#http);
     this.#nodes = new NodeList(settings.nodes);
   }
 
@@ -87,7 +89,7 @@ export class FailoverTransport {
     const request = { headers: this.#headers(call, scope), body, scope };
     const fakeResponse = this.#fakeCluster?.respond({ ...call, body, scope });
     if (fakeResponse !== undefined) {
-      const result = parseResponse(fakeResponse);
+      const result = parseResponse(decodeResponse(fakeResponse));
       if ("error" in result) throw withHttpProperties(result.error);
       return result.value;
     }
@@ -152,10 +154,7 @@ export class FailoverTransport {
       ...(!call.isWrite && position !== null && { "curfew-position": position }),
     };
     try {
-      const response = await this.#http.send(
-        { node, path, method, headers, body: request.body, timeoutMs, signal },
-        RESPONSE_MAX_BYTES,
-      );
+      const response = await this.#batcher.send({ node, path, method, headers, body: request.body, timeoutMs, signal });
       const result = parseResponse(response);
       const isKeyRejected = call.bearer === undefined && "error" in result && result.error instanceof ApiKeyRefused;
       if (isKeyRejected && this.#settings.apiKey.reload(apiKey))

@@ -144,7 +144,7 @@ class Nodes:
         self.order = (*(node for node in self.order if node != url), url)
 
     def record_position(self, response: Response | NodeError | None) -> None:
-        position = response.headers.get("Curfew-Position") if isinstance(response, Response) else None
+        position = response.headers.get("curfew-position") if isinstance(response, Response) else None
         if position and _is_later(position, self.position):
             self.position = position
 
@@ -235,7 +235,7 @@ def _send_in_order(
 def _problem_field(response: Response | NodeError | None, name: str) -> dict[str, Any]:
     if isinstance(response, Response) and response.status >= 400:
         with contextlib.suppress(ValueError, LookupError, TypeError):
-            return dict(json.loads(response.body)[name])
+            return dict(response.json()[name])
     return {}
 
 
@@ -271,10 +271,7 @@ def _json(body: Mapping[str, Any]) -> bytes:
 
 def _parse_response(response: Response) -> Any:
     """Returns the body of a successful response, or otherwise the corresponding error."""
-    try:
-        body = json.loads(response.body) if response.body else None
-    except ValueError:
-        body = None
+    body = response.json()
     if 200 <= response.status < 300 and (body is not None or response.status == 204):
         return body
     return error_from_response(response, body if isinstance(body, dict) else {})
@@ -302,8 +299,8 @@ def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewEr
         str(problem.get("detail") or f"a node returned status {status} with a body that is not a Curfew response"),
         code=code,
         status=status,
-        request_id=problem.get("request_id") or response.headers.get("X-Request-Id"),
-        retry_after=_parse_retry_after(response.headers.get("Retry-After")),
+        request_id=problem.get("request_id") or response.headers.get("x-request-id"),
+        retry_after=_parse_retry_after(response.headers.get("retry-after")),
     )
     error.is_replaced = problem.get("replaced")
     if isinstance(ended := problem.get("ended"), dict):

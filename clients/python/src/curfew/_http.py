@@ -9,12 +9,13 @@ import asyncio
 import contextlib
 import encodings.idna  # noqa: F401 - see Sender
 import http.client
+import json
 import socket
 import ssl
 import time
 import weakref
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import aiohttp
 from yarl import URL
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 
 CONNECT_SECONDS_MAX = 1.0
-BODY_MAX = 16 * 1024 * 1024
+BODY_MAX = 64 * 1024 * 1024
 CHUNK_BYTES_MAX = 64 * 1024
 KEEP_ALIVE_SECONDS = 30.0
 KEEP_ALIVE_MAX = 20
@@ -54,6 +55,15 @@ class Response(NamedTuple):
     status: int
     headers: Mapping[str, str] | http.client.HTTPMessage
     body: bytes
+    parsed: Any = None
+    """The body of a response that arrived in a batch."""
+
+    def json(self) -> Any:
+        """Returns ``None`` if the body is not JSON."""
+        try:
+            return json.loads(self.body) if self.body else self.parsed
+        except ValueError:
+            return None
 
 
 class _BodyBuffer:

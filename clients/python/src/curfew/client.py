@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from . import _calls as calls
+from ._batch import Batcher
 from ._credentials import Credentials
 from ._http import AsyncSender, NodeError, Response, Sender
 from .settings import Settings
@@ -191,6 +192,7 @@ class AsyncClient:
         self._nodes = calls.Nodes(self._settings.nodes)
         self._credentials = Credentials(self._settings)
         self._sender = AsyncSender(self._credentials.ssl_context, self._credentials.ca)
+        self._batcher = Batcher(self._sender.send)
 
     async def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """See :meth:`Client.start`."""
@@ -263,7 +265,7 @@ class AsyncClient:
                 await asyncio.sleep(step.seconds)
             else:
                 try:
-                    outcome = await self._sender.send(step)
+                    outcome = await self._batcher.send(step)
                 except NodeError as error:
                     outcome = error
 

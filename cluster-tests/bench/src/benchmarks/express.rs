@@ -1,6 +1,6 @@
 //! Measures an Express application with Passport that stores its sessions through a follower in a
-//! three-node cluster, with connect-redis and with the SDK. The peer is the same application on one
-//! Redis server that syncs every save.
+//! three-node cluster, with connect-redis. The peer is the same application on one Redis server that
+//! syncs every save.
 
 use super::CLIENTS;
 use super::web_application::Application;
@@ -11,13 +11,10 @@ use crate::load::wrk::Wrk;
 use crate::peers::redis::Redis;
 use crate::report_line::ReportLine;
 use crate::rounds::Bench;
-use cluster_tests::binary::clear_curfew_env;
 use std::path::Path;
 use std::process::Command;
 
 const SOURCE: &str = include_str!("../../../interop/applications/express.mjs");
-const SDK_SOURCE: &str = include_str!("express-sdk.mjs");
-const SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/node");
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> {
     let dir = &bench.options.dir;
@@ -37,43 +34,28 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
             );
         Application::start(dir, &mut command)?.log_in("/login?user=")
     };
-    let mut command = Command::new("node");
-    clear_curfew_env(&mut command)
-        .arg(dir.join("express-sdk.mjs"))
-        .env("NODE_ENV", "production")
-        .env("SDK_PATH", format!("{SDK_DIR}/dist/express.js"))
-        .env("CURFEW_URL", nodes.url(nodes.any_follower()))
-        .env("CURFEW_API_KEY", nodes.root_key());
-    let with_sdk = Application::start(dir, &mut command)?.log_in("/login?user=")?;
-    let with_store = start(nodes.redis(nodes.any_follower()))?;
+    let own = start(nodes.redis(nodes.any_follower()))?;
     let peer = start(redis.address)?;
 
-    let measure_page = |own: &Application, path, label: &str| {
+    let measure_page = |path, label: &str| {
         let servers = [
             [nodes.pids(), vec![own.process.pid()]].concat(),
             vec![redis.process.pid(), peer.process.pid()],
         ];
         let rounds = bench.alternate_load("Single Redis", &servers, |trial| {
-            let application = [own, &peer][trial.side as usize];
+            let application = [&own, &peer][trial.side as usize];
             wrk.run(trial, application.address, &application.requests(path))
         })?;
         Ok::<_, BenchError>(rounds.throughput_line(label))
     };
-    let mut lines = Vec::new();
-    for (name, own) in [
-        ("Express pages", &with_store),
-        ("Express SDK pages", &with_sdk),
-    ] {
-        let label = format!("{name} that read their session: {CLIENTS} clients");
-        // These pages extend their session's expiration, for which Curfew rarely waits on a disk.
-        redis.set_appendfsync(nodes.root_key(), "everysec")?;
-        lines.push(measure_page(own, "/account", &label)?);
-        redis.set_appendfsync(nodes.root_key(), "always")?;
-        wrk.run(bench.sustained_trial(), own.address, &own.requests("/"))?;
-        let label = format!("{name} that modify their session: {CLIENTS} clients");
-        lines.push(measure_page(own, "/", &label)?);
-    }
-    Ok(lines)
+    let label = format!("Express pages that read their session: {CLIENTS} clients");
+    // These pages extend their session's expiration, for which Curfew rarely waits on a disk.
+    redis.set_appendfsync(nodes.root_key(), "everysec")?;
+    let reads = measure_page("/account", &label)?;
+    redis.set_appendfsync(nodes.root_key(), "always")?;
+    wrk.run(bench.sustained_trial(), own.address, &own.requests("/"))?;
+    let label = format!("Express pages that modify their session: {CLIENTS} clients");
+    Ok(vec![reads, measure_page("/", &label)?])
 }
 
 fn install(dir: &Path) -> Result<(), BenchError> {
@@ -83,14 +65,6 @@ fn install(dir: &Path) -> Result<(), BenchError> {
         let reason = "the packages of Express are missing; run scripts/install-tools";
         return Err(BenchError::Skipped(reason.to_owned()));
     }
-    let build = Command::new("npm")
-        .args(["run", "--silent", "build"])
-        .current_dir(SDK_DIR)
-        .status()?;
-    if !build.success() {
-        return Err(BenchError::failed("the Node.js SDK failed to compile"));
-    }
-    std::fs::write(dir.join("express-sdk.mjs"), SDK_SOURCE)?;
     std::os::unix::fs::symlink(packages, dir.join("node_modules"))?;
     Ok(std::fs::write(dir.join("express.mjs"), SOURCE)?)
 }

@@ -7,6 +7,7 @@ mod capacity;
 mod etcd_comparison;
 mod express;
 mod failover;
+mod pages;
 mod provider;
 mod refresh;
 mod regions;
@@ -106,6 +107,7 @@ fn run_benchmark(
         Benchmark::Archive => backup::measure_archive(bench),
         Benchmark::Restore => backup::measure_restore(bench),
         Benchmark::Express => express::measure(bench),
+        Benchmark::Pages => pages::measure(bench),
         Benchmark::Actix => actix::measure(bench),
         Benchmark::Failover => Ok(failover::measure(bench)),
         Benchmark::Regions => regions::measure(bench),

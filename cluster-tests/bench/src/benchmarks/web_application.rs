@@ -1,6 +1,7 @@
 //! A web application under test, and the cookies of its users.
 
 use crate::child_process::{self, ChildProcess};
+use crate::machine::procfs;
 use crate::requests::send_checked;
 use crate::{BenchError, parallel};
 use cluster_tests::load::raw_http::RawConnection;
@@ -36,17 +37,43 @@ impl Application {
         let log_in = |connection: &mut RawConnection, index| {
             let response =
                 send_checked(connection, &get_request(&format!("{path}user-{index}"), ""))?;
-            let mut headers = response
-                .head
-                .lines()
-                .filter_map(|line| line.split_once(": "));
-            let header = headers.find(|(name, _)| name.eq_ignore_ascii_case("set-cookie"));
-            let cookie = header.and_then(|(_, value)| value.split(';').next());
-            let cookie = cookie.ok_or(BenchError::failed("a login set no cookie"))?;
-            Ok(Some(cookie.to_owned()))
+            let cookies = response.head.lines().filter_map(|line| {
+                let (name, value) = line.split_once(": ")?;
+                let cookie = value.split(';').next();
+                cookie.filter(|_| name.eq_ignore_ascii_case("set-cookie"))
+            });
+            match cookies.collect::<Vec<_>>().join("; ") {
+                cookies if cookies.is_empty() => Err(BenchError::failed("a login set no cookie")),
+                cookies => Ok(Some(cookies)),
+            }
         };
         let cookies = parallel::send(USERS, || RawConnection::open(self.address), log_in)?;
         Ok(Self { cookies, ..self })
+    }
+
+    /// Reuses the logins of an application on the same cluster.
+    pub(crate) fn with_cookies_of(self, other: &Self) -> Self {
+        let cookies = other.cookies.clone();
+        Self { cookies, ..self }
+    }
+
+    /// Includes the worker that gunicorn forks.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        let pid = self.process.pid();
+        [vec![pid], procfs::children(pid)].concat()
+    }
+
+    /// Builds requests whose login cookie has each of the session tokens.
+    pub(crate) fn requests_with_tokens<'a>(
+        &self,
+        path: &str,
+        tokens: impl Iterator<Item = &'a str>,
+    ) -> Result<Vec<Vec<u8>>, BenchError> {
+        let mut cookies = self.cookies.iter().flat_map(|cookies| cookies.split("; "));
+        let login = cookies.find_map(|cookie| cookie.split_once("=cft_"));
+        let (name, _) = login.ok_or(BenchError::failed("no cookie has a session token"))?;
+        let request = |token| get_request(path, &format!("{name}={token}"));
+        Ok(tokens.map(request).collect())
     }
 
     pub(crate) fn requests(&self, path: &str) -> Vec<Vec<u8>> {

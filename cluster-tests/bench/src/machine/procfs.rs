@@ -29,6 +29,12 @@ pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
     Some(process_ticks(&read_to_string(format!("/proc/{pid}/stat")).ok()?)? * TICK_US)
 }
 
+/// Returns the processes that a process's main thread has started.
+pub(crate) fn children(pid: u32) -> Vec<u32> {
+    let list = read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+    list.split_whitespace().flat_map(str::parse).collect()
+}
+
 /// Waits until the processes are idle, so that background work doesn't affect the next trial.
 pub(crate) fn wait_until_idle(pids: &[u32]) {
     let used_us = || pids.iter().filter_map(|pid| cpu_us(*pid)).sum::<u64>();

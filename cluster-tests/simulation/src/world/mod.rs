@@ -22,7 +22,7 @@ mod writes;
 
 pub(crate) use summary::Summary;
 
-use crate::history::{Call, Response};
+use crate::history::{Call, Request, Response, RevokeScope};
 use faults::{FaultInjector, corruption};
 use history_checker::Violation;
 use hosts::Hosts;
@@ -128,7 +128,13 @@ fn check_fault_free_writes(plan: &Plan, start_ms: u64) -> Result<(), Violation> 
     let window_ms = start_ms..now_ms() - bound_ms;
     let is_violation = |call: &&Call| {
         let has_failed = matches!(call.response, Response::Unknown | Response::Unavailable);
-        let is_slow = call.ended_at.ms() - call.started_at.ms() > bound_ms;
+        // These calls wait for one write per batch.
+        let has_batches = plan.has_small_pages
+            && matches!(
+                call.request,
+                Request::Revoke(RevokeScope::Tag(_) | RevokeScope::Linked(..))
+            );
+        let is_slow = call.ended_at.ms() - call.started_at.ms() > bound_ms && !has_batches;
         window_ms.contains(&call.started_at.ms())
             && call.request.is_write()
             && (has_failed || is_slow)

@@ -10,11 +10,11 @@ use super::call::{Call, Effect};
 use super::console_cookie;
 use super::context::ApiContext;
 use super::hints;
+use super::incoming::Incoming;
 use super::oauth_client::{self, ClientApiKey};
 use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
 use crate::format::header::single_header;
 use crate::format::query::Query;
-use actix_web::HttpRequest;
 use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, HeaderName};
@@ -48,13 +48,13 @@ impl Call {
     pub(crate) async fn admit(
         shared: Arc<ApiContext>,
         path: &PathRoutes,
-        request: HttpRequest,
+        request: Incoming,
         payload: Payload,
         started: BootTime,
         audit: Rc<AuditContext>,
     ) -> Result<Self, Problem> {
         let route = path
-            .find(request.method())
+            .find(&request.method)
             .map_err(|problem| hints::suggest_routes(problem, path, &request))?;
         let is_proxy_route = matches!(route.access, RouteAccess::Proxy(_));
         // Ignore the query string on proxy routes, because it belongs to the user's original
@@ -62,7 +62,7 @@ impl Call {
         let query = if is_proxy_route {
             Query::default()
         } else {
-            Query::parse(request.uri().query().unwrap_or_default(), route.parameters)?
+            Query::parse(request.uri.query().unwrap_or_default(), route.parameters)?
         };
         let console_token = if path.listener == ListenerName::Admin {
             console_cookie::read(request.headers())
@@ -72,9 +72,10 @@ impl Call {
         // Check freshness before reading the state. A later check wouldn't prove that the state was
         // fresh when it was read.
         let needs_catch_up = route.effect.is_write() && !shared.cluster.freshness().fresh;
-        let arrival = Arrival::new(match route.effect.is_write() {
-            true => earliest_arrival(&shared.clock),
-            false => started,
+        let arrival = Arrival::new(match (&request, route.effect) {
+            (Incoming::Batched { arrival, .. }, _) => *arrival,
+            (_, Effect::Read) => started,
+            _ => earliest_arrival(&shared.clock),
         });
         let mut call = Self {
             shared,
@@ -95,6 +96,7 @@ impl Call {
             body: Bytes::new(),
             body_charge: Default::default(),
             idempotency: None,
+            audit_record: None,
         };
         call.caller = call.identify(route.access).await?;
         // The service decides whether a new session is an impersonation that must be audited.

@@ -1,9 +1,9 @@
 //! Records a request in the audit log when it finishes, regardless of the outcome.
 
 use super::context::ApiContext;
+use super::incoming::Incoming;
 use super::route::Route;
 use crate::format::percent::percent_decode;
-use actix_web::HttpRequest;
 use curfew_model::domain::{ApiKeyId, InvitationId, NodeId, SessionId};
 use curfew_service::audit::{AuditContext, CompletedCall};
 use curfew_service::error::Problem;
@@ -19,7 +19,7 @@ const CLIENT_CLOSED_REQUEST: u16 = 499;
 pub(crate) struct AuditGuard<'a> {
     shared: &'a ApiContext,
     route: Option<&'static Route>,
-    request: HttpRequest,
+    request: Incoming,
     request_id: &'a str,
     client: Option<IpAddr>,
     pub(crate) context: Rc<AuditContext>,
@@ -31,7 +31,7 @@ impl<'a> AuditGuard<'a> {
     pub(crate) fn new(
         shared: &'a ApiContext,
         route: Option<&'static Route>,
-        request: &HttpRequest,
+        request: &Incoming,
         request_id: &'a str,
         client: Option<IpAddr>,
     ) -> Self {
@@ -57,7 +57,7 @@ impl Drop for AuditGuard<'_> {
         let full_path = || {
             path_with_ids(
                 route.pattern,
-                self.request.uri().path(),
+                self.request.uri.path(),
                 &self.shared.cluster.view().read(),
             )
         };

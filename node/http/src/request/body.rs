@@ -22,7 +22,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// Maximum body size for a batch of sessions.
+/// Maximum body size for a batch of calls or of sessions.
 const BATCH_MAX_BYTES: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -1,12 +1,13 @@
 //! An admitted request, with its caller and parameters.
 
 use super::context::ApiContext;
+use super::incoming::Incoming;
 use crate::format::header::single_header;
 use crate::format::query::{self, Query};
-use actix_web::dev::Payload;
+use actix_web::HttpResponse;
+use actix_web::dev::{Payload, RequestHead};
 use actix_web::http::header::{HeaderMap, HeaderName};
 use actix_web::http::{ConnectionType, Method, Version};
-use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_crypto::tokens::SessionToken;
 use curfew_model::domain::{AuditRecord, Idempotency};
@@ -56,7 +57,7 @@ pub(crate) enum BodyLimit {
     Standard,
     /// The body is session data, limited by the policy's `session_data_max_bytes`.
     Data,
-    /// 4 MiB, for a batch of sessions and their data.
+    /// 4 MiB, for a batch of calls or of sessions.
     Batch,
     /// The standard limit plus space for Base64-encoded session data.
     StandardPlusData,
@@ -83,7 +84,7 @@ pub(crate) struct Call {
     pub(super) effect: Effect,
     pub(super) body_limit: BodyLimit,
     pub(super) handler: RouteHandler,
-    pub(super) request: HttpRequest,
+    pub(super) request: Incoming,
     /// The body, until it is read.
     pub(super) payload: Option<Payload>,
     /// The body, once it has been read.
@@ -92,6 +93,8 @@ pub(crate) struct Call {
     pub(super) body_charge: Charge,
     /// Identifies a write that has an `Idempotency-Key`, so that a retry is recognized.
     pub(super) idempotency: Option<Box<Idempotency>>,
+    /// The audit record for an identity provider's request, whose work may outlive it.
+    pub(super) audit_record: Option<Box<AuditRecord>>,
 }
 
 impl Call {
@@ -112,21 +115,25 @@ impl Call {
     }
 
     pub(crate) fn has_trailing_slash(&self) -> bool {
-        self.request.path().ends_with('/')
+        self.request.uri.path().ends_with('/')
     }
 
     pub(crate) fn is_head(&self) -> bool {
-        self.request.method() == Method::HEAD
+        self.request.method == Method::HEAD
     }
 
     /// HTTP/1.0 has no chunked encoding, so a stream must end by closing the connection.
     pub(crate) fn adapt_stream_for_http10(&self, response: &mut HttpResponse) {
-        if self.request.version() < Version::HTTP_11 {
+        if self.request.version < Version::HTTP_11 {
             response.head_mut().no_chunking(true);
             response
                 .head_mut()
                 .set_connection_type(ConnectionType::Close);
         }
+    }
+
+    pub(crate) fn head(&self) -> &RequestHead {
+        &self.request
     }
 
     pub(crate) fn headers(&self) -> &HeaderMap {
@@ -150,7 +157,7 @@ impl Call {
         let mut segments = self
             .pattern
             .split('/')
-            .zip(self.request.uri().path().split('/'));
+            .zip(self.request.uri.path().split('/'));
         let raw = segments.find_map(|(pattern, raw)| extract_param(pattern, name, raw));
         raw.and_then(|raw| query::percent_decode(raw, false))
             .ok_or_else(|| {
@@ -178,9 +185,8 @@ impl Call {
         self.audit.set_target(target, reason.map(String::as_str));
     }
 
-    /// Takes the audit record that was prepared for an identity provider's request.
-    pub(crate) fn take_audit_record(&self) -> AuditRecord {
-        self.request.extensions_mut().remove().unwrap_or_default()
+    pub(crate) fn audit_record(&self) -> AuditRecord {
+        self.audit_record.as_deref().cloned().unwrap_or_default()
     }
 
     /// Marks the request as read-only for auditing.

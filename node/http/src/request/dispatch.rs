@@ -7,15 +7,16 @@ use super::client_address::client_address;
 use super::context::ApiContext;
 use super::hints;
 use super::idempotency::IDEMPOTENCY_KEY;
+use super::incoming::Incoming;
 use super::route::{ListenerName, PathRoutes, RouteAccess};
 use crate::error_response::{ErrorRecipient, build_error_response};
+use actix_web::HttpResponse;
 use actix_web::body::{BodySize, BoxBody, MessageBody as _};
-use actix_web::dev::Payload;
+use actix_web::dev::{Payload, RequestHead};
 use actix_web::http::header::{
     CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::http::{ConnectionType, Method};
-use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_connection::connections;
 use curfew_model::domain::AuditRecord;
@@ -48,7 +49,7 @@ const REQUEST_ID_MAX: usize = 128;
 pub(crate) async fn handle_request(
     shared: &Arc<ApiContext>,
     path: &PathRoutes,
-    request: HttpRequest,
+    request: Incoming,
     payload: Payload,
 ) -> HttpResponse {
     let info = RequestInfo::new(shared, path, &request);
@@ -56,9 +57,8 @@ pub(crate) async fn handle_request(
     let is_idempotent = info.is_write && request.headers().contains_key(&IDEMPOTENCY_KEY);
     let is_upgrade = is_upgrade_request(&request);
     let recipient = path.error_recipient(&info.method, request.headers());
-    if recipient == ErrorRecipient::Provider {
-        request.extensions_mut().insert(info.audit_record(&request));
-    }
+    let audit_record =
+        (recipient == ErrorRecipient::Provider).then(|| Box::new(info.audit_record(&request)));
     let work = async {
         let admission = Call::admit(
             shared.clone(),
@@ -76,7 +76,10 @@ pub(crate) async fn handle_request(
             .filter(|_| info.has_span() || info.is_traced)
             .map(|caller| caller.application().to_owned());
         let result = match admission {
-            Ok(call) => call.handle().await,
+            Ok(mut call) => {
+                call.audit_record = audit_record;
+                call.handle().await
+            }
             Err(problem) => Err(problem),
         };
         let result = result.and_then(|response| charge_body(response, info.is_write));
@@ -168,10 +171,10 @@ async fn run_queued_tasks() {
 /// Returns whether the client requests a protocol upgrade, as Java's HTTP client does on its first
 /// request. The server closes these connections, so it must send `Connection: close` or the
 /// client's next request would fail.
-pub fn is_upgrade_request(request: &HttpRequest) -> bool {
-    request.head().upgrade()
+pub fn is_upgrade_request(request: &RequestHead) -> bool {
+    request.upgrade()
         || request
-            .headers()
+            .headers
             .contains_key(actix_web::http::header::UPGRADE)
 }
 
@@ -202,8 +205,8 @@ struct RequestInfo<'a> {
 }
 
 impl<'a> RequestInfo<'a> {
-    fn new(shared: &ApiContext, path: &'a PathRoutes, request: &HttpRequest) -> Self {
-        let route = path.route(request.method());
+    fn new(shared: &ApiContext, path: &'a PathRoutes, request: &RequestHead) -> Self {
+        let route = path.route(&request.method);
         // On forward-auth routes, forwarding headers describe the user's request, not the calling
         // proxy.
         let is_proxy_route =
@@ -216,10 +219,10 @@ impl<'a> RequestInfo<'a> {
         Self {
             started: shared.clock.boot(),
             path,
-            method: request.method().clone(),
+            method: request.method.clone(),
             ids: RequestIds::from_headers(request.headers()),
             client: request
-                .peer_addr()
+                .peer_addr
                 .map(|peer| client_address(peer, request.headers(), trusted)),
             is_write: route.is_some_and(|route| route.effect.is_write()),
             is_traced: !is_proxy_route
@@ -229,19 +232,19 @@ impl<'a> RequestInfo<'a> {
         }
     }
 
-    fn audit_guard<'b>(&'b self, shared: &'b ApiContext, request: &HttpRequest) -> AuditGuard<'b> {
+    fn audit_guard<'b>(&'b self, shared: &'b ApiContext, request: &Incoming) -> AuditGuard<'b> {
         let route = self.path.route(&self.method);
         AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
     }
 
     /// Builds the audit record for work that may outlive the request.
-    fn audit_record(&self, request: &HttpRequest) -> AuditRecord {
+    fn audit_record(&self, request: &RequestHead) -> AuditRecord {
         AuditRecord {
             client: self
                 .client
                 .map_or("-".to_owned(), |address| address.to_string()),
             method: self.method.to_string(),
-            path: request.path().to_owned(),
+            path: request.uri.path().to_owned(),
             request_id: redact_credential(&self.ids.request_id),
             count: 1,
             ..AuditRecord::default()

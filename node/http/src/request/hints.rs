@@ -2,7 +2,7 @@
 //! come from the route table and its schemas, and never quote the path, which may hold a secret.
 
 use super::route::{ListenerName, PathRoutes, Route};
-use actix_web::HttpRequest;
+use actix_web::dev::RequestHead;
 use actix_web::http::Method;
 use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_service::credential::describe_credential;
@@ -47,10 +47,10 @@ impl IndexedRoute {
 pub(super) fn suggest_routes(
     problem: Problem,
     matched: &PathRoutes,
-    request: &HttpRequest,
+    request: &RequestHead,
 ) -> Problem {
-    let path: String = request.path().chars().take(PATH_CHARS_MAX).collect();
-    let is_exact = |route: &&Route| route.pattern == path && route.method == request.method();
+    let path: String = request.uri.path().chars().take(PATH_CHARS_MAX).collect();
+    let is_exact = |route: &&Route| route.pattern == path && route.method == request.method;
     let hint = if let Some(route) = matched.table.iter().find(is_exact) {
         format!("Try {}", describe_route(route, matched.listener))
     } else {

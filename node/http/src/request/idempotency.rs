@@ -36,9 +36,9 @@ impl Call {
             return Ok(());
         };
         let body = self.bytes().await?;
-        let method = self.request.method().as_str();
-        let path = self.request.uri().path();
-        let query = self.request.uri().query().unwrap_or_default();
+        let method = self.request.method.as_str();
+        let path = self.request.uri.path();
+        let query = self.request.uri.query().unwrap_or_default();
         let identity = WriteIdentity {
             caller: self.caller.identity(),
             method,

@@ -2,6 +2,7 @@
 //! body types.
 
 pub(crate) mod admin;
+mod batch;
 mod ca;
 pub(crate) mod checkup;
 pub(crate) mod console;

@@ -36,7 +36,7 @@ async fn receive(call: &Call, kind: TokenKind, text: &str, status: StatusCode) -
         text: text.to_owned(),
         audit_record: AuditRecord {
             status: status.as_u16(),
-            ..call.take_audit_record()
+            ..call.audit_record()
         },
     };
     call.shared.service.receive_provider_token(token).await?;

@@ -35,6 +35,7 @@ use super::admin::webhook_messages::{NextMessages, SkipRequest, WebhookHeadersRe
 use super::admin::webhooks::{
     WebhookList, WebhookRequest, WebhookSecretResponse, WebhookTestResponse, WebhookView,
 };
+use super::batch::{self, BatchRequest, BatchResponse};
 use super::checkup::{self, Checkup};
 use super::console::sign_in::SignInResponse;
 use super::health::{self, Readiness};
@@ -197,6 +198,15 @@ routes! {
             takes DataRequest, up to KeyChanges, returns 204,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld
                 BrowserLoggedOut BrowserLoggedIn VersionMismatch];
+
+        /// Runs up to 64 calls concurrently, and responds when all have finished. Each call needs the
+        /// scope of its own route, and succeeds or fails on its own. The Node.js SDK and Python's
+        /// `AsyncClient` batch concurrent calls automatically.
+        ///
+        /// If the batch itself fails, some calls may have been applied. Retry each call with the same
+        /// `Idempotency-Key`, alone or in another batch.
+        "Send several calls together": POST "/v1/batch" API AnyKey, Immediate, []
+            => batch::handle, takes BatchRequest, up to Batch, returns 200 BatchResponse;
 
         /// Returns the rule that ended or will end a session.
         "Explain a session": GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
@@ -1009,7 +1019,7 @@ mod tests {
                     continue;
                 }
                 AnyKey => {
-                    assert_eq!(route.pattern, "/v1/findings");
+                    assert!(["/v1/findings", "/v1/batch"].contains(&route.pattern));
                     continue;
                 }
                 RouteAccess::Metrics => ApiScope::AdminRead,
@@ -1095,6 +1105,7 @@ mod tests {
             "/v1/sessions/authenticate",
             "/v1/sessions/refresh",
             "/v1/sessions/explain",
+            "/v1/batch",
             "/v1/revocations/ack",
             "/oauth2/introspect",
             "/admin/v1/search",

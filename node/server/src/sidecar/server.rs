@@ -122,7 +122,7 @@ async fn handle_request(
         result.unwrap_or_else(|problem| curfew_http::problem_response(&problem, &trace.request_id));
     add_common_headers(&mut response, &trace.request_id);
     // Close the connection, so that the client opens a new one for its next request.
-    if state.is_draining() || is_upgrade_request(&request) {
+    if state.is_draining() || is_upgrade_request(request.head()) {
         response
             .head_mut()
             .set_connection_type(ConnectionType::Close);

@@ -3,6 +3,7 @@
 mod anonymous;
 mod application_revocation;
 mod attacks;
+mod batch;
 mod browsers;
 mod custom_tokens;
 mod devices;

@@ -1,0 +1,86 @@
+import assert from "node:assert/strict";
+import { suite, test } from "node:test";
+import { Client, LoginRequired } from "../../src/index.js";
+import { Cluster, missingBinary } from "../support/cluster.js";
+import { FakeNode, send, type RecordedRequest } from "../support/fake-node.js";
+
+const apiKey = "cfk_secret";
+const AUTHENTICATE = "/v1/sessions/authenticate";
+const DATA = "/v1/sessions/data";
+const TOKENS = ["a", "b", "c"];
+
+interface Batch {
+  requests: { headers: Record<string, string>; body: object }[];
+}
+
+/** Responds to each call with its own body. */
+function echo({ url, body }: RecordedRequest): object {
+  if (url !== "/v1/batch") return JSON.parse(body) as object;
+  const { requests } = JSON.parse(body) as Batch;
+  return { responses: requests.map((request) => ({ status: 200, headers: {}, body: request.body })) };
+}
+
+async function callTogether(nodes: FakeNode[], path: string): Promise<void> {
+  const client = new Client({ nodes: nodes.map((node) => node.url), apiKey });
+  const bodies = TOKENS.map((session_token) => ({ session_token }));
+  try {
+    assert.deepEqual(await Promise.all(bodies.map((body) => client.request({ method: "POST", path, body }))), bodies);
+  } finally {
+    client.close();
+  }
+}
+
+function idempotencyKeys(node: FakeNode): (string | string[] | undefined)[] {
+  const calls = node.received.flatMap<Pick<RecordedRequest, "headers">>((request) =>
+    request.url === "/v1/batch" ? (JSON.parse(request.body) as Batch).requests : [request],
+  );
+  return calls.map(({ headers }) => headers["idempotency-key"]).sort();
+}
+
+suite("concurrent calls", () => {
+  test("sends the first call alone, and the rest of the turn together", async () => {
+    await using node = await FakeNode.start((request, response) => {
+      send(response, 200, echo(request));
+    });
+    await callTogether([node], AUTHENTICATE);
+    assert.deepEqual(node.received.map(({ url }) => url).sort(), ["/v1/batch", AUTHENTICATE]);
+  });
+
+  test("sends each call alone, with the same idempotency key, if the batch is refused", async () => {
+    await using node = await FakeNode.start((request, response) => {
+      send(response, request.url === "/v1/batch" ? 404 : 200, request.url === "/v1/batch" ? {} : echo(request));
+    });
+    await callTogether([node], DATA);
+    const keys = idempotencyKeys(node);
+    assert.deepEqual([keys.length, new Set(keys).size], [5, 3]);
+  });
+
+  test("retries the calls of a lost batch on the next node", async () => {
+    await using lost = await FakeNode.start((_, response) => response.destroy());
+    await using next = await FakeNode.start((request, response) => {
+      send(response, 200, echo(request));
+    });
+    await callTogether([lost, next], DATA);
+    assert.equal(new Set(idempotencyKeys(lost)).size, 3);
+    assert.deepEqual(idempotencyKeys(next), idempotencyKeys(lost));
+  });
+
+  test("gives each caller its own session or error", { skip: missingBinary }, async (context) => {
+    const cluster = await Cluster.start();
+    const client = new Client(cluster.settings);
+    context.after(async () => {
+      client.close();
+      await cluster.stop();
+    });
+    const users = Array.from({ length: 100 }, (_, index) => `user-${index}`);
+    const logins = await Promise.all(users.map((user_id) => client.start({ user_id })));
+    await client.revoke({ user_id: "user-7" });
+    const results = logins.map(({ session_token }) =>
+      client.authenticate({ session_token }).then(
+        ({ session }) => session.user_id,
+        (error: unknown) => error instanceof LoginRequired && error.requestId !== null && error.code,
+      ),
+    );
+    assert.deepEqual(await Promise.all(results), users.with(7, "session_revoked"));
+  });
+});
