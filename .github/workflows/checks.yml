@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     # Debian, and root with the right to make namespaces: the tests need both.
     container:
-      image: node:22-bookworm
+      image: node:26-bookworm
       options: --privileged --init
     timeout-minutes: 120
     steps:
@@ -25,11 +25,14 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # installs actionlint, Go, .NET, Helm, and Kubernetes
         with:
           init-shell: none
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
       - uses: dtolnay/rust-toolchain@stable # installs rustup
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          apt-get -qq update
-          apt-get -qq install --no-install-recommends python3-pip python3-venv
+          micromamba create --quiet --yes --prefix /opt/tools --channel conda-forge python=3.15 pip
+          micromamba install --quiet --yes --prefix /opt/tools --channel conda-forge --no-deps maven=3.10
+          echo /opt/tools/bin >>"$GITHUB_PATH"
       - uses: actions/cache@v4
         with:
           # The scripts decide which contents are still valid, so the latest cache is always usable.

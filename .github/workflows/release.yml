@@ -33,7 +33,7 @@ jobs:
           node-version: 20
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       - uses: astral-sh/setup-uv@v7
       - run: rustup toolchain install
       - run: |

@@ -16,7 +16,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from wire import Exchange, Headers, Response, until
 
@@ -153,9 +153,6 @@ class Nodes:
         return [session for session in listed if session["status"] == "active"]
 
 
-SiteT = TypeVar("SiteT", bound=Nodes)
-
-
 def expect_blocks_from(page: str, fence: str, files: Sequence[Path]) -> None:
     """The page has one block with this fence for each file, and each block has only lines of its file."""
     blocks = [rest.split("```")[0] for rest in (ROOT / page).read_text().split(fence)[1:]]
@@ -165,7 +162,7 @@ def expect_blocks_from(page: str, fence: str, files: Sequence[Path]) -> None:
             assert line in lines, f"{file.name} lacks this line, or has it earlier: {line}"
 
 
-def run_checks(
+def run_checks[SiteT: Nodes](
     description: str | None,
     all_checks: Sequence[Callable[[SiteT], None]],
     build: Callable[[Path], None],

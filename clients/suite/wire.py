@@ -8,14 +8,13 @@ import socket
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Headers = Mapping[str, str]
 PATIENCE_SECONDS = 30.0
 
 
-def until(what: str, attempt: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
+def until[T](what: str, attempt: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
     """Repeats an attempt until its result is true."""
     deadline = time.monotonic() + seconds
     while not (result := attempt()):
@@ -113,7 +112,7 @@ class Exchange:
         try:
             while self.stream.read1():
                 assert time.monotonic() < deadline, f"the response goes on after {seconds} s"
-        except (http.client.HTTPException, ConnectionError):
+        except http.client.HTTPException, ConnectionError:
             return False
         return True
 

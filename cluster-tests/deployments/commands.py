@@ -6,12 +6,9 @@ import time
 from collections.abc import Callable
 from http.client import HTTPException
 from pathlib import Path
-from typing import TypeVar
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 HANG_TIMEOUT_SECONDS = int(os.environ.get("CURFEW_HANG_TIMEOUT_SECONDS", "120"))
-
-T = TypeVar("T")
 
 
 def run(*command: str | Path, stdin: str = "", env: dict[str, str] | None = None, cwd: Path | None = None) -> str:
@@ -23,13 +20,13 @@ def run(*command: str | Path, stdin: str = "", env: dict[str, str] | None = None
     return result.stdout
 
 
-def eventually(action: Callable[..., T], *arguments: object) -> T:
+def eventually[T](action: Callable[..., T], *arguments: object) -> T:
     """Retries until the action succeeds. The nodes use production timers, so a busy machine causes elections."""
     deadline = time.monotonic() + HANG_TIMEOUT_SECONDS
     while True:
         try:
             return action(*arguments)
-        except (AssertionError, OSError, HTTPException):
+        except AssertionError, OSError, HTTPException:
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.2)

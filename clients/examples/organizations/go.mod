@@ -1,6 +1,6 @@
 module organizations
 
-go 1.25.0
+go 1.27.0
 
 require curfew.example/go v0.0.0
 

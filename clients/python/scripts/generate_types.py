@@ -37,7 +37,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
 
-from ._typing import NotRequired
+from typing import NotRequired
 '''
 
 

@@ -8,7 +8,7 @@ import ipaddress
 import os
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import httpx
 import pytest
@@ -22,14 +22,13 @@ from curfew.testing.node import start_nodes
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 TIMEOUT_SECONDS = 20.0
 http = httpx.Client(timeout=5, trust_env=False)
 atexit.register(http.close)
 BINARY = Path(os.environ.get("CURFEW_BIN") or Path(__file__).parents[3] / "target/debug/curfew").absolute()
 
 
-def wait_until(description: str, condition: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
+def wait_until[T](description: str, condition: Callable[[], T | None], seconds: float = TIMEOUT_SECONDS) -> T:
     """Polls until the condition returns a truthy value, and returns that value."""
     deadline = time.monotonic() + seconds
     while not (result := condition()):
@@ -42,7 +41,7 @@ def create_certificate(directory: Path) -> tuple[str, str]:
     """Creates a self-signed certificate for 127.0.0.1. Returns the certificate and key paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     builder = x509.CertificateBuilder(
         issuer_name=name,
         subject_name=name,

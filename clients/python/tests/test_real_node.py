@@ -51,10 +51,10 @@ def test_node_keeps_data_on_restart_and_cleans_up_on_exit(tmp_path: Path, monkey
             assert redis.recv(100) == b"+OK\r\n"
         host, port = node.environment["REDIS_SENTINELS"].split(":")
         name = node.environment["REDIS_SENTINEL_NAME"]
-        with socket.create_connection((host, int(port)), 20) as sentinel:
+        with socket.create_connection((host, int(port)), 20) as watcher:
             command = f"*3\r\n$8\r\nSENTINEL\r\n$23\r\nget-master-addr-by-name\r\n${len(name)}\r\n{name}\r\n"
-            sentinel.sendall(command.encode())
-            assert sentinel.recv(100).endswith(f"\r\n{address.port}\r\n".encode())
+            watcher.sendall(command.encode())
+            assert watcher.recv(100).endswith(f"\r\n{address.port}\r\n".encode())
     assert not is_listening(node.url)
     assert not list(tmp_path.iterdir())
 

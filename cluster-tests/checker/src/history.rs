@@ -260,7 +260,7 @@ impl Call {
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let end_ms = Some(self.ended_at.ms()).filter(|_| self.response != Response::Unknown);
+        let end_ms = (self.response != Response::Unknown).then(|| self.ended_at.ms());
         write!(
             f,
             "call {} at {:?}, {} to {} ms: {:?} -> {:?}",

@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
-from typing import TypeVar
 
 from tried import journey, php, relay
 from tried.journey import Application, Browser, PageError
@@ -17,18 +16,17 @@ REQUEST_SECONDS = 1
 QUARANTINE_SECONDS = 2
 ROUNDS = 3
 
-A = TypeVar("A", bound=Application)
-Start = Callable[[Site, Store], A]
+type Start[A] = Callable[[Site, Store], A]
 Ending = Callable[[Browser], object]
 
 
-def try_out(site: Site, start: Start[A], store: Store | None = None) -> None:
+def try_out[A: Application](site: Site, start: Start[A], store: Store | None = None) -> None:
     check_logouts(site, start)
     site.expect_quiet_doctor()
     check_failover(site, start, store)
 
 
-def check_logouts(site: Site, start: Start[A]) -> A:
+def check_logouts[A: Application](site: Site, start: Start[A]) -> A:
     application = start(site, relay.start(site, site.variables))
     if application.keeps_session_id:
         site.allowed_findings.add("login_returned")
@@ -54,7 +52,7 @@ def check_logouts(site: Site, start: Start[A]) -> A:
     return application
 
 
-def check_failover(site: Site, start: Start[A], store: Store | None = None) -> None:
+def check_failover[A: Application](site: Site, start: Start[A], store: Store | None = None) -> None:
     """`store` defaults to HAProxy. The comparison with Redis shows whether the slow request saves its session."""
     if site.is_quick:
         return

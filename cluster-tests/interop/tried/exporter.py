@@ -47,7 +47,7 @@ def wait_for_figures(exporter: Server) -> None:
 def try_out(site: Site) -> None:
     address = urlsplit(site.variables["REDIS_URL"]).netloc.rpartition("@")[2]
     node = start(site, f"rediss://{address}", site.variables["CURFEW_API_KEY"])
-    sentinel = start(site, f"rediss://{site.variables['REDIS_SENTINELS'].split(',')[0]}")
+    watcher = start(site, f"rediss://{site.variables['REDIS_SENTINELS'].split(',')[0]}")
 
     def wait_for(exporter: Server, **expected: float) -> None:
         try:
@@ -61,15 +61,15 @@ def try_out(site: Site) -> None:
             wait_for(exporter, up=1, exporter_last_scrape_error=0)
             wait_for_figures(exporter)
     with site.check("the Sentinel of a healthy cluster has a quorum"):
-        wait_for(sentinel, up=1, sentinel_master_ckquorum_status=1, sentinel_master_ok_sentinels=3)
+        wait_for(watcher, up=1, sentinel_master_ckquorum_status=1, sentinel_master_ok_sentinels=3)
     with site.check("doctor reports no refusal"):
         assert "refused" not in site.doctor()
     with site.check("with one node down, it has a quorum and two Sentinels"):
         site.nodes[2].kill()
-        wait_for(sentinel, sentinel_master_ckquorum_status=1, sentinel_master_status=1, sentinel_master_ok_sentinels=2)
+        wait_for(watcher, sentinel_master_ckquorum_status=1, sentinel_master_status=1, sentinel_master_ok_sentinels=2)
     with site.check("with two nodes down, it has no quorum, and its master is down"):
         site.nodes[1].kill()
-        wait_for(sentinel, up=1, sentinel_master_ckquorum_status=0, sentinel_master_status=0)
+        wait_for(watcher, up=1, sentinel_master_ckquorum_status=0, sentinel_master_status=0)
     with site.check("a node without a leader is down"):
         site.nodes[1].kill()
         site.nodes[2].kill()
@@ -81,5 +81,5 @@ def try_out(site: Site) -> None:
         wait_for(node, up=0)
         site.repair()
         wait_for(node, up=1)
-        wait_for(sentinel, sentinel_master_ckquorum_status=1, sentinel_master_ok_sentinels=3)
-    site.show("the exporter's log", node.log[-1500:] + sentinel.log[-1500:])
+        wait_for(watcher, sentinel_master_ckquorum_status=1, sentinel_master_ok_sentinels=3)
+    site.show("the exporter's log", node.log[-1500:] + watcher.log[-1500:])

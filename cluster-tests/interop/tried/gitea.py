@@ -46,7 +46,8 @@ class Gitea(Application):
         # Gitea refuses to run as root without the second variable.
         settings = {"HOME": str(folder), "GITEA_I_AM_BEING_UNSAFE_RUNNING_AS_ROOT": "true"}
         if "REDIS_SENTINELS" in store:
-            url = "rediss+sentinel://:{CURFEW_API_KEY}@{REDIS_SENTINELS}/0?mastername=curfew&maxretries=20".format_map(store)
+            url = "rediss+sentinel://:{CURFEW_API_KEY}@{REDIS_SENTINELS}/0".format_map(store)
+            url += "?mastername=curfew&maxretries=20"
             settings["SSL_CERT_FILE"] = str(site.folder / store["CURFEW_CA_FILE"])
         file = folder / "app.ini"
         file.write_text(SETTINGS.format(account=getpass.getuser(), folder=folder, port=port, store=url))

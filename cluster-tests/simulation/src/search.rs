@@ -19,7 +19,6 @@ const TRACED_SEEDS_MAX: u64 = 64;
 
 /// Runs a search over a seed range (`FIRST END SECONDS`), or a single seed (`SEED`) when invoked as
 /// a child process.
-#[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     let numbers: Result<Vec<u64>, _> = arguments.iter().map(|argument| argument.parse()).collect();
     if let Ok(filter) = env::var("CURFEW_SIMULATION_LOG") {

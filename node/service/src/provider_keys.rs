@@ -170,7 +170,9 @@ impl ProviderKeys {
         let bytes = bytes.max(TOKEN_MIN_BYTES);
         let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
         let used_bytes = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Some(KeyWaitPermit { set, bytes }).filter(|_| used_bytes + bytes <= share)
+        // Dropping a refused permit gives its bytes back.
+        let permit = KeyWaitPermit { set, bytes };
+        (used_bytes + bytes <= share).then_some(permit)
     }
 }
 

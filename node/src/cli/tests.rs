@@ -423,7 +423,7 @@ fn reads_invitation_from_file_or_stdin() {
         .into_iter()
         .chain(extra_args.iter().copied())
         .map(OsString::from);
-        run_with_console(&mut console, None, args, |_, launch| {
+        let _ = run_with_console(&mut console, None, args, |_, launch| {
             invitation = launch.invitation;
             ExitCode::SUCCESS
         });
@@ -1674,9 +1674,10 @@ fn api_key_create_output_is_accepted_as_key_file() {
         .concat()
         .into_iter()
         .map(OsString::from);
-    run_with_console(&mut terminal, None, args, |_, _| {
+    let code = run_with_console(&mut terminal, None, args, |_, _| {
         panic!("unexpected call to serve")
     });
+    assert_eq!(code, ExitCode::SUCCESS);
     for stdout in [json.into_bytes(), table] {
         std::fs::write(&saved_key, &stdout).unwrap();
         let output = run_cli(&[

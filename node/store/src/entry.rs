@@ -28,8 +28,13 @@ impl LogPos {
 
     pub(crate) fn to_bytes(self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
-        for (field, value) in bytes.chunks_exact_mut(8).zip([self.term, self.index]) {
-            field.copy_from_slice(&value.to_be_bytes());
+        for (field, value) in bytes
+            .as_chunks_mut()
+            .0
+            .iter_mut()
+            .zip([self.term, self.index])
+        {
+            *field = value.to_be_bytes();
         }
         bytes
     }

@@ -80,7 +80,7 @@ impl Health {
     pub fn try_reserve(&self, bytes: u64, keep_free: u64) -> bool {
         let reserve = |free: u64| free.checked_sub(bytes).filter(|&rest| rest >= keep_free);
         let free = &self.0.free_bytes;
-        free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reserve)
+        free.try_update(Ordering::Relaxed, Ordering::Relaxed, reserve)
             .is_ok()
     }
 

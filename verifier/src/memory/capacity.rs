@@ -18,7 +18,7 @@ impl Capacity {
     pub(super) fn reserve(&self) -> Result<(), Full> {
         let increment = |used| (used < self.max).then_some(used + 1);
         self.used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, increment)
             .map(drop)
             .map_err(|_| Full)
     }

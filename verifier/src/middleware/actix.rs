@@ -152,7 +152,7 @@ where
                     Ok(response.map_into_left_body())
                 }
                 Err(rejection) => Ok(request
-                    .into_response(HttpResponse::from(&rejection))
+                    .into_response(HttpResponse::from(&*rejection))
                     .map_into_right_body()),
             }
         })

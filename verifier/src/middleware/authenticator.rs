@@ -71,9 +71,9 @@ impl Authenticator {
     pub(super) async fn authenticate(
         &self,
         tokens: Result<Vec<&str>, Box<Answer>>,
-    ) -> Result<Option<Verified>, Answer> {
+    ) -> Result<Option<Verified>, Box<Answer>> {
         let mut verdicts = Vec::new();
-        for jwt in tokens.map_err(|error| *error)? {
+        for jwt in tokens? {
             verdicts.push(
                 self.verifier
                     .verify_async(jwt)
@@ -87,7 +87,7 @@ impl Authenticator {
             |rejection| rejection.status() == 503,
             Answer::two_users,
         )? {
-            None if !self.optional => Err(Answer::missing()),
+            None if !self.optional => Err(Box::new(Answer::missing())),
             verified => Ok(verified),
         }
     }

@@ -132,7 +132,7 @@ where
             });
             let verified = match authenticator.authenticate(tokens).await {
                 Ok(verified) => verified,
-                Err(rejection) => return Ok(Response::from(&rejection)),
+                Err(rejection) => return Ok(Response::from(&*rejection)),
             };
             let has_user = verified.is_some();
             if let Some(verified) = verified {

@@ -21,13 +21,14 @@ interface Waiting {
 
 export class Batcher {
   readonly #http: HttpClient;
-  /** Cloudflare Workers don't let one request wait for the I/O of another. */
-  readonly #isEnabled = !isServerless() && CALLS_MAX > 0;
+  readonly #isEnabled: boolean;
   readonly #queues = new Map<string, Waiting[]>();
   #inFlight = 0;
 
-  constructor(http: HttpClient) {
+  /** A serverless platform may not let one request wait for the I/O of another. */
+  constructor(http: HttpClient, isLongRunning: boolean) {
     this.#http = http;
+    this.#isEnabled = isLongRunning && !isServerless() && CALLS_MAX > 0;
   }
 
   /** A request waits for the end of the turn only if another one is in flight. */

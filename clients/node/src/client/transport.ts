@@ -59,10 +59,10 @@ export class FailoverTransport {
   readonly #nodes: NodeList;
   readonly #fakeCluster = activeFakeCluster();
 
-  constructor(settings: ResolvedSettings) {
+  constructor(settings: ResolvedSettings, isLongRunning = true) {
     this.#settings = settings;
     this.#http = new HttpClient(settings, { isBackground: false });
-    this.#batcher = new Batcher(this.#http);
+    this.#batcher = new Batcher(this.#http, isLongRunning);
     this.#nodes = new NodeList(settings.nodes);
   }
 

@@ -2,6 +2,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
+import { FailoverTransport } from "../client/transport.js";
 import { RequestScope } from "../client/request-scope.js";
 import { CurfewError, SettingsError, Unavailable } from "../errors.js";
 import { toUserError } from "../problem.js";
@@ -77,7 +78,7 @@ export class Sessions {
     const browserCookie = new SessionCookie(settings, crossSite, "browser");
     const isPassive = matchPassivePaths(settings.passivePaths);
     const lifetimes = readLifetimes(settings);
-    this.client = new Client(settings);
+    this.client = new Client(settings, new FailoverTransport(resolved, feed));
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(this.client, verifier, resolved);
     this.#services = {

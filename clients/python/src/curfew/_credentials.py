@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
@@ -17,11 +17,10 @@ if TYPE_CHECKING:
 
     from .settings import Settings
 
-T = TypeVar("T")
 _log = logging.getLogger("curfew")
 
 
-class Reloadable(Generic[T]):
+class Reloadable[T]:
     """A setting that may come from a file."""
 
     def __init__(self, value: T, read: Callable[[], T] | None = None) -> None:

@@ -203,10 +203,10 @@ def _exchange(connection: http.client.HTTPConnection, request: Request) -> Strea
 
 class _LoopSession(NamedTuple):
     session: aiohttp.ClientSession
-    closer: AsyncGenerator[None, None]
+    closer: AsyncGenerator[None]
 
 
-async def _close_with_loop(session: aiohttp.ClientSession) -> AsyncGenerator[None, None]:
+async def _close_with_loop(session: aiohttp.ClientSession) -> AsyncGenerator[None]:
     """Closes the session at loop shutdown. Loops have no shutdown hook, but they do close started generators."""
     async with session:
         yield
@@ -239,7 +239,7 @@ class AsyncSender:
             ) as response:
                 while chunk := await response.content.readany():
                     body.add(chunk)
-        except (OSError, aiohttp.ClientError, aiohttp.http.HttpProcessingError, asyncio.TimeoutError) as error:
+        except (OSError, aiohttp.ClientError, aiohttp.http.HttpProcessingError) as error:
             if isinstance(error, aiohttp.ClientConnectorCertificateError) and self._ca.reload(ca):
                 return await self.send(request)
             raise _node_error(error) from None
@@ -272,7 +272,7 @@ class AsyncSender:
 
 def _node_error(error: BaseException) -> NodeError:
     """Describes the error without including the URL, which aiohttp's own messages contain."""
-    if isinstance(error, (TimeoutError, asyncio.TimeoutError)):
+    if isinstance(error, TimeoutError):
         return NodeError("it did not respond in time")
     cause = (error.__cause__ or error) if isinstance(error, aiohttp.ClientError) else error
     return NodeError((isinstance(cause, OSError) and str(cause)) or type(cause).__name__)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import inspect
 import sys
-from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, overload
+from typing import TYPE_CHECKING, Any, NoReturn, overload
 from urllib.parse import quote
 
 from ._request_scope import within
@@ -30,15 +30,15 @@ from .web.request import WEBSOCKET
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from typing import Unpack
 
-    from ._typing import Unpack
     from .types import AcrName
     from .web import WebOptions
 
     # Each framework defines these types differently.
-    Scope: TypeAlias = Any
-    Receive: TypeAlias = Any
-    Send: TypeAlias = Any
+    type Scope = Any
+    type Receive = Any
+    type Send = Any
     App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 __all__ = ["AsyncSession", "CurfewMiddleware", "devices", "login_required", "session_of"]

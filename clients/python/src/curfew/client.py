@@ -15,9 +15,8 @@ from .settings import Settings
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping
     from types import TracebackType
-    from typing import Literal
+    from typing import Literal, Self, Unpack
 
-    from ._typing import Self, Unpack
     from .settings import SettingsOptions
     from .types import (
         AuthenticateRequest,

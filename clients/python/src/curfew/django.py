@@ -12,8 +12,7 @@ import functools
 import itertools
 import logging
 import sys
-from http.cookies import Morsel
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, NoReturn, cast, overload
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.conf import settings
@@ -30,7 +29,6 @@ from .errors import CurfewError
 from .settings import wrong_setting
 from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to, django_cache
 from .web.connection import can_cut_asgi, can_cut_wsgi, reset_asgi, reset_wsgi
-from .web.cookie import PARTITIONED
 from .web.devices import devices as show_devices
 from .web.django_cache import MayBeCached as MayBeCached
 from .web.guard import Guard, callers, decorate, describe_guard_above_route, has_its_name
@@ -42,7 +40,6 @@ if TYPE_CHECKING:
     from .types import AcrName
     from .web import Answer, AsyncSessionData, SessionData
 
-V = TypeVar("V", bound="Callable[..., Any]")
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
 _SHARED_WITH_NINJA: set[Any] = set()
 """Django Ninja views that the application has also guarded for another route."""
@@ -212,9 +209,13 @@ class CurfewMiddleware:
 
 
 @overload
-def login_required(view: V, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> V: ...
+def login_required[V: Callable[..., Any]](
+    view: V, *, acr: AcrName | None = None, max_age_seconds: int | None = None
+) -> V: ...
 @overload
-def login_required(*, acr: AcrName | None = None, max_age_seconds: int | None = None) -> Callable[[V], V]: ...
+def login_required[V: Callable[..., Any]](
+    *, acr: AcrName | None = None, max_age_seconds: int | None = None
+) -> Callable[[V], V]: ...
 def login_required(
     view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> Any:
@@ -222,17 +223,8 @@ def login_required(
     return decorate(functools.partial(_protect, Guard.of(acr, max_age_seconds, unknown)), view)
 
 
-class _PartitionedCookie(Morsel[str]):
-    """Adds an attribute that the standard library supports only from Python 3.14 on."""
-
-    def OutputString(self, attrs: Any = None) -> str:  # noqa: N802
-        return super().OutputString(attrs) + PARTITIONED
-
-
 def _set_cookie(response: HttpResponseBase, header: str) -> None:
-    response.cookies.load(header.removesuffix(PARTITIONED))  # Django's test client reads only `response.cookies`.
-    if header.endswith(PARTITIONED):
-        response.cookies[header.partition("=")[0]].__class__ = _PartitionedCookie
+    response.cookies.load(header)  # Django's test client reads only `response.cookies`.
 
 
 def _protect(guard: Guard, view: Any) -> Any:

@@ -13,7 +13,7 @@ import functools
 import inspect
 import sys
 import weakref
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, NoReturn, cast, overload
 
 from flask import Response, current_app, g, has_request_context, request
 from flask import session as flask_session
@@ -37,16 +37,14 @@ from .web.request import WEBSOCKET
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from typing import Unpack
 
     from flask import Flask, Request
 
-    from ._typing import Unpack
     from .types import AcrName
     from .web import Answer, WebOptions
     from .web.cookie import SessionCookie
 
-P = ParamSpec("P")
-T = TypeVar("T")
 LOCAL_COOKIE = "curfew_session"
 """The cookie name on ``http://localhost``, chosen to avoid Flask's own ``session`` cookie."""
 __all__ = ["Curfew", "Session", "devices", "login_required"]
@@ -319,14 +317,14 @@ def _session() -> Session:
 
 
 @overload
-def login_required(
+def login_required[**P, T](
     view: Callable[P, T], *, acr: AcrName | None = None, max_age_seconds: int | None = None
 ) -> Callable[P, T]: ...
 @overload
-def login_required(
+def login_required[**P, T](
     *, acr: AcrName | None = None, max_age_seconds: int | None = None
 ) -> Callable[[Callable[P, T]], Callable[P, T]]: ...
-def login_required(
+def login_required[**P, T](
     view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
 ) -> Any:
     """Restricts a view to logged-in users. Put it below ``@app.route``. Takes the same options as ``require``."""

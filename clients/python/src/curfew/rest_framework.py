@@ -83,7 +83,7 @@ class DjangoUserAuthentication(CurfewAuthentication):
         """Loads the user from the database."""
         try:
             return get_user_model()._default_manager.get(**{self.user_field: session.user_id})
-        except (ObjectDoesNotExist, ValidationError, ValueError):
+        except ObjectDoesNotExist, ValidationError, ValueError:
             return None
 
 

@@ -20,7 +20,7 @@ from . import _process
 from .errors import ApiKeyRefused, SettingsError
 
 if TYPE_CHECKING:
-    from ._typing import Unpack
+    from typing import Unpack
 
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10

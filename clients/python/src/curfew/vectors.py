@@ -82,7 +82,7 @@ class Scenario:
                 self.core.set_keys(self.scenario["jwks"][value].encode(), self.core.key_fetches_requested)
             else:
                 raise SystemExit(f"this release does not know the step `{action}`; upgrade the package")
-        except (FeedError, KeysError):
+        except FeedError, KeysError:
             pass
 
     def _stream(self, data: bytes, expected: list[str] | None) -> bool:

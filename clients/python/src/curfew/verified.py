@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 
@@ -33,7 +33,7 @@ class VerifiedSession:
     @property
     def expires_at(self) -> datetime:
         """When the JWT expires. The session may last longer."""
-        return datetime.fromtimestamp(self._claims["exp"], tz=timezone.utc)
+        return datetime.fromtimestamp(self._claims["exp"], tz=UTC)
 
     def __repr__(self) -> str:
         return f"VerifiedSession(user_id={self.user_id!r}, session_id={self.session_id!r})"

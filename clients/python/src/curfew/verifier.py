@@ -21,8 +21,8 @@ from .settings import Settings
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
+    from typing import Self, Unpack
 
-    from ._typing import Self, Unpack
     from ._verifier.core import Core
     from ._verifier.feed import Feed
     from .settings import SettingsOptions
@@ -147,7 +147,7 @@ class Verifier:
                     raise Unavailable(f"the verifier is not ready: {reason}", code="verifier_stale", retry_after=1.0)
                 feed.changed.wait(remaining)
 
-    async def aready(self, timeout: float = 10.0) -> None:
+    async def aready(self, timeout: float = 10.0) -> None:  # noqa: ASYNC109 - it mirrors `ready`
         """Does the same as :meth:`ready` without blocking the event loop."""
         await asyncio.to_thread(self.ready, timeout)
 

@@ -110,7 +110,7 @@ urlpatterns = [
     path("public", lambda _: HttpResponse("public", headers=common.PUBLIC_HEADERS)),
     path("devices", devices),
     path("logout", logout),
-    *map(re_path, ("^(me|download|events)$", "^(strong)$", "^(.*)$"), views),
+    *map(re_path, ("^(me|download|events)$", "^(strong)$", "^(.*)$"), views, strict=False),
 ]
 wsgi = WSGIHandler
 asgi = ASGIHandler

@@ -35,7 +35,7 @@ impl DueTime {
     pub(super) fn claim(&self, now_ms: u64) -> bool {
         let postpone = |due_ms| (now_ms >= due_ms).then_some(now_ms + CALL_MAX_MS);
         self.0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, postpone)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, postpone)
             .is_ok()
     }
 }

@@ -196,7 +196,7 @@ fn python(module: &str) -> Command {
 /// Returns a reason if the SDK can't run on this machine.
 fn skip_reason() -> Option<String> {
     let mut check = interpreter();
-    check.args(["-c", "import sys, aiohttp, cryptography; sys.exit(None if sys.version_info >= (3, 10) else 'it is older than 3.10')"]);
+    check.args(["-c", "import sys, aiohttp, cryptography; sys.exit(None if sys.version_info >= (3, 15) else 'it is older than 3.15')"]);
     match binary::spawn(check.stdout(Stdio::null()).stderr(Stdio::piped()))
         .and_then(Child::wait_with_output)
     {

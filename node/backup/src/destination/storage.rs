@@ -98,7 +98,7 @@ impl Storage for ArchiveStorage {
         };
         let reset = |count| (count >= FULL_ERRORS_MIN).then_some(0);
         self.full_errors
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, reset)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, reset)
             .is_ok()
             || !is_s3(directory) && rustix::fs::statvfs(directory).is_ok_and(is_low)
     }

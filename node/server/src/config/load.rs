@@ -91,7 +91,7 @@ impl Config {
         config.expose_default_listeners(&layers);
         config.apply_redis_defaults();
         config.policy.mark_explicit(|name| {
-            describe_source(layers.find_metadata(&format!("policy.{name}"))) != DEFAULT_SOURCE
+            describe_source(layers.find_metadata(format!("policy.{name}"))) != DEFAULT_SOURCE
         });
         let problems =
             validation::validate(&config, &|key| describe_source(layers.find_metadata(key)));
@@ -378,9 +378,9 @@ fn to_problem(error: figment::Error) -> SettingProblem {
     SettingProblem {
         key: error.path.join("."),
         source: error
-            .metadata
-            .as_ref()
-            .map(|metadata| describe_source(Some(metadata)))
+            .origins()
+            .first()
+            .map(|origin| describe_source(Some(&origin.metadata)))
             .unwrap_or_default(),
         message,
     }

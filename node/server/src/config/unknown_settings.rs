@@ -44,7 +44,7 @@ pub(super) fn find_problems(
         match (known.get(name), value) {
             (None, _) => problems.push(problem("", name, &names(&known))),
             (Some(Value::Dict(_, settings)), Value::Dict(_, section)) => {
-                let unknown = section.keys().filter(|key| !settings.contains_key(*key));
+                let unknown = section.keys().filter(|key| !settings.contains_key(key));
                 problems.extend(unknown.map(|key| problem(name, key, &names(settings))));
             }
             // Deserialization reports a known section that is not a table.

@@ -93,7 +93,7 @@ pub(super) async fn forward_auth(
             );
         }
         Ok(None) => Answer::missing(),
-        Err(rejection) => rejection,
+        Err(rejection) => *rejection,
     };
     let use_503 = unavailable_status(headers) == 503 && rejection.status() == 503;
     rejection_response(
@@ -110,7 +110,7 @@ pub(super) async fn forward_auth(
 async fn authenticate(
     state: &SidecarState,
     headers: &HeaderMap,
-) -> Result<Option<Verified>, Answer> {
+) -> Result<Option<Verified>, Box<Answer>> {
     let jwts = state
         .carrier
         .find_all(
@@ -130,6 +130,7 @@ async fn authenticate(
         |rejection| rejection.status() == 503,
         Answer::two_users,
     )
+    .map_err(Box::new)
 }
 
 fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {

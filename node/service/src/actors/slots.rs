@@ -128,7 +128,7 @@ impl Slots {
     pub(super) fn try_reserve(&self, live_max: usize) -> bool {
         let add_one = |current| (current < live_max as u64).then_some(current + 1);
         let live = &self.counters.live;
-        live.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add_one)
+        live.try_update(Ordering::SeqCst, Ordering::SeqCst, add_one)
             .is_ok()
     }
 

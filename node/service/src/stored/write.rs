@@ -480,7 +480,7 @@ impl StoredSessions<'_> {
             // Encryption changes a value at every save, so all such values count as equal.
             let compared = match metadata.is_unreadable {
                 true => may_be_encrypted_session(key, value, has_users).then_some(&[][..]),
-                false => Some(value).filter(|_| !has_users && !value.is_empty()),
+                false => (!has_users && !value.is_empty()).then_some(value),
             };
             let compared = compared.filter(|_| !reader.has_no_logins());
             metadata.value_digest = compared.map(|value| digest(key, value));

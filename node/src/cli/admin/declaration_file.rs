@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use toml_edit::ser::ValueSerializer;
-use toml_edit::{ImDocument, Item, Key, Value as Toml};
+use toml_edit::{Document, Item, Key, Value as Toml};
 
 pub(super) struct DeclarationFile {
     /// The request, which contains the secrets.
@@ -35,7 +35,7 @@ impl DeclarationFile {
             is_dry_run,
         };
         // The parser's full error quotes the line, which might contain a secret.
-        let document = ImDocument::parse(file.text.clone()).map_err(|error| {
+        let document = Document::parse(file.text.clone()).map_err(|error| {
             let reason = format!("invalid TOML: {}", error.message().replace('\n', "; "));
             CliError::Usage(file.describe(error.span().unwrap_or_default().start, &reason))
         })?;

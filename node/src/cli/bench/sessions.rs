@@ -123,7 +123,7 @@ impl SessionFactory {
         let worker = |index: usize| -> Result<(), CliError> {
             let client = self.client(index);
             while remaining
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
                     remaining.checked_sub(1)
                 })
                 .is_ok()

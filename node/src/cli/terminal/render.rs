@@ -47,7 +47,7 @@ pub(crate) fn named_values<'a>(rows: impl IntoIterator<Item = (&'a str, String)>
 
 fn borderless_table() -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table
 }
 

@@ -260,7 +260,7 @@ impl State {
     pub(super) fn end_secret(&mut self, hash: &SecretHash, end: SecretEnd) {
         let has_room = self.tables.used_secrets.len() < USED_SECRETS_MAX / 2;
         if self.remembers_used_secrets() && (has_room || self.secret_end(hash).is_some()) {
-            let end = Some(end).filter(|_| self.versions_configuration());
+            let end = self.versions_configuration().then_some(end);
             self.remember_secret(UsedSecret::prefix(hash), end.unwrap_or_default());
         }
     }

@@ -18,12 +18,9 @@ impl UserHash {
     /// Hashes a user ID. Anonymous sessions (`None`) all get the same hash.
     pub(crate) fn for_user(user_id: Option<&str>) -> Self {
         let hash = digest(&SHA256, user_id.unwrap_or_default().as_bytes());
-        let mut words = hash
-            .as_ref()
-            .chunks_exact(8)
-            .map(|word| u64::from_be_bytes(word.try_into().expect("a word has 8 bytes")));
-        Self(std::array::from_fn(|_| {
-            words.next().expect("a hash has four words")
+        let (words, _) = hash.as_ref().as_chunks();
+        Self(std::array::from_fn(|index| {
+            u64::from_be_bytes(words[index])
         }))
     }
 }

@@ -49,7 +49,7 @@ pub(super) struct QueuedRows {
 pub(super) type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Row keys are short, and storing them inline saves a cache miss on each lookup.
-type InlineKey = SmallVec<[u8; 16]>;
+type InlineKey = SmallVec<u8, 16>;
 
 /// A row's latest value. The bytes are shared with the in-memory state.
 struct PendingValue {
@@ -111,7 +111,7 @@ impl Checkpoint {
                 key_bytes + value.as_ref().map_or(0, |value| value.len() as u64)
             };
             self.bytes += row_size(&value);
-            match self.rows.entry(InlineKey::from_slice(&key)) {
+            match self.rows.entry(InlineKey::from(&key[..])) {
                 Entry::Vacant(entry) => {
                     entry.insert(PendingValue {
                         value,

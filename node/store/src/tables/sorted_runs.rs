@@ -46,9 +46,9 @@ pub(super) fn write<'a>(
         bytes.extend_from_slice(&value_len.to_be_bytes());
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value.unwrap_or_default());
-        bytes
-            .chunks_exact(RUN_CHUNK_BYTES)
-            .try_for_each(&mut write_chunk)?;
+        for chunk in bytes.as_chunks::<RUN_CHUNK_BYTES>().0 {
+            write_chunk(chunk)?;
+        }
         bytes.drain(..bytes.len() / RUN_CHUNK_BYTES * RUN_CHUNK_BYTES);
     }
     bytes.extend_from_slice(&END_OF_RUN.to_be_bytes());

@@ -102,7 +102,7 @@ fn write_until_killed(dir: PathBuf) {
     }
     let (permit_tx, permit_rx) = channel();
     (0..IN_FLIGHT_APPENDS_MAX).for_each(|_| permit_tx.send(()).unwrap());
-    for iteration in 1.. {
+    for iteration in 1..=u64::MAX {
         next_index = write_batch(&store, next_index, iteration, &permit_tx, &permit_rx);
     }
 }

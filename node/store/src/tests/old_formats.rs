@@ -73,7 +73,7 @@ struct FailingSyncer(AtomicUsize);
 impl Syncer for FailingSyncer {
     fn sync(&self, _path: &Path, file: &File) -> std::io::Result<()> {
         (self.0)
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub(1)
             })
             .map_err(|_| std::io::Error::other("the disk is broken"))?;

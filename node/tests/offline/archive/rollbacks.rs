@@ -10,7 +10,7 @@ use curfew_model::domain::{ClusterId, SessionId, Timestamp};
 use curfew_state::SessionRestoreMode;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

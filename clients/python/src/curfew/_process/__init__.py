@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-T = TypeVar("T")
 
 
 class FakeCluster(Protocol):
@@ -29,7 +27,7 @@ fake_cluster: FakeCluster | None = None
 """Set by :mod:`curfew.testing`. While it is set, clients and verifiers use it instead of the nodes."""
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that is created lazily, once per process and, by default, once per fake cluster.
 
     It compares process IDs because uWSGI forks without running Python's fork hooks. It uses no lock, because a fork

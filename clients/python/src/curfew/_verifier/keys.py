@@ -86,7 +86,7 @@ class Keys:
             raise InvalidJwtError("its `alg` does not match the key")
         try:
             key.check(decode(jwt.signature), f"{jwt.header}.{jwt.payload}".encode())
-        except (InvalidSignature, ValueError):
+        except InvalidSignature, ValueError:
             raise InvalidJwtError("its signature is invalid") from None
         if len(self._header_cache) < HEADERS_MAX:
             self._header_cache[jwt.header] = kid, alg
@@ -111,7 +111,7 @@ def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
         raise KeysError(f"the key {kid} has no `alg`, or one that does not match its type")
     try:
         return Key(alg, _ALGORITHMS[alg][2](jwk))
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise KeysError(f"the key {kid} cannot be read") from None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from ..errors import CurfewError
@@ -15,7 +15,7 @@ SESSION_ID = re.compile("ses_[A-Za-z0-9_-]{21}[AQgw]")
 DEPTH_MAX = 16
 _POSITION = re.compile(r"(?=.{3,128}\Z)([!-~]+)\.(0|[1-9][0-9]*)")
 _TIME = re.compile(r"(\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d)(?:\.(\d{1,3})\d{0,6})?Z", re.ASCII)
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
 

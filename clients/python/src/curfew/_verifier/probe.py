@@ -135,7 +135,7 @@ class NodeProbe:
             freshness = json.loads(require_ok(self._sender.send(request)).body)
             is_fresh = freshness["fresh"] is True
             age_us = int(freshness["staleness_ms"]) * 1000
-        except (NodeError, StatusError, ValueError, KeyError, TypeError):
+        except NodeError, StatusError, ValueError, KeyError, TypeError:
             return False
         lease = feed.core.lease
         return is_fresh and (lease.until_us == 0 or sent_us - lease.as_of_us > age_us + MARGIN_SECONDS * 1_000_000)

@@ -25,7 +25,7 @@ def read_object(text: bytes | str, depth_max: int) -> dict[str, Any]:
         value = _DECODER.decode(decoded)
         if "\\u" in decoded:
             json.dumps(value, ensure_ascii=False).encode()
-    except (ValueError, RecursionError, OverflowError):
+    except ValueError, RecursionError, OverflowError:
         raise NotStrictError from None
     if not isinstance(value, dict) or not _is_within_depth(value, depth_max):
         raise NotStrictError

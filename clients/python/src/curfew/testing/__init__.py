@@ -22,8 +22,8 @@ from .routes import Routes
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from http.cookiejar import CookieJar
+    from typing import Self
 
-    from .._typing import Self
     from ..types import Session
     from .store import Record
 

@@ -53,7 +53,7 @@ class Feeds:
         """Returns a JWT's claims if this key signed it."""
         try:
             claims: dict[str, Any] = json.loads(base64.urlsafe_b64decode(jwt.split(".")[1] + "=="))
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             return None
         return claims if self.sign(claims) == jwt else None
 

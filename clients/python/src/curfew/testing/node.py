@@ -22,8 +22,7 @@ from .. import _process
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-
-    from .._typing import Self
+    from typing import Self
 
 _START_SECONDS_MAX = 60
 _START_ATTEMPTS = 3
@@ -164,7 +163,7 @@ class RunningNode:
             try:
                 connection.request("GET", path, headers={"Authorization": f"Bearer {self.api_key}"})
                 return connection.getresponse().status == http.client.OK
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return False
 
     def _startup_error(self, problem: str) -> RuntimeError:

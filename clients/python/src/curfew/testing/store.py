@@ -9,7 +9,7 @@ import secrets
 import threading
 import time
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from .._verifier.messages import Revocation
@@ -236,12 +236,10 @@ def new_token() -> str:
 
 def moment(after_seconds: float = 0, since: str | None = None) -> str:
     """Formats a timestamp as a node would."""
-    timestamp = datetime.fromtimestamp(
-        (time.time() if since is None else seconds_of(since)) + after_seconds, timezone.utc
-    )
+    timestamp = datetime.fromtimestamp((time.time() if since is None else seconds_of(since)) + after_seconds, UTC)
     return timestamp.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def seconds_of(text: str) -> float:
     """Parses an RFC 3339 timestamp into Unix seconds."""
-    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
+    return datetime.fromisoformat(text).timestamp()

@@ -72,4 +72,4 @@ def _time_at(claims: dict[str, Any], lifetime_fraction: float) -> float:
 
 
 def _parse_time(text: str) -> float:
-    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
+    return datetime.fromisoformat(text).timestamp()

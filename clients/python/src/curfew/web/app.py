@@ -30,7 +30,8 @@ from .nodes import AsyncNodes, BlockingNodes, Flights
 from .state import LoginState
 
 if TYPE_CHECKING:
-    from .._typing import Unpack
+    from typing import Unpack
+
     from .identity import Identity
     from .nodes import Nodes
     from .request import WebRequest

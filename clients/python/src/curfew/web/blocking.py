@@ -6,7 +6,7 @@ Internal, except for :class:`Session`.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Literal, NoReturn, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Literal, NoReturn, Protocol, runtime_checkable
 
 from .cut import GRACE_SECONDS, end_response
 from .data import SessionData
@@ -16,15 +16,14 @@ from .state import Visitor
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
+    from typing import Unpack
 
-    from .._typing import Unpack
     from ..types import AcrName, ChangeRequest
     from .app import Web
     from .session import LoginOptions
     from .state import LoginState
 
 
-T = TypeVar("T")
 LOOK_SECONDS = 0.5
 """How often a streaming response checks its session."""
 
@@ -108,7 +107,7 @@ class Session(Visitor):
         """Whether the session has ended. Check this before each chunk of a streaming response."""
         return not run(self.steps.goes_on())
 
-    def until_ended(self, parts: Iterable[T]) -> Iterator[T]:
+    def until_ended[T](self, parts: Iterable[T]) -> Iterator[T]:
         """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
         active_at = time.monotonic()
         try:

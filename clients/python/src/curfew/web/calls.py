@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Protocol, cast
 
 from .._request_scope import within
 from ..errors import CurfewError
@@ -13,15 +13,12 @@ if TYPE_CHECKING:
 
     from .state import LoginState
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 class _HasState(Protocol):
     state: LoginState
 
 
-class Noted(Generic[P, T]):
+class Noted[**P, T]:
     """Decorates a coroutine method to record its calls and errors in :class:`~curfew.web.LoginState`."""
 
     def __init__(self, method: Callable[Concatenate[Any, P], Awaitable[T]]) -> None:

@@ -80,4 +80,4 @@ def max_age_of(session: Session) -> int:
 
 
 def _parse_timestamp(text: str) -> datetime:
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+    return datetime.fromisoformat(text)

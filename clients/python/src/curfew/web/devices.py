@@ -69,6 +69,6 @@ def _selection_from_body(body: bytes, content_type: str) -> dict[str, Any] | Non
         if fields.get("others") in (True, "true"):
             return {"others": True}
         session_id = fields.get("session_id")
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         return None
     return {"session_id": session_id} if isinstance(session_id, str) else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from html import escape
 from typing import Any
 
@@ -64,5 +64,5 @@ def _render_device(device: dict[str, Any]) -> str:
 
 
 def _render_time(text: str) -> str:
-    timestamp = datetime.fromisoformat(text.replace("Z", "+00:00")).astimezone(timezone.utc)
+    timestamp = datetime.fromisoformat(text).astimezone(UTC)
     return f'<time datetime="{escape(text)}">{timestamp:%d %B %Y, %H:%M} UTC</time>'

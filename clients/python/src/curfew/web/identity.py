@@ -9,7 +9,7 @@ import logging
 import math
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from .._circuit_breaker import CircuitBreaker
 from .._verifier.jwt import InvalidJwtError, change_index, parse, read_claims
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from ..verifier import LazyVerifier
     from .nodes import BlockingNodes, Nodes
 
-T = TypeVar("T")
 REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""
 ISSUER_SECONDS = 300.0
@@ -91,7 +90,7 @@ class Identifier:
         self._background = BackgroundCalls(background_nodes)
         self._can_report_jwts = True
 
-    async def _ask(self, nodes: Nodes, call: Callable[..., Awaitable[T]], *arguments: str, **fields: object) -> T:
+    async def _ask[T](self, nodes: Nodes, call: Callable[..., Awaitable[T]], *arguments: str, **fields: object) -> T:
         async with self.breaker.guard(nodes.sleep):
             return await call(*arguments, **fields)
 
@@ -394,7 +393,7 @@ def _is_signed(keys: Keys, jwt: str) -> bool:
     try:
         parts = parse(jwt)
         keys.check(parts, *keys.header(parts.header))
-    except (InvalidJwtError, KeyError):
+    except InvalidJwtError, KeyError:
         return False
     return True
 
@@ -433,7 +432,7 @@ def _decode_unverified(jwt: str) -> VerifiedSession:
     try:
         header, claims = (_decode_segment(part) for part in jwt.split(".")[:2])
         return VerifiedSession(str(claims["sub"]), str(claims["sid"]), claims, str(header.get("kid", "")))
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         raise _credential_error() from None
 
 

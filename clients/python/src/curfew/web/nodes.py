@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from .._process import PerProcess
 from ..client import AsyncClient, Client
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from .._calls import Call
     from ..settings import SettingsOptions
 
-T = TypeVar("T")
-
 
 class Nodes(Protocol):
     """Access to the cluster, either blocking or asynchronous."""
@@ -32,7 +30,7 @@ class Nodes(Protocol):
         """The API client."""
         ...
 
-    async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def once[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs ``work``, or joins a concurrent call with the same key."""
         ...
 
@@ -41,7 +39,7 @@ class Nodes(Protocol):
         ...
 
 
-def run(steps: Coroutine[Any, Any, T]) -> T:
+def run[T](steps: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that only makes blocking calls and therefore never suspends."""
     try:
         steps.send(None)
@@ -99,7 +97,7 @@ class BlockingNodes:
         """Blocks the thread."""
         time.sleep(seconds)  # noqa: ASYNC251
 
-    async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def once[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """See :meth:`Nodes.once`."""
         future, is_first = self._flights.join(key)
         if is_first:
@@ -127,7 +125,7 @@ class AsyncNodes:
         """Suspends the task."""
         await asyncio.sleep(seconds)
 
-    async def once(self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def once[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """See :meth:`Nodes.once`."""
         future, is_first = self._flights.join(key)
         if is_first:

@@ -11,7 +11,7 @@ import dataclasses
 import functools
 import re
 import time
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict
 
 from .._request_scope import RequestScope, within
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
@@ -33,14 +33,13 @@ from .state import LoginState, StepUpNeeded, Visitor
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+    from typing import Unpack
 
-    from .._typing import Unpack
     from ..types import AcrName, FactorRequest, SessionAnswer
     from .app import Web
     from .identity import Identity
     from .nodes import Nodes
 
-T = TypeVar("T")
 USER_AGENT_MAX = 512
 """The maximum number of ``User-Agent`` characters stored in a session."""
 RENEW_AFTER = 0.75
@@ -466,7 +465,7 @@ class AsyncSession(Visitor):
             if not await self.goes_on():
                 return
 
-    async def until_ended(self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
+    async def until_ended[T](self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
         """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
         session_end = asyncio.ensure_future(self.time_to_cut())
         iterator = aiter(parts)
@@ -646,7 +645,7 @@ class AsyncSession(Visitor):
         return fields, remember
 
 
-async def _next_chunk(parts: AsyncIterator[T]) -> list[T]:
+async def _next_chunk[T](parts: AsyncIterator[T]) -> list[T]:
     """Returns a list with the next chunk, if any, because a task cannot raise ``StopAsyncIteration``."""
     async for chunk in parts:
         return [chunk]

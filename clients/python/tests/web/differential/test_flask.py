@@ -49,7 +49,7 @@ def test_vary_only_after_an_access(site: Site) -> Iterator[object]:
 
 @same
 def test_tagged_types(site: Site) -> Iterator[object]:
-    moment = datetime.datetime(2026, 1, 2, 3, 4, 5, tzinfo=datetime.timezone.utc)
+    moment = datetime.datetime(2026, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
     values = [(1, (2,)), b"\xff", Markup("<b>"), uuid.UUID(int=7), moment, moment.date(), {" t": [1]}, float("inf")]
     site.flask()(lambda s: s.update({str(index): value for index, value in enumerate(values)}, nested={"a": values}))
     site(lambda s: (s["nested"].update(b=(1,)), setattr(s, "modified", True)))

@@ -13,7 +13,7 @@
   <version>1</version>
 
   <properties>
-    <java.version>17</java.version>
+    <java.version>25</java.version>
   </properties>
 
   <!-- A real application needs only one of web and webflux, and one of Lettuce and Jedis. -->

@@ -293,7 +293,7 @@ impl<'a> FaultInjector<'a> {
         } else if voters < 5 && NODES.contains(&new_id) {
             hosts.nodes.push(NodeHost::start(new_id, self.plan));
             let node = hosts.node(coordinator).wait_started();
-            let replaced = Some(victim).filter(|_| !one_in(3));
+            let replaced = (!one_in(3)).then_some(victim);
             let task = async move { add_voter(node.await, new_id, replaced).await };
             hosts.machine(coordinator).spawn(task);
         }

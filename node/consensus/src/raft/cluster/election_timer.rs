@@ -114,7 +114,7 @@ impl ElectionTimer {
         let last_contact = state
             .last_contact
             .filter(|last_contact| *last_contact > self.started_at);
-        let rank = Some(state.rank).filter(|_| last_contact.is_some() && state.has_leader);
+        let rank = (last_contact.is_some() && state.has_leader).then_some(state.rank);
         let range = (settings.election_min_ms, settings.election_max_ms);
         let allowance = latency_allowance_ms(settings, local.max_voter_rtt_ms());
         let timeout =

@@ -133,7 +133,7 @@ impl FromStr for StoreUuid {
             return Err(error);
         }
         let mut bytes = [0; 16];
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
             let pair = std::str::from_utf8(pair).map_err(|_| error.clone())?;
             *byte = u8::from_str_radix(pair, 16).map_err(|_| error.clone())?;
         }

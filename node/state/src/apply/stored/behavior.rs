@@ -22,7 +22,7 @@ impl State {
         replaced: Option<&Session>,
         revoked: Option<&Session>,
     ) {
-        let now = Some(new.started_at).filter(|_| self.dates_returned_logins());
+        let now = self.dates_returned_logins().then_some(new.started_at);
         self.update_behavior(&new.client_id, |behavior| {
             behavior.has_stored_session = true;
             if key_record(new).metadata.is_remembered {

@@ -28,7 +28,7 @@ impl State {
         entry: Entry,
         set: SetFields,
     ) -> Result<CommandResult, Rejection> {
-        let index = Some(entry.index).filter(|_| self.versions_fields());
+        let index = self.versions_fields().then_some(entry.index);
         let needs_no_settings = self.needs_no_store_settings();
         let has_records = self.non_session_counts(&set.application).permanent > 0;
         self.update_store(entry, &set.application, |store| {

@@ -97,8 +97,8 @@ class Response:
         try:
             await self._app(self._scope, self._receive, self._forward)
         except asyncio.CancelledError:
-            # Since Python 3.11, a task counts its cancellations. The server may have cancelled it too.
-            if not self._has_cancelled or getattr(asyncio.current_task(), "uncancel", int)() > 0:
+            # The server may have canceled the task too.
+            if not self._has_cancelled or ((task := asyncio.current_task()) and task.uncancel() > 0):
                 raise
         except Exception as error:
             if not self._state.has_begun and await self._send_error(error):

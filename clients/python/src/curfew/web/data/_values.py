@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
-
-    from ..._typing import Self
+    from typing import Self
 
 
 class TrackedDict(dict[str, Any]):

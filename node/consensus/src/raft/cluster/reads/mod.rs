@@ -207,7 +207,8 @@ async fn run_rounds(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
                         reads.lease.store(lease.map(Arc::new));
                         lease_round = Some(round);
                     }
-                    readers = Some(barriers.complete_round(round, index)).filter(|_| rounds.is_empty());
+                    let woken = barriers.complete_round(round, index);
+                    readers = rounds.is_empty().then_some(woken);
                 } else if lease_round < Some(round) {
                     // No later round has succeeded, so this round's reads are still waiting.
                     barriers.fail_round();

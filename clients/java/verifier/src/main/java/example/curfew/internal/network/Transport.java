@@ -98,13 +98,10 @@ final class Transport {
                 .build();
     }
 
-    /** Before Java 21, a client releases its selector thread and idle connections only when it is garbage collected. */
+    /** Closing a client waits for its requests, so it happens in the background. */
     private void replaceClient(HttpClient next) {
-        if (http instanceof AutoCloseable closeable) {
-            workers.submit(() -> {
-                closeable.close();
-                return null;
-            });
+        if (http != null) {
+            workers.execute(http::close);
         }
         http = next;
     }

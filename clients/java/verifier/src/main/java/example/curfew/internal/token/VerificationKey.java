@@ -1,15 +1,12 @@
 package example.curfew.internal.token;
 
-import java.math.BigInteger;
 import java.security.InvalidKeyException;
 import java.security.NoSuchAlgorithmException;
 import java.security.PublicKey;
 import java.security.Signature;
 import java.security.SignatureException;
-import java.security.interfaces.ECPublicKey;
 import java.security.interfaces.RSAPublicKey;
 import java.util.Map;
-import java.util.stream.Stream;
 
 /** A public key and the only algorithm that it may be used with. */
 public record VerificationKey(String algorithm, PublicKey key) {
@@ -34,12 +31,6 @@ public record VerificationKey(String algorithm, PublicKey key) {
     }
 
     private boolean isWellFormed(byte[] signature) {
-        if (key instanceof ECPublicKey ec) {
-            // Java 17.0.2 and earlier accept r = s = 0 for any message (CVE-2022-21449).
-            return signature.length == 64 && Stream.of(0, 32)
-                    .map(offset -> new BigInteger(1, signature, offset, 32))
-                    .allMatch(scalar -> scalar.signum() > 0 && scalar.compareTo(ec.getParams().getOrder()) < 0);
-        }
         return key instanceof RSAPublicKey || signature.length == 64;
     }
 }
