@@ -84,7 +84,7 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
       if (value === null) response.removeHeader(name);
       else response.setHeader(name, value);
     }
-    for (const cookie of cookies) addHeader(response, "set-cookie", cookie);
+    for (const cookie of cookies) response.appendHeader("set-cookie", cookie);
     const isSse = isEventStream(header("content-type"));
     // Defer the watch, because most responses finish immediately and don't need one.
     setImmediate(() => {
@@ -138,13 +138,7 @@ function setHeaders(response: ServerResponse, headers: HeadersArgument): void {
     index % 2 === 0 ? [[String(name), list[index + 1] ?? ""] as const] : [],
   );
   for (const [name] of pairs) response.removeHeader(name);
-  for (const [name, value] of pairs) addHeader(response, name, value);
-}
-
-/** HTTP/2 responses lack `appendHeader` before Node.js 20.12. */
-function addHeader(response: ServerResponse, name: string, value: OutgoingHttpHeader): void {
-  const existing = response.getHeader(name);
-  response.setHeader(name, existing === undefined ? value : [existing, value].flat().map(String));
+  for (const [name, value] of pairs) response.appendHeader(name, typeof value === "number" ? String(value) : value);
 }
 
 /** The framework may have set a message for a different status. HTTP/2 has no status messages and warns if one is set. */

@@ -12,6 +12,11 @@ export async function startProxy(node: string): Promise<NodeProxy> {
   let authenticateCount = 0;
   const server = createServer((request, response) => {
     if (request.url === "/v1/sessions/authenticate") authenticateCount += 1;
+    if (request.url === "/v1/batch") {
+      let body = "";
+      request.on("data", (chunk: Buffer) => (body += chunk.toString()));
+      request.on("end", () => (authenticateCount += body.split('"path":"/v1/sessions/authenticate"').length - 1));
+    }
     const forward = send(
       new URL(request.url ?? "/", node),
       { method: request.method, headers: request.headers },
