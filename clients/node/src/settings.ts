@@ -60,7 +60,7 @@ const SETTING_NAMES = [
 ];
 
 /** Applies environment variables and defaults. Throws if a setting is invalid. */
-export function resolveSettings(settings: Settings = {}, env: NodeJS.ProcessEnv = process.env): ResolvedSettings {
+export function resolveSettings(settings: Settings = {}, env = process.env): ResolvedSettings {
   validateTypes(settings);
   const usesRealCluster = activeFakeCluster() === null;
   // A reload must see changes to the files, but not to the settings or the environment.

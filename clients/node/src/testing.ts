@@ -31,5 +31,5 @@ if (globalState.wasRealUsed === true && globalState.standIn === undefined) {
 const shared = globalState as { standIn?: TestCluster };
 
 /** The fake cluster that every `curfew()`, `Sessions`, `Client`, and `Verifier` in this test uses. */
-export const cluster: TestCluster = shared.standIn ?? new TestCluster();
+export const cluster = shared.standIn ?? new TestCluster();
 globalState.standIn = cluster;

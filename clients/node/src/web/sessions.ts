@@ -78,7 +78,7 @@ export class Sessions {
     const browserCookie = new SessionCookie(settings, crossSite, "browser");
     const isPassive = matchPassivePaths(settings.passivePaths);
     const lifetimes = readLifetimes(settings);
-    this.client = new Client(settings, new FailoverTransport(resolved, feed));
+    this.client = new Client(undefined, new FailoverTransport(resolved, feed));
     const verifier = new Verifier(settings, settings.feed === undefined && isLambda() ? "deferred" : feed);
     const checker = new SessionChecker(this.client, verifier, resolved);
     this.#services = {
@@ -111,7 +111,7 @@ export class Sessions {
   open(
     request: IncomingMessage | Request,
     forwarded?: Forwarded,
-    response: WebResponse = UNSENT_RESPONSE,
+    response = UNSENT_RESPONSE,
   ): Promise<RequestSession> {
     const webRequest = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
     return this.openFacts(webRequest, response);
@@ -120,7 +120,7 @@ export class Sessions {
   /** @internal Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
   async openFacts(
     request: WebRequest,
-    response: WebResponse = UNSENT_RESPONSE,
+    response = UNSENT_RESPONSE,
     scope = new RequestScope(),
   ): Promise<RequestSession> {
     // This may be a nested request, such as SvelteKit's `event.fetch`.

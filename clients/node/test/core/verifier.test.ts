@@ -210,9 +210,9 @@ test("a rejected API key emits a warning even if ready() is never called", async
   await using node = await FakeNode.start((_, response) => {
     send(response, 403, {});
   });
-  const warned = once(process, "warning");
+  const warned = new Promise<Error>((resolve) => process.once("warning", resolve));
   const verifier = new Verifier({ nodes: node.url, apiKey: "cfk_1" });
-  const [warning] = (await warned) as [Error];
+  const warning = await warned;
   assert.match(String(warning), /^ApiKeyRefused: .*lacks the scope revocations:read$/);
   verifier.close();
 });

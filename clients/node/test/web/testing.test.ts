@@ -232,7 +232,7 @@ test("a cookie that addFactor has replaced can only log out", async (context) =>
 });
 
 test("the fake's methods reject a selector that they would ignore", () => {
-  const byTag = { tag: "org:acme" } as never;
+  const byTag = { tag: "org:acme" } as unknown as Parameters<typeof cluster.revoke>[0];
   assert.throws(() => {
     cluster.revoke(byTag);
   }, /use a Client/);

@@ -1,7 +1,9 @@
 /** Parses the cluster's JSON Web Key Set (JWKS). */
-import type { JsonWebKey, KeyObject } from "node:crypto";
+import type { KeyObject, webcrypto } from "node:crypto";
 import { createPublicKey, verify } from "../../builtins.js";
 import { parseStrictObject } from "./json.js";
+
+type JsonWebKey = webcrypto.JsonWebKey & Readonly<Record<string, unknown>>;
 
 export const JWKS_MAX_BYTES = 256 * 1024;
 const KEYS_MAX = 64;
@@ -107,7 +109,7 @@ function importKey(jwk: JsonWebKey, { kty, crv, parameters }: Algorithm): KeyObj
   const publicJwk: JsonWebKey = Object.fromEntries(["kty", "crv", ...parameters].map((name) => [name, jwk[name]]));
   try {
     const key = createPublicKey({ key: publicJwk, format: "jwk" });
-    const exported = key.export({ format: "jwk" });
+    const exported = key.export({ format: "jwk" }) as JsonWebKey;
     const isCanonical = parameters.every((name) => exported[name] === jwk[name]);
     return isCanonical && (kty !== "RSA" || isUsableRsa(key, exported.n ?? "")) ? key : null;
   } catch {
