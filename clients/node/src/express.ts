@@ -59,8 +59,6 @@ export function makeMiddleware(
       next();
       return;
     }
-    useDictionaryMode(request, "res");
-    useDictionaryMode(response, "req");
     const onSession = async (session: RequestSession): Promise<void> => {
       request.curfew = session;
       hideRememberCookies(request);
@@ -102,16 +100,6 @@ export function devices(options?: DevicesOptions): Middleware {
       },
     );
   };
-}
-
-/**
- * Express replaces the prototypes of the request and the response. From then on, V8 creates a hidden class for each
- * property that is added to them, so every inline cache misses on every request, in Node.js and Express too. Deleting a
- * property turns an object into a dictionary, whose hidden class all requests share.
- */
-function useDictionaryMode(message: object, key: string): void {
-  const value: unknown = Reflect.get(message, key);
-  if (Object.hasOwn(message, key) && Reflect.deleteProperty(message, key)) Reflect.set(message, key, value);
 }
 
 function handleError(error: unknown, response: ServerResponse, next: Next): void {

@@ -35,9 +35,7 @@ scripts/generate_types.py has made this file from a node's ``/openapi.json``. In
 
 from __future__ import annotations
 
-from typing import Any, Literal, TypedDict
-
-from typing import NotRequired
+from typing import Any, Literal, NotRequired, TypedDict
 '''
 
 

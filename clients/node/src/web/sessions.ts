@@ -108,11 +108,7 @@ export class Sessions {
    *
    * @internal
    */
-  open(
-    request: IncomingMessage | Request,
-    forwarded?: Forwarded,
-    response = UNSENT_RESPONSE,
-  ): Promise<RequestSession> {
+  open(request: IncomingMessage | Request, forwarded?: Forwarded, response = UNSENT_RESPONSE): Promise<RequestSession> {
     const webRequest = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
     return this.openFacts(webRequest, response);
   }

@@ -96,7 +96,7 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
       tested.add("nest-shop.ts");
       await cp(join(FOLDER, "nest-shop.ts"), join(FOLDER, "nest-shop.cts"));
       const options =
-        "--strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --types node";
+        "--ignoreConfig --strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --moduleResolution node10 --ignoreDeprecations 6.0 --types node";
       await exec(
         process.execPath,
         [resolve("node_modules/typescript/bin/tsc"), ...options.split(" "), "nest-shop.cts"],

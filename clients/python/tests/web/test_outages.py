@@ -93,7 +93,7 @@ def test_one_request_at_a_time_probes_during_a_known_outage(monkeypatch: pytest.
 
     async def send(*_: object) -> Response:
         node.count += 1
-        headers: Any = {"Retry-After": "60"} if node.count == 1 else {}
+        headers: Any = {"retry-after": "60"} if node.count == 1 else {}
         await asyncio.sleep(0)
         return Response(node.status, headers, b'{"code": "session_not_found"}')
 
