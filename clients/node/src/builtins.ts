@@ -1,7 +1,8 @@
 /** All Node.js built-ins that the package uses. The package is CommonJS, but an ES module bundle has no `require`. */
 export const { AsyncLocalStorage } = process.getBuiltinModule("node:async_hooks");
 export const { isUtf8 } = process.getBuiltinModule("node:buffer");
-export const { createHash, createPublicKey, randomBytes, randomUUID, verify } = process.getBuiltinModule("node:crypto");
+export const { createHash, createPublicKey, hash, randomBytes, randomUUID, verify } =
+  process.getBuiltinModule("node:crypto");
 export const { subscribe } = process.getBuiltinModule("node:diagnostics_channel");
 export const { readFileSync } = process.getBuiltinModule("node:fs");
 export const http: typeof import("node:http") = process.getBuiltinModule("node:http");

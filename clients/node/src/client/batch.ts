@@ -6,7 +6,7 @@ import { decodeResponse, type NodeResponse } from "./response.js";
 
 const PATHS = ["/v1/sessions/authenticate", "/v1/sessions/data"];
 /** The node works on a full batch while this process fills the next one. */
-const CALLS_MAX = Number(process.env.BATCH ?? 16);
+const CALLS_MAX = 16;
 const BODY_MAX_CHARS = 64 * 1024;
 const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
 /** Calls share a batch only if their timeouts are about equal. */
@@ -28,7 +28,7 @@ export class Batcher {
   /** A serverless platform may not let one request wait for the I/O of another. */
   constructor(http: HttpClient, isLongRunning: boolean) {
     this.#http = http;
-    this.#isEnabled = isLongRunning && !isServerless() && CALLS_MAX > 0;
+    this.#isEnabled = isLongRunning && !isServerless();
   }
 
   /** A request waits for the end of the turn only if another one is in flight. */

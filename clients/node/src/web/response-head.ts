@@ -103,6 +103,7 @@ function splitList(header: string | null): string[] {
 }
 
 function varyOnCredentials(vary: string | null): string {
+  if (vary === null) return "Cookie, Authorization";
   const names = splitList(vary);
   if (names.includes("*")) return "*";
   const missing = ["Cookie", "Authorization"].filter(

@@ -122,8 +122,7 @@ export class Sessions {
     // This may be a nested request, such as SvelteKit's `event.fetch`.
     currentFetchSession.getStore()?.markAsRead();
     const client = this.client.forRequest(isSocket(request) ? null : scope, traceHeaders(request));
-    // V8 is many times slower if fields follow the spread.
-    const services = { scope, client, ...this.#services };
+    const services = { ...this.#services, scope, client };
     const cookies = new CookieState(services, request, response);
     try {
       return new RequestSession(services, request, cookies, await identify(services, request, cookies));

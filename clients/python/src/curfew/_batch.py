@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
-import os
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
     """A result of ``None`` tells the caller to send its request alone."""
 
 PATHS = ("/v1/sessions/authenticate", "/v1/sessions/data")
-CALLS_MAX = int(os.environ.get("BATCH", 16))
+CALLS_MAX = 16
 """The node works on a full batch while this process fills the next one."""
 BODY_MAX_BYTES = 64 * 1024
 SHARED_HEADERS = ("Authorization", "Accept", "Content-Type")
@@ -38,7 +37,7 @@ class Batcher:
     async def send(self, request: Request) -> Response:
         """Returns the response, or raises :class:`NodeError`."""
         is_small = request.body is not None and len(request.body) <= BODY_MAX_BYTES
-        if request.method != "POST" or request.path not in PATHS or not is_small or not CALLS_MAX:
+        if request.method != "POST" or request.path not in PATHS or not is_small:
             return await self._send_alone(request)
         started = time.monotonic()
         self._in_flight.add(this := object())

@@ -1,4 +1,4 @@
-import { createHash } from "../../builtins.js";
+import { hash } from "../../builtins.js";
 import type { Credential } from "./login.js";
 
 /** Enough for about 40,000 sessions. */
@@ -55,5 +55,5 @@ export function keyOf(credential: Credential): string {
 
 /** Hashes a credential, so that caches don't keep long-lived secrets in memory. */
 export function cacheKey(credential: string): string {
-  return createHash("sha256").update(credential).digest("base64url");
+  return hash("sha256", credential, "base64url");
 }

@@ -33,12 +33,13 @@ class Noted[**P, T]:
                 raise
 
         self._call: Any = call
+        self._names = {name: getattr(call, name) for name in ("__name__", "__qualname__", "__doc__")}
 
     def __get__(self, session: _HasState | None, _kind: object = None) -> Callable[P, Coroutine[Any, Any, T]]:
         if session is None:
             return cast("Callable[P, Coroutine[Any, Any, T]]", self._call)
         bound = _TrackedMethod(self._call, session)
-        vars(bound).update({name: getattr(self._call, name) for name in ("__name__", "__qualname__", "__doc__")})
+        vars(bound).update(self._names)
         return bound
 
 

@@ -167,7 +167,10 @@ class SessionCookie:
     def _read_tokens(self, names: list[str], request: WebRequest) -> dict[str, str]:
         is_token = (_REFRESH_TOKEN if self.is_refresh else _BROWSER_ID if self.is_browser else _TOKEN).fullmatch
         names = [*names, *map(self._partitioned, names)] if self.is_refresh else names
-        parts = [part.partition("=") for part in (request.header("cookie") or "").split(";")]
+        header = request.header("cookie") or ""
+        if not any(map(header.__contains__, names)):
+            return {}
+        parts = [part.partition("=") for part in header.split(";")]
         cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
         tokens = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
         return dict(list(tokens.items())[:TOKENS_MAX])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple
 from uuid import UUID
@@ -34,9 +35,8 @@ def check_session_options(session: object, user_key: object) -> None:
 
 def find_logins(values: Mapping[str, Any], user_key: str | None = None) -> Iterator[Login]:
     """Yields the logins under the configured key, Flask-Login's key, and the keys that usually hold a user."""
-    known = dict.fromkeys(filter(None, (user_key, FLASK_LOGIN_KEY)))
-    for name in known:
-        path = tuple(name.split("."))
+    known = _known_paths(user_key)
+    for name, path in known.items():
         user = parent_of(values, path).get(path[-1])
         if user is None or user is False or user == "":
             continue
@@ -50,6 +50,11 @@ def find_logins(values: Mapping[str, Any], user_key: str | None = None) -> Itera
         user = None if key in known else _id_field(values[key], _GUESSED_ID_FIELDS)
         if isinstance(user, (str, int, float, UUID)) and not isinstance(user, bool) and user != "":
             yield Login((key,), str(user), is_guessed=True, is_weak=key in _WEAK_GUESSES)
+
+
+@functools.cache
+def _known_paths(user_key: str | None) -> Mapping[str, tuple[str, ...]]:
+    return {name: tuple(name.split(".")) for name in (user_key, FLASK_LOGIN_KEY) if name}
 
 
 def may_hold_user(key: str, user_key: str | None) -> bool:
