@@ -1,11 +1,11 @@
 //! A node's two HTTP listeners. They respond while the node is still starting, and they finish
 //! in-flight requests when it stops.
 
+use crate::request::call::Incoming;
 use crate::request::context::{
     ApiContext, ApiDeps, BoundListener, HttpSettings, sweep_response_cache,
 };
 use crate::request::dispatch::handle_request;
-use crate::request::incoming::Incoming;
 use crate::request::route::{ListenerName, PathRoutes};
 use crate::router;
 use crate::routes::health;

@@ -6,11 +6,10 @@
 //! Steps that a session check doesn't need are boxed, because each request copies its whole future.
 
 use super::body::has_body;
-use super::call::{Call, Effect};
+use super::call::{Call, Effect, Incoming};
 use super::console_cookie;
 use super::context::ApiContext;
 use super::hints;
-use super::incoming::Incoming;
 use super::oauth_client::{self, ClientApiKey};
 use super::route::{ListenerName, PathRoutes, Route, RouteAccess};
 use crate::format::header::single_header;

@@ -1,7 +1,7 @@
 //! Records a request in the audit log when it finishes, regardless of the outcome.
 
+use super::call::Incoming;
 use super::context::ApiContext;
-use super::incoming::Incoming;
 use super::route::Route;
 use crate::format::percent::percent_decode;
 use curfew_model::domain::{ApiKeyId, InvitationId, NodeId, SessionId};

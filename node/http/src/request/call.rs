@@ -1,13 +1,12 @@
 //! An admitted request, with its caller and parameters.
 
 use super::context::ApiContext;
-use super::incoming::Incoming;
 use crate::format::header::single_header;
 use crate::format::query::{self, Query};
-use actix_web::HttpResponse;
 use actix_web::dev::{Payload, RequestHead};
 use actix_web::http::header::{HeaderMap, HeaderName};
 use actix_web::http::{ConnectionType, Method, Version};
+use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use curfew_crypto::tokens::SessionToken;
 use curfew_model::domain::{AuditRecord, Idempotency};
@@ -19,6 +18,7 @@ use curfew_service::call::ServiceCall;
 use curfew_service::caller::Caller;
 use curfew_service::error::Problem;
 use futures::future::LocalBoxFuture;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -63,6 +63,28 @@ pub(crate) enum BodyLimit {
     StandardPlusData,
     /// The standard limit plus space for the expected and the new session data.
     KeyChanges,
+}
+
+/// The method, path, and headers of a request, which arrives either on its own or in a batch.
+#[derive(Clone)]
+pub(crate) enum Incoming {
+    Alone(HttpRequest),
+    Batched {
+        head: Rc<RequestHead>,
+        /// The earliest time at which the batch could have arrived.
+        arrival: BootTime,
+    },
+}
+
+impl Deref for Incoming {
+    type Target = RequestHead;
+
+    fn deref(&self) -> &RequestHead {
+        match self {
+            Self::Alone(request) => request.head(),
+            Self::Batched { head, .. } => head,
+        }
+    }
 }
 
 /// An admitted request.

@@ -2,12 +2,11 @@
 //! handler, and records the log line and metrics.
 
 use super::audit_guard::AuditGuard;
-use super::call::{Call, LogSubject};
+use super::call::{Call, Incoming, LogSubject};
 use super::client_address::client_address;
 use super::context::ApiContext;
 use super::hints;
 use super::idempotency::IDEMPOTENCY_KEY;
-use super::incoming::Incoming;
 use super::route::{ListenerName, PathRoutes, RouteAccess};
 use crate::error_response::{ErrorRecipient, build_error_response};
 use actix_web::HttpResponse;

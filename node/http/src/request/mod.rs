@@ -16,7 +16,6 @@ pub(crate) mod dispatch;
 pub(crate) mod handler;
 mod hints;
 pub(crate) mod idempotency;
-pub(crate) mod incoming;
 mod oauth_client;
 pub(crate) mod position;
 pub(crate) mod receipt_quota;

@@ -1,12 +1,10 @@
 //! `POST /v1/batch` carries the calls of many concurrent pages in one HTTP request. Each call then
 //! takes the same path as a request of its own, including admission, logging, and metrics.
 
-use super::table::ROUTES;
 use crate::request::body::check_content_type;
-use crate::request::call::{Call, HandlerResult};
+use crate::request::call::{Call, HandlerResult, Incoming};
 use crate::request::dispatch::handle_request;
-use crate::request::incoming::Incoming;
-use crate::request::route::{ListenerName, PathRoutes};
+use crate::request::route::{ListenerName, PathRoutes, Route};
 use actix_web::HttpResponse;
 use actix_web::body::MessageBody as _;
 use actix_web::dev::{Payload, RequestHead};
@@ -26,7 +24,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 const CALLS_MAX: usize = 64;
 /// The routes that pages call. They respond promptly, and with JSON or nothing.
@@ -40,12 +38,6 @@ const HEADERS: [&str; 6] = [
     "traceparent",
     "x-request-id",
 ];
-
-static BATCHED_ROUTES: LazyLock<Vec<PathRoutes>> = LazyLock::new(|| {
-    let mut paths = PathRoutes::for_listener(ROUTES, ListenerName::Api, false);
-    paths.retain(|path| PATHS.contains(&path.pattern));
-    paths
-});
 
 /// Calls to run concurrently.
 #[derive(Deserialize, JsonSchema)]
@@ -89,13 +81,13 @@ struct BatchedResponse {
     body: Option<Box<RawValue>>,
 }
 
-pub(crate) async fn handle(mut call: Call) -> HandlerResult {
+pub(crate) async fn handle(mut call: Call, table: &'static [Route]) -> HandlerResult {
     check_content_type(call.headers(), &["application/json"])?;
     let bytes = call.bytes().await?;
     let batch = parse(&bytes)?;
     let prepared = batch.requests.iter().map(|request| {
         let body = bytes.slice_ref(request.body.get().as_bytes());
-        let path = find_path(&request.path)?;
+        let path = find_path(table, &request.path)?;
         Ok((path, build_head(call.head(), path, request)?, body))
     });
     let prepared: Vec<_> = prepared.collect::<Result<_, Problem>>()?;
@@ -128,8 +120,14 @@ fn parse(bytes: &[u8]) -> Result<BatchRequest<&RawValue>, Problem> {
     Ok(batch)
 }
 
-fn find_path(path: &str) -> Result<&'static PathRoutes, Problem> {
-    let found = BATCHED_ROUTES.iter().find(|routes| routes.pattern == path);
+fn find_path(table: &'static [Route], path: &str) -> Result<&'static PathRoutes, Problem> {
+    static BATCHED: OnceLock<Vec<PathRoutes>> = OnceLock::new();
+    let batched = BATCHED.get_or_init(|| {
+        let mut paths = PathRoutes::for_listener(table, ListenerName::Api, false);
+        paths.retain(|routes| PATHS.contains(&routes.pattern));
+        paths
+    });
+    let found = batched.iter().find(|routes| routes.pattern == path);
     found.ok_or_else(|| Problem::invalid_field(format!("path must be {}", PATHS.join(" or "))))
 }
 

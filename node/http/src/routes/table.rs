@@ -206,7 +206,7 @@ routes! {
         /// If the batch itself fails, some calls may have been applied. Retry each call with the same
         /// `Idempotency-Key`, alone or in another batch.
         "Send several calls together": POST "/v1/batch" API AnyKey, Immediate, []
-            => batch::handle, takes BatchRequest, up to Batch, returns 200 BatchResponse;
+            => run_batch, takes BatchRequest, up to Batch, returns 200 BatchResponse;
 
         /// Returns the rule that ended or will end a session.
         "Explain a session": GET "/v1/sessions/{session_id}/explain" BOTH Needs(SessionsRead), Read, ["consistency"]
@@ -974,6 +974,10 @@ pub fn openapi_document() -> Value {
 /// `GET /openapi.json`
 async fn get_openapi(call: Call) -> HandlerResult {
     Ok(openapi::serve(&call, ROUTES, GROUPS))
+}
+
+async fn run_batch(call: Call) -> HandlerResult {
+    batch::handle(call, ROUTES).await
 }
 
 #[cfg(test)]

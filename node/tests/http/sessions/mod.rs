@@ -3,7 +3,6 @@
 mod anonymous;
 mod application_revocation;
 mod attacks;
-mod batch;
 mod browsers;
 mod custom_tokens;
 mod devices;

@@ -1,5 +1,7 @@
 //! Data attached to a session.
 
+mod batch;
+
 use crate::client::send;
 use crate::node::{HttpNode, ROOT_KEY, node};
 use base64::Engine as _;
