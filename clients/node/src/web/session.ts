@@ -237,6 +237,16 @@ export class RequestSession {
     });
   }
 
+  /** @internal Logs the request out if reading its data has shown that its login is over. */
+  dropRejectedLogin(): void {
+    const rejection = this.#store?.rejection;
+    if (rejection == null || this.#login === null) return;
+    this.#login = null;
+    if (this.#inFlight !== null) this.#inFlight.login = null;
+    this.#rejection = rejection;
+    this.#recordEnd(rejection);
+  }
+
   /** Throws unless a user is logged in and the login is as strong and as recent as `stepUp` requires. */
   require(stepUp: StepUp = {}): void {
     const checked = readStepUp(stepUp);

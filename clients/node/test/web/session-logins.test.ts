@@ -8,7 +8,7 @@ import fastify from "fastify";
 import Koa from "koa";
 import { type ExpressSettings } from "../../src/express.js";
 import { curfew as fastifyCurfew } from "../../src/fastify.js";
-import type { CurfewError, Session } from "../../src/index.js";
+import { type AuthenticateRequest, Client, type CurfewError, type Session } from "../../src/index.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary } from "../support/cluster.js";
 import { listen } from "./support/server.js";
@@ -37,6 +37,18 @@ describe("logins", { skip: missingBinary }, () => {
         request.login(user, {}, done);
       });
   const identity: Handler = ({ curfew }) => [curfew.userId, curfew.jwt !== null];
+
+  test("a request has no user if the read of its data finds the session revoked", async (t) => {
+    const [visitor, user] = [await open(t), randomUUID()];
+    await visitor.run(logIn(user));
+    const read = t.mock.method(Client.prototype, "authenticate", async (request: AuthenticateRequest) => {
+      read.mock.restore();
+      assert.equal(request.with_data, true);
+      await cluster.revoke({ user_id: user });
+      return cluster.client.authenticate(request);
+    });
+    assert.deepEqual(await visitor.run(identity), [null, false]);
+  });
 
   test("a guessed user can be revoked, but has no JWT and passes no guard", async (t) => {
     for (const toValues of [

@@ -25,8 +25,8 @@ from starlette.middleware.sessions import SessionMiddleware
 from starlette.responses import JSONResponse
 from starlette.routing import Route, WebSocketRoute
 
-from curfew import Client, SettingsError
-from curfew.asgi import CurfewMiddleware
+from curfew import AsyncClient, Client, LoginRequired, SettingsError
+from curfew.asgi import CurfewMiddleware, session_of
 from curfew.flask import Curfew, devices, login_required
 from curfew.testing.routes import Routes
 
@@ -336,6 +336,25 @@ def test_starlette_session_follows_the_user_key(curfew: StandIn) -> None:
         client.post("/?clear", json={})
         assert not curfew.sessions("ada")
         assert client.post("/", json={}).json() == {}
+
+
+def test_request_has_no_user_if_the_read_of_its_data_finds_the_session_revoked(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def me(request: Request) -> JSONResponse:
+        return JSONResponse(session_of(request.scope).user_id)
+
+    async def revoked(*_: object, **__: object) -> None:
+        raise LoginRequired("the session was revoked", code="session_revoked", status=401)
+
+    middleware = [Middleware(CurfewMiddleware, session=True, user_key="user")]
+    routes = [Route("/", change, methods=["POST"]), Route("/me", me)]
+    with TestClient(Starlette(routes=routes, middleware=middleware)) as client:
+        client.post("/", json={"user": "ada"})
+        assert client.get("/me").json() == "ada"
+        authenticate = AsyncClient.authenticate
+        monkeypatch.setattr(
+            AsyncClient, "authenticate", lambda *a, **k: (revoked if k.get("with_data") else authenticate)(*a, **k)
+        )
+        assert client.get("/me").json() is None
 
 
 def starlette(*middleware: Middleware) -> Starlette:

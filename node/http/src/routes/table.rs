@@ -203,8 +203,9 @@ routes! {
         /// scope of its own route, and succeeds or fails on its own. The Node.js SDK and Python's
         /// `AsyncClient` batch concurrent calls automatically.
         ///
-        /// If the batch itself fails, some calls may have been applied. Retry each call with the same
-        /// `Idempotency-Key`, alone or in another batch.
+        /// Give each write its own `Idempotency-Key`. A path or header that a batch doesn't allow rejects
+        /// the whole batch. After any other failure of the batch, some calls may have been applied, so
+        /// retry each with the same key, alone or in another batch.
         "Send several calls together": POST "/v1/batch" API AnyKey, Immediate, []
             => run_batch, takes BatchRequest, up to Batch, returns 200 BatchResponse;
 

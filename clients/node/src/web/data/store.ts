@@ -23,6 +23,8 @@ interface WriteOptions {
 export class DataStore {
   /** The session that the last read found, or `null` if it found none. */
   session: SessionShape | null = null;
+  /** Why a node has refused the login whose data this request read. */
+  rejection: LoginRequired | null = null;
   readonly #services: Services;
   readonly #cookies: CookieState;
   readonly #isPassive: boolean;
@@ -114,6 +116,7 @@ export class DataStore {
       return await checker.breaker.run((options) => client.authenticate({ with_data: true, ...request }, options));
     } catch (error) {
       if (!(error instanceof LoginRequired)) throwDataError(error);
+      if (isLogin) this.rejection = error;
       if (!isLogin || hasCode(error, "session_revoked", "session_expired")) return null;
       throw error;
     }

@@ -41,7 +41,7 @@ export async function attachSessionObject(
   if ("session" in request) throw conflict();
   const owner: Owner = { session, object: () => object, isDestroyed: false };
   const object: SessionObject = new SessionObject(session, settings, () => new Values(owner));
-  await object.load();
+  await object.load({ isFirst: true });
   const { method = "GET", path = "" } = session.cookieRequest ?? {};
   if (/(?:log|sign)-?out/i.test(path)) object.requireLoaded();
   let isUsed = false;

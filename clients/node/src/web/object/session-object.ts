@@ -110,7 +110,7 @@ export class SessionObject {
   }
 
   /** Loads the stored values. They contain a user only if that user is logged in. */
-  async load(): Promise<void> {
+  async load({ isFirst }: { isFirst: boolean }): Promise<void> {
     this.#loadError = null;
     this.#isStored = false;
     const entries = await this.#read().catch((error: unknown) => {
@@ -119,6 +119,8 @@ export class SessionObject {
       this.#loadError = error;
       return new Map<string, string>();
     });
+    // A handler must not start with a user but without the values that restrict that user.
+    if (isFirst) this.#session.dropRejectedLogin();
     this.#adopt(entries);
   }
 
@@ -150,7 +152,7 @@ export class SessionObject {
   reload(): Promise<void> {
     return this.#enqueue(async () => {
       // A load would cancel the logout of `regenerate`.
-      if (this.#reset === null) await this.load();
+      if (this.#reset === null) await this.load({ isFirst: false });
       if (this.#reset === null && this.#isStored) return;
       throw this.#loadError ?? new LoginRequired("failed to load session", { code: "session_not_found", status: 401 });
     });

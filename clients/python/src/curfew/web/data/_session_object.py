@@ -93,8 +93,9 @@ class SessionObject:
         return self._user_id if remembered and remembered.restores and is_current else None
 
     @Noted
-    async def load(self) -> None:
+    async def load(self, *, precedes_handler: bool = False) -> None:
         """Reads the values. They contain a user only if that user is logged in."""
+        store = self._session.data_store
         try:
             await self._load()
         except LoginRequired:
@@ -105,6 +106,9 @@ class SessionObject:
             if not (error is self.state.outage or may_continue):
                 raise
         finally:
+            # A handler must not start with a user but without the values that restrict that user.
+            if precedes_handler and (rejection := store.rejection):
+                self.state.identity, self.state.by_cookie, self.state.refused = None, False, rejection
             self._note_login()
 
     async def _load(self) -> None:

@@ -32,6 +32,8 @@ class DataStore:
 
     def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
         self.state = state
+        self.rejection: LoginRequired | None = None
+        """Why a node has refused the login whose data this request read."""
         self._web = web
         self._nodes = nodes
         self._browser = web.browser_of(state)
@@ -131,6 +133,8 @@ class DataStore:
         except LoginRequired as error:
             if self.state.provisional_token is not None:
                 self.state.refused = error
+            if identity is not None:
+                self.rejection = error
             if identity is None or error.code in ("session_revoked", "session_expired"):
                 return None
             raise
