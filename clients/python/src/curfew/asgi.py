@@ -177,7 +177,7 @@ class CurfewMiddleware:
         if not self._stores_session:
             return ForeignSession(scope)
         session_object = AsgiSession(session, scope, self._user_key, self._max_age)
-        await session_object.load(precedes_handler=True)
+        await session_object.load()
         return session_object
 
     async def _reject(

@@ -128,6 +128,28 @@ def test_flask_login_is_a_curfew_login_until_it_is_revoked(curfew: StandIn) -> N
     assert client.get("/").json == {"user": None, "is_fresh": False, "cart": None, "flashes": []}
 
 
+def test_flask_page_fails_if_its_session_ends_between_the_guard_and_the_read(curfew: StandIn) -> None:
+    app = Flask(__name__)
+    app.secret_key = "for this test only"
+    Curfew(app, session=True, user_key="user")
+
+    @app.post("/login")
+    def log_in() -> str:
+        session.update(user="ada", needs_code=True)
+        return ""
+
+    @app.get("/")
+    @login_required
+    def page() -> str:
+        curfew.revoke(user_id="ada")
+        return "enter your code" if session.get("needs_code") else "secret"
+
+    client = app.test_client()
+    client.post("/login")
+    response = client.get("/")
+    assert (response.status_code, response.get_json()["code"]) == (401, "session_revoked")
+
+
 def test_logout_keeps_only_the_message_that_follows_it(curfew: StandIn) -> None:
     client = blog(session=True)
     client.post("/login/ada")

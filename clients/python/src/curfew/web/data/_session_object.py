@@ -93,9 +93,10 @@ class SessionObject:
         return self._user_id if remembered and remembered.restores and is_current else None
 
     @Noted
-    async def load(self, *, precedes_handler: bool = False) -> None:
+    async def load(self) -> None:
         """Reads the values. They contain a user only if that user is logged in."""
-        store = self._session.data_store
+        store, has_seen_user = self._session.data_store, self.state.was_read_for_user
+        store.rejection = None
         try:
             await self._load()
         except LoginRequired:
@@ -106,10 +107,12 @@ class SessionObject:
             if not (error is self.state.outage or may_continue):
                 raise
         finally:
-            # A handler must not start with a user but without the values that restrict that user.
-            if precedes_handler and (rejection := store.rejection):
+            # A handler must not have a user without the values that restrict that user.
+            if rejection := self.state.identity and store.rejection:
                 self.state.identity, self.state.by_cookie, self.state.refused = None, False, rejection
             self._note_login()
+        if rejection and has_seen_user:
+            raise rejection
 
     async def _load(self) -> None:
         entries = await self._session.data_store.read()
