@@ -38,6 +38,7 @@ class Container:
         libraries = re.findall(r"/\S+", subprocess.run(["ldd", BINARY], capture_output=True, text=True).stdout)
         for path in [
             *libraries,
+            "/etc/ld.so.cache",
             "/etc/hosts",
             "/etc/nsswitch.conf",
             "/etc/ssl/certs/ca-certificates.crt",
