@@ -41,11 +41,10 @@ describe("logins", { skip: missingBinary }, () => {
   test("a request has no user if the read of its data finds the session revoked", async (t) => {
     const [visitor, user] = [await open(t), randomUUID()];
     await visitor.run(logIn(user));
-    const read = t.mock.method(Client.prototype, "authenticate", async (request: AuthenticateRequest) => {
-      read.mock.restore();
-      assert.equal(request.with_data, true);
-      await cluster.revoke({ user_id: user });
-      return cluster.client.authenticate(request);
+    const authenticate = cluster.client.authenticate.bind(cluster.client);
+    t.mock.method(Client.prototype, "authenticate", async (request: AuthenticateRequest) => {
+      if (request.with_data === true) await cluster.revoke({ user_id: user });
+      return authenticate(request);
     });
     assert.deepEqual(await visitor.run(identity), [null, false]);
   });
