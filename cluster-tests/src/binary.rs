@@ -55,23 +55,21 @@ pub fn example(name: &str) -> PathBuf {
 
 #[must_use]
 pub fn target_dir() -> PathBuf {
-    // <target>/<profile>/deps/<test>
-    let test_exe = std::env::current_exe().expect("the test knows its own path");
-    test_exe
-        .ancestors()
-        .nth(3)
-        .expect("the test binary is in <target>/<profile>/deps")
-        .to_owned()
+    let target = profile_dir().parent().map(PathBuf::from);
+    target.expect("a profile is in the target directory")
+}
+
+/// A test is in `<profile>/build/<package>/<hash>/out`, and a driver is in `<profile>/examples`.
+fn profile_dir() -> PathBuf {
+    let exe = std::env::current_exe().expect("the program knows its own path");
+    let is_driver = exe.parent().is_some_and(|dir| dir.ends_with("examples"));
+    let profile = exe.ancestors().nth(if is_driver { 2 } else { 5 });
+    profile.expect("Cargo built the program").to_owned()
 }
 
 /// Locates a binary that was built with the same profile as the running test.
 fn find_binary(name: &str) -> PathBuf {
-    let test_exe = std::env::current_exe().expect("the test knows its own path");
-    let profile_dir = test_exe
-        .ancestors()
-        .nth(2)
-        .expect("a test is in <profile>/deps");
-    let binary = profile_dir.join(name);
+    let binary = profile_dir().join(name);
     assert!(
         binary.exists(),
         "{} does not exist; run `cargo build --workspace --bins --examples`",
