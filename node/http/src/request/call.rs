@@ -154,6 +154,14 @@ impl Call {
         }
     }
 
+    /// Returns a request that arrived inside this one.
+    pub(crate) fn batched(&self, head: RequestHead) -> Incoming {
+        Incoming::Batched {
+            head: Rc::new(head),
+            arrival: self.arrival.since(),
+        }
+    }
+
     pub(crate) fn head(&self) -> &RequestHead {
         &self.request
     }

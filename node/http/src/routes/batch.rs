@@ -1,8 +1,8 @@
 //! `POST /v1/batch` carries the calls of many concurrent pages in one HTTP request. Each call then
-//! takes the same path as a request of its own, including admission, logging, and metrics.
+//! takes the same path as a separate request, including admission, logging, and metrics.
 
 use crate::request::body::check_content_type;
-use crate::request::call::{Call, HandlerResult, Incoming};
+use crate::request::call::{Call, HandlerResult};
 use crate::request::dispatch::handle_request;
 use crate::request::route::{ListenerName, PathRoutes, Route};
 use actix_web::HttpResponse;
@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::OnceLock;
 
 const CALLS_MAX: usize = 64;
@@ -96,10 +95,8 @@ pub(crate) async fn handle(mut call: Call, table: &'static [Route]) -> HandlerRe
     if !reserved.try_raise(prepared.len() * FREE_BYTES, Purpose::Request) {
         return Err(problems::low_memory());
     }
-    let arrival = call.service().arrival.since();
     let responses = join_all(prepared.into_iter().map(|(path, head, body)| {
-        let head = Rc::new(head);
-        let request = Incoming::Batched { head, arrival };
+        let request = call.batched(head);
         handle_request(&call.shared, path, request, Payload::from(body))
     }));
     let responses = responses.await.into_iter().map(to_batched).collect();
