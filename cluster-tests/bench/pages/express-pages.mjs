@@ -33,7 +33,7 @@ express()
     for (let index = 0; index < Number(params.items); index++) {
       session[`item${index}`] = { note: randomBytes(190).toString("hex") };
     }
-    response.end();
+    response.send("logged in");
   })
   .get("/user", (request, response) => {
     response.send(
