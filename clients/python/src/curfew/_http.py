@@ -32,7 +32,8 @@ BODY_MAX = 64 * 1024 * 1024
 CHUNK_BYTES_MAX = 64 * 1024
 KEEP_ALIVE_SECONDS = 30.0
 KEEP_ALIVE_MAX = 20
-_CLOSED_ERRORS = (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
+_CLOSED_ERRORS = (ConnectionError, ssl.SSLError)
+"""gevent reports a closed TLS connection as a plain ``SSLError``."""
 
 
 class NodeError(Exception):
