@@ -18,6 +18,7 @@ tokio::task_local! {
 pub(crate) struct RequestScope {
     pub(crate) id: u64,
     /// Increases in the order in which this process's scopes began.
+    #[cfg_attr(not(feature = "testing"), allow(dead_code))]
     pub(crate) number: u64,
     started_us: u64,
 }
