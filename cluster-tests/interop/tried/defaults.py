@@ -60,8 +60,6 @@ def check_failover[A: Application](site: Site, start: Start[A], store: Store | N
     for name, end in endings(site, application).items():
         with site.check(f"{ROUNDS} {name}s hold while several tabs are loading"):
             assert not journey.count_survivors(application, application.account, end, ROUNDS)
-    if not application.retries_whole_pool:
-        application = start(site, store or php.behind_haproxy(site))
     journey.kill_each_node(site, application, application.account)
     if application.can_log_out:
         with site.check("the logout works with Redis"):

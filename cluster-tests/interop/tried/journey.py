@@ -79,8 +79,6 @@ class Application(ABC):
     """Whether the logout ends the session in a way that Curfew can see."""
     locks_sessions = False
     hides_failed_saves = False
-    retries_whole_pool = True
-    """Whether a page outlasts all the idle connections to a node that has crashed, or else fails visibly."""
     pauses_in = "relay"
     """Where a slow request waits. See `relay.pause`."""
 

@@ -13,7 +13,7 @@ from wire import until
 
 
 class Proxy(Application):
-    has_user_id, retries_whole_pool, pauses_in = False, False, "provider"
+    has_user_id, pauses_in = False, "provider"
 
     def __init__(self, site: Site, store: Store, provider: Provider) -> None:
         self.provider, port = provider, next(site.ports)

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 
 from servers import ROOT, run
 from tried import journey, manual
-from tried.journey import Application, Browser, PageError
+from tried.journey import Application, Browser
 from tried.site import Site
-from wire import until
 
 
 class PlainPhp(Application):
@@ -28,15 +26,7 @@ class PlainPhp(Application):
         self.server.wait_for("/", expected_status)
 
     def submit_login(self, browser: Browser, user: str) -> None:
-        """The node that gets a login may not know that the browser has returned since its last late save."""
-
-        def is_accepted() -> bool:
-            browser.cookies.clear()
-            with suppress(PageError):
-                return bool(browser.send(f"GET /login?user={user}").expect(200))
-            return False
-
-        until("the quarantine has passed", is_accepted)
+        browser.send(f"GET /login?user={user}").expect(200)
 
     def log_out(self, browser: Browser) -> None:
         browser.send("GET /logout").expect(200)
