@@ -4,8 +4,7 @@
 //! Only this module and `keys` use `jsonwebtoken`. The caller supplies the keys, the time, and the
 //! expected claims: this module does not read a clock, use the network, or know whether a session
 //! is active. Its rules are documented in verifier/docs/feed-protocol.md. They are stricter than
-//! those of `jsonwebtoken`, which accepts an unknown `crit`, any `typ`, and an array as `iss`,
-//! among other things.
+//! those of `jsonwebtoken`, which accepts any `typ`, among other things.
 
 mod claims;
 mod error;

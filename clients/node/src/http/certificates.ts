@@ -9,7 +9,7 @@ const SYSTEM_CA_FILES = [
   "/etc/ssl/cert.pem",
 ];
 
-/** Available since Node.js 22.15. */
+/** Cloudflare Workers lack this function. */
 type GetCertificates = (type: "default" | "system") => readonly string[];
 
 /** Trusts `ca` in addition to the Node.js and system CAs. */
