@@ -769,9 +769,8 @@ fn to_ring_item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
         Event::SigningKeys => Some(RingItem::SigningKeys(frame::keys())),
         Event::ClockRecovered(_) => Some(RingItem::ClockRollback),
         Event::SigningKeysRewrapped | Event::Policy { .. } | Event::ApiKeyRevoked(_) => None,
-        Event::Changed(_) | Event::Ended(_) | Event::DroppedAtLogout(_) | Event::KeyClosed(..) => {
-            None
-        }
+        Event::Changed(_) | Event::Ended(_) | Event::DroppedAtLogout(_) => None,
+        Event::KeyClosed(..) | Event::KeyRead(_) => None,
     }
 }
 

@@ -59,6 +59,36 @@ fn late_write_does_not_revive_a_session() {
     conditions::check_final_state(&cluster);
 }
 
+/// PHP's `rediscluster` handler picks a node for each key, so each step uses a different one.
+#[test]
+fn real_login_follows_a_late_save_on_any_node() {
+    let cluster = TestCluster::launch_with(ClusterPlan::new("late_login", 3).redis(&["user_id"]));
+    let mut browser = 0;
+    for [save_node, page_node, login_node] in [[1, 2, 3], [2, 3, 1], [3, 1, 2]] {
+        let reply = wait_until("every step has a reply", || {
+            browser += 1;
+            let user = format!("user-{browser}");
+            let value = Application::Php.value(&user, 1);
+            let [old, unused, new] = [1, 2, 3].map(|n| format!("PHPREDIS_SESSION:b{browser}k{n}"));
+            let open = |node, key: &str| {
+                let mut connection = connect(&cluster, node)?;
+                get(&mut connection, key).map(|_| connection)
+            };
+            set(&mut open(save_node, &old)?, &old, &value)?;
+            let mut late_request = open(save_node, &old)?;
+            revoke(&cluster, save_node, &user, &old);
+            set(&mut late_request, &old, &value)?;
+            // The browser returns, gets a new key, and logs in, which regenerates that key.
+            open(page_node, &old)?;
+            send(&mut open(page_node, &unused)?, &["DEL", &unused])?;
+            let login = ["SET", &new, &value, "EX", "86400"];
+            send(&mut open(login_node, &new)?, &login)
+        });
+        assert_eq!(reply, RedisReply::Simple("OK".to_owned()));
+    }
+    conditions::check_final_state(&cluster);
+}
+
 fn revoke_during_save(
     cluster: &TestCluster,
     application: Application,
@@ -152,12 +182,17 @@ fn get(client: &mut RedisClient, key: &str) -> Result<Option<String>, String> {
 }
 
 fn set(client: &mut RedisClient, key: &str, value: &str) -> Result<(), String> {
-    match client.request(&["SET", key, value, "EX", "86400"]) {
-        Ok(RedisReply::Simple(status)) if status == "OK" => Ok(()),
-        Ok(RedisReply::Error(error)) if error.starts_with("LOADING") => Err(error),
+    match send(client, &["SET", key, value, "EX", "86400"])? {
+        RedisReply::Simple(status) if status == "OK" => Ok(()),
         // The key is still in quarantine.
-        Ok(RedisReply::Error(error)) if error.starts_with("LATESAVE") => Err(error),
-        Ok(other) => panic!("SET returned {other:?}"),
-        Err(error) => Err(format!("unknown outcome: {error}")),
+        RedisReply::Error(error) if error.starts_with("LATESAVE") => Err(error),
+        other => panic!("SET returned {other:?}"),
+    }
+}
+
+fn send(client: &mut RedisClient, command: &[&str]) -> Result<RedisReply, String> {
+    match client.request(command) {
+        Ok(RedisReply::Error(error)) if error.starts_with("LOADING") => Err(error),
+        reply => reply.map_err(|error| format!("unknown outcome: {error}")),
     }
 }

@@ -855,8 +855,10 @@ pub enum Event {
     ClockRecovered(Timestamp),
     /// A logout was applied, but something that came with it did not fit.
     DroppedAtLogout(DroppedItem),
-    /// The entry with this index closed a key. Emitted only while the policy has a maximum age.
+    /// The entry with this index closed a key.
     KeyClosed(LogIndex, Box<ClosedKey>),
+    /// An application read the key of the ended login with this start index.
+    KeyRead(LogIndex),
 }
 
 /// What a logout can do without if the cluster is full.

@@ -62,6 +62,7 @@ impl Listener for EventListener {
                 (Event::KeyClosed(index, key), Some(actors)) => {
                     actors.on_key_closed(*index, key, self.clock.boot());
                 }
+                (Event::KeyRead(rev), Some(actors)) => actors.on_key_read(*rev, self.clock.boot()),
                 _ => {}
             }
         }

@@ -138,6 +138,22 @@ impl ClosedKeys {
             .for_each(|close| close.was_read = true);
     }
 
+    /// Whether [`Self::record_read`] would change anything.
+    pub(crate) fn awaits_read(&self, rev: LogIndex, now: BootTime) -> bool {
+        (self.lock().iter().rev())
+            .take_while(|close| now.ms_since(close.at) <= STAMPED_MAX_MS)
+            .any(|close| close.rev == rev && !close.was_read)
+    }
+
+    /// Whether the key that was just `opened` follows a late save whose browser has returned since.
+    pub(crate) fn follows_late_save(&self, application: &str, opened: Read) -> bool {
+        let anonymous = hash_owner(application, None);
+        let closed = self.lock();
+        last_move(&closed, anonymous, None, opened, STAMPED_MAX_MS)
+            .map(|position| closed[position])
+            .is_some_and(|close| close.since.is_some() && close.was_read && !close.is_deleted)
+    }
+
     /// Follows a request that deletes the new key that it has just `opened`, as it does when it
     /// regenerates its ID twice. Call this after recording that deletion.
     pub(crate) fn carry_over(&self, application: &str, opened: Read, now: BootTime) {

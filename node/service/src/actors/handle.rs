@@ -345,7 +345,8 @@ impl Actors {
                 Event::SigningKeysRewrapped
                 | Event::ApiKeyRevoked(_)
                 | Event::DroppedAtLogout(_)
-                | Event::KeyClosed(..) => {}
+                | Event::KeyClosed(..)
+                | Event::KeyRead(_) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps
                     // that the actors hold. The sweep catches any actor that is just starting.
@@ -370,6 +371,11 @@ impl Actors {
     /// Remembers a key that the entry at `index` closed.
     pub fn on_key_closed(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
         self.shared.closed_keys.push(index, key, now);
+    }
+
+    /// Remembers that the key of an ended login was read.
+    pub fn on_key_read(&self, rev: LogIndex, now: BootTime) {
+        self.shared.closed_keys.record_read(rev, now);
     }
 
     pub(crate) fn closed_keys(&self) -> &ClosedKeys {

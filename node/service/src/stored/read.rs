@@ -68,7 +68,6 @@ impl StoredSessions<'_> {
         let sole_session = current.filter(|_| self.call.state().has_single_record(&token));
         if sole_session.is_none() {
             self.record_read(token).await?;
-            self.record_ended_login_read(&token);
         }
         // Get the index before reading the state, so that a login in between counts as unread.
         let next_index = self.call.service.cluster.last_applied() + 1;
@@ -106,10 +105,11 @@ impl StoredSessions<'_> {
     /// Records that the key of an ended session was read. This distinguishes a new login from a
     /// save by a request that began before the logout.
     async fn record_read(self, token: TokenHash) -> Result<(), Problem> {
+        let has_returned = self.shows_returning_browser(&token);
         let command = {
             let now = self.call.now();
             let state = self.call.state();
-            if !state.must_record_read(&token, self.application(), now) {
+            if !has_returned && !state.must_record_read(&token, self.application(), now) {
                 return Ok(());
             }
             match state.has_applications() {

@@ -38,15 +38,14 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Records a read of an ended login, which shows that its browser didn't get a new key.
-    pub(super) fn record_ended_login_read(self, token: &TokenHash) {
+    /// Whether a read of this key shows that the browser of an ended login didn't get a new key.
+    pub(super) fn shows_returning_browser(self, token: &TokenHash) -> bool {
         let (service, now) = (self.call.service, self.call.now());
         let state = self.call.state();
-        if let Some(login) = state.last_login(token, self.application())
-            && state.session_status(&login, now) != SessionStatus::Active
-        {
-            (service.actors.closed_keys()).record_read(login.rev, service.clock.boot());
-        }
+        (state.last_login(token, self.application())).is_some_and(|login| {
+            state.session_status(&login, now) != SessionStatus::Active
+                && (service.actors.closed_keys()).awaits_read(login.rev, service.clock.boot())
+        })
     }
 
     /// Whether a login may be between its old key and its new one.
@@ -63,7 +62,7 @@ impl StoredSessions<'_> {
     /// may be regenerating the ID.
     pub(super) async fn announce_unchanged_save(self, current: &ActiveSession, value: &[u8]) {
         if let Some(key) = ClosedKey::for_session(&current.session, value, false) {
-            self.announce_close(key).await;
+            self.announce_close(key, false).await;
         }
     }
 
@@ -95,14 +94,12 @@ impl StoredSessions<'_> {
             is_stale: false,
             has_moved: false,
         };
-        self.announce_close(key).await;
+        // The login may be saved on another node, which would take it for the late request.
+        let (application, closed) = (self.application(), self.call.service.actors.closed_keys());
+        self.announce_close(key, closed.follows_late_save(application, read))
+            .await;
         if last_login.is_none() {
-            let service = self.call.service;
-            (service.actors.closed_keys()).carry_over(
-                self.application(),
-                read,
-                service.clock.boot(),
-            );
+            closed.carry_over(application, read, self.call.service.clock.boot());
         }
         Ok(())
     }
@@ -122,18 +119,18 @@ impl StoredSessions<'_> {
                 is_stale: true,
                 ..ClosedKey::new(&login, true)
             };
-            self.announce_close(key).await;
+            self.announce_close(key, true).await;
         }
     }
 
-    /// Tells every node if a guarantee depends on that. Otherwise, a log entry for each page would
-    /// cost too much, so only this node is told.
-    async fn announce_close(self, key: ClosedKey) {
+    /// Tells every node about a late request, or if the policy has a maximum age. Otherwise, a log
+    /// entry for each page would cost too much, so only this node is told.
+    async fn announce_close(self, key: ClosedKey, affects_late_request: bool) {
         let has_max_age = self.call.state().policy().session_max_age_ms.is_some();
         let service = self.call.service;
         match self.draft {
             Some(_) => {}
-            None if has_max_age || key.is_stale => Box::pin(self.announce(key)).await,
+            None if has_max_age || affects_late_request => Box::pin(self.announce(key)).await,
             None => (service.actors.closed_keys()).push_local(&key, service.clock.boot()),
         }
     }

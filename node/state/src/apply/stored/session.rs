@@ -12,9 +12,9 @@ use crate::queries::late_saves::key_record;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, ClosedKey, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
-    RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start, StoreSession,
-    ValueError,
+    CACHED_OUTCOMES_MAX, ClosedKey, EndStoredSession, Event, Outcome, PutCondition, PutData,
+    Rejection, RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start,
+    StoreSession, ValueError,
 };
 use curfew_model::domain::{
     DropReason, EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink,
@@ -637,12 +637,17 @@ impl State {
         reader: Option<&str>,
     ) -> Outcome {
         let is_empty = self.find_active_or_finalize(entry, token).is_none();
-        let tombstones: Vec<_> = self
+        let ended: Vec<_> = self
             .sessions_by_token(token)
             .filter(|session| session.ended.is_some())
             .filter(|session| {
                 reader.is_none_or(|name| self.in_same_user_group(name, &session.client_id))
             })
+            .collect();
+        if let Some(login) = ended.iter().find(|session| session.user_id.is_some()) {
+            self.ledger.emit(Event::KeyRead(login.rev));
+        }
+        let tombstones: Vec<_> = (ended.into_iter())
             .filter_map(|session| {
                 Some((self.key_after_read(&session, is_empty, entry.at)?, session))
             })
