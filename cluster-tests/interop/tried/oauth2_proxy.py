@@ -43,7 +43,7 @@ class Proxy(Application):
                 "redis-ca-path": store["CURFEW_CA_FILE"],
             }
         else:
-            options["redis-connection-url"] = store["REDIS_URL"]
+            options["redis-connection-url"] = store["REDIS_URL"] + "?max_retries=20"
         program = install.from_conda("oauth2-proxy", "7.15.1")
         self.server = site.launch([program, *(f"--{name}={value}" for name, value in options.items())], {}, port)
         self.server.wait_for("/ready", 200)
@@ -70,4 +70,6 @@ def try_out(site: Site) -> None:
         with journey.requests_under_way(proxy, browser, "ada"):
             until("three refreshes", lambda: provider.refreshes >= before + 3)
         assert (proxy.user(browser), proxy.failed_pages) == ("ada", 0)
-    defaults.check_failover(site, start, site.variables)
+    defaults.check_failover(site, start)
+    # With Sentinel, it tries only four of its idle connections, so this process gets no concurrent pages.
+    journey.kill_each_node(site, start(site, site.variables), "bea")
