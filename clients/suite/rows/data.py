@@ -174,6 +174,14 @@ def late_save_fails_and_restores_nothing(shop: Shop) -> None:
 
 
 @row("sessions")
+def late_read_fails_instead_of_finding_nothing(shop: Shop) -> None:
+    for read in (GET_CART, ("remove", "cart"), ("append", "cart", "late")):
+        browser = with_cart(shop, shop.user)
+        session_id = stored(shop, browser.cookies[LOGIN])["session"]["session_id"]
+        browser.ask(data_request(("set", "note", 1), ("revoke", session_id), read)).expect(401)
+
+
+@row("sessions")
 def write_after_the_anonymous_session_has_ended_starts_a_new_one(shop: Shop) -> None:
     browser = with_cart(shop)
     ended = shop.call("POST", "/v1/sessions/authenticate", {"browser_id": browser.cookies[BROWSER]})["session"]

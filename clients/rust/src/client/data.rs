@@ -49,20 +49,16 @@ pub(crate) fn encode(entries: &Entries) -> String {
 }
 
 impl Client {
-    /// Returns `None` if the credential or browser ID in `body` has no active session.
+    /// Returns `None` if the browser ID in `body` has no session. The end of a login is an error,
+    /// because the handler would otherwise keep its user without the values that restrict that user.
     pub(crate) async fn read_data(&self, mut body: Value) -> Result<Option<Snapshot>, Error> {
+        let is_anonymous = body.get("browser_id").is_some();
         body["with_data"] = true.into();
         body["consistency"] = "strict".into();
         let request = new_request("POST", AUTHENTICATE_PATH, body);
         match self.send(request, Access::Read).await {
             Ok(snapshot) => Ok(Some(snapshot)),
-            // A step-up replaces the token but keeps the data, so that rejection is reported.
-            Err(error) if error.has_session_ended() => Ok(None),
-            Err(error)
-                if error.code() == "session_not_found" && error.is_replaced != Some(true) =>
-            {
-                Ok(None)
-            }
+            Err(error) if error.requires_login() && is_anonymous => Ok(None),
             Err(error) if error.requires_login() => Err(error),
             Err(error) => Err(error.into_data_error()),
         }

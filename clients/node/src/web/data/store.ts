@@ -109,16 +109,15 @@ export class DataStore {
     return this.#cache.entries;
   }
 
-  /** Returns `null` if there is no active session. */
+  /** Returns `null` if the browser has no session. Throws if the login has ended, because its values may restrict it. */
   async #fetch(request: AuthenticateRequest, isLogin: boolean): Promise<SessionAnswer | null> {
     const { checker, client } = this.#services;
     try {
       return await checker.breaker.run((options) => client.authenticate({ with_data: true, ...request }, options));
     } catch (error) {
       if (!(error instanceof LoginRequired)) throwDataError(error);
-      if (isLogin) this.rejection = error;
-      if (!isLogin || hasCode(error, "session_revoked", "session_expired")) return null;
-      throw error;
+      if (!isLogin) return null;
+      throw (this.rejection = error);
     }
   }
 

@@ -123,7 +123,7 @@ class DataStore:
         return entries
 
     async def _fetch(self, identity: Identity | None) -> SessionAnswer | None:
-        """Returns ``None`` if there is no active session."""
+        """Returns ``None`` if there is no session. Raises if the login has ended, because its values may restrict it."""
         fields = self._credential(identity) or {"browser_id": self._browser.id}
         if self._web.is_passive(self.state.request):
             fields["touch"] = False
@@ -133,10 +133,9 @@ class DataStore:
         except LoginRequired as error:
             if self.state.provisional_token is not None:
                 self.state.refused = error
-            if identity is not None:
-                self.rejection = error
-            if identity is None or error.code in ("session_revoked", "session_expired"):
+            if identity is None:
                 return None
+            self.rejection = error
             raise
         except CurfewError:
             with report_data_errors():
