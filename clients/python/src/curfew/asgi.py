@@ -154,6 +154,7 @@ class CurfewMiddleware:
                 await session_object.save_logout()
             finally:
                 self._web.end_handler(state)
+                session_object.close()
             return
         socket = Socket(session, send, session_object.save_logout)
         try:

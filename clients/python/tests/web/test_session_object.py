@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import warnings
+import weakref
 from contextlib import ExitStack
 from functools import partial
 from types import SimpleNamespace
@@ -358,6 +360,23 @@ def test_starlette_session_follows_the_user_key(curfew: StandIn) -> None:
         client.post("/?clear", json={})
         assert not curfew.sessions("ada")
         assert client.post("/", json={}).json() == {}
+
+
+def test_starlette_session_is_freed_without_the_garbage_collector() -> None:
+    objects: list[weakref.ref[Any]] = []
+
+    async def visit(request: Request) -> JSONResponse:
+        objects.append(weakref.ref(request.session))
+        request.session.setdefault("cart", {})["tea"] = len(objects)
+        return JSONResponse({})
+
+    app = Starlette(routes=[Route("/", visit)], middleware=[Middleware(CurfewMiddleware, session=True)])
+    with ExitStack() as cleanup:
+        gc.disable()
+        cleanup.callback(gc.enable)
+        with TestClient(app) as client:
+            assert [client.get("/").status_code for _ in range(2)] == [200, 200]
+        assert [reference() for reference in objects] == [None, None]
 
 
 def test_request_has_no_user_if_the_read_of_its_data_finds_the_session_revoked(monkeypatch: pytest.MonkeyPatch) -> None:

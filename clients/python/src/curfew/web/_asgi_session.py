@@ -40,6 +40,9 @@ class ForeignSession:
     async def save_logout(self) -> None:
         self._check()
 
+    def close(self) -> None:
+        """The other middleware owns the session."""
+
 
 class AsgiSession:
     """Adds the session object to a scope, and saves it."""
@@ -50,7 +53,7 @@ class AsgiSession:
         is_persistent = session.web.remember is not False
         self._object = SessionObject(session, SessionValues(), user_key, Lifetime(max_age, lambda _: is_persistent))
         self._scope = scope
-        self.load = self._object.load
+        self.load, self.close = self._object.load, self._object.close
         session.state.login_defaults = self._object.login_options
         scope["session"] = self._object.values
         scope["headers"] = [

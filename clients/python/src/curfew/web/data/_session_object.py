@@ -48,6 +48,12 @@ class SessionObject:
         values.on_clear = self.request_logout
         self.state.on_login, self.state.on_logout = self._drop_previous_user, self._empty
 
+    def close(self) -> None:
+        """Breaks the reference cycles after the request. Otherwise, only the garbage collector would free it."""
+        self.state.on_login = self.state.on_logout = bool
+        self.state.login_defaults, self._is_saved = dict, True
+        del self.values
+
     def _note_login(self) -> None:
         """Records the state that a later save compares against."""
         self._user_id = self._current_user_id()
