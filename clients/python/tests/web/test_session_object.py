@@ -379,6 +379,28 @@ def test_starlette_session_is_freed_without_the_garbage_collector() -> None:
         assert [reference() for reference in objects] == [None, None]
 
 
+def test_task_that_outlives_its_request_logs_out_or_fails(curfew: StandIn) -> None:
+    requests: list[Request] = []
+
+    async def log_in(request: Request) -> JSONResponse:
+        requests.append(request)
+        request.session["user"] = "ada"
+        return JSONResponse({})
+
+    middleware = [Middleware(CurfewMiddleware, session=True, user_key="user")]
+    with TestClient(Starlette(routes=[Route("/", log_in, methods=["POST"])], middleware=middleware)) as client:
+        client.post("/")
+        [request] = requests
+        with pytest.raises(RuntimeError, match="call `logout`"):
+            request.session.clear()
+        request.session["note"] = 1
+        assert client.portal is not None
+        assert curfew.sessions("ada")
+        client.portal.call(request.state.curfew.logout)
+        assert not curfew.sessions("ada")
+        assert not request.session
+
+
 def test_request_has_no_user_if_the_read_of_its_data_finds_the_session_revoked(monkeypatch: pytest.MonkeyPatch) -> None:
     async def me(request: Request) -> JSONResponse:
         return JSONResponse(session_of(request.scope).user_id)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 from typing import TYPE_CHECKING, Any
 
@@ -50,9 +51,10 @@ class SessionObject:
 
     def close(self) -> None:
         """Breaks the reference cycles after the request. Otherwise, only the garbage collector would free it."""
-        self.state.on_login = self.state.on_logout = bool
-        self.state.login_defaults, self._is_saved = dict, True
-        del self.values
+        state, values = self.state, self.values
+        state.login_defaults, state.on_login, state.on_logout = dict, bool, functools.partial(dict.clear, values)
+        values.on_clear, self._is_saved = _refuse_late_logout, True
+        del self.state, self.values, self._session
 
     def _note_login(self) -> None:
         """Records the state that a later save compares against."""
@@ -308,6 +310,10 @@ class SessionObject:
         """Alongside a better key, a weak guess is ordinary data, so changing it is not a logout."""
         logins = enumerate(find_logins(self.values, self._user_key))
         return {login.path for rank, login in logins if login.user_id == user_id and not (rank and login.is_weak)}
+
+
+def _refuse_late_logout() -> None:
+    raise RuntimeError("the request has ended, so clearing its session object logs nobody out; call `logout` instead")
 
 
 def _json_key(key: object) -> str:

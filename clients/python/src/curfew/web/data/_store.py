@@ -123,7 +123,7 @@ class DataStore:
         return entries
 
     async def _fetch(self, identity: Identity | None) -> SessionAnswer | None:
-        """Returns ``None`` if there is no session. Raises if the login has ended, because its values may restrict it."""
+        """Returns ``None`` if there is no session. Raises if the login has ended, because a value may restrict it."""
         fields = self._credential(identity) or {"browser_id": self._browser.id}
         if self._web.is_passive(self.state.request):
             fields["touch"] = False
