@@ -1658,7 +1658,7 @@ fn level_26_commands() -> Vec<Command> {
             user_id: Some("ada".to_owned()),
             rev: 7,
             is_deleted: true,
-            is_stale: false,
+            since: None,
             has_moved: false,
         }),
         Command::Start(Start {
@@ -1770,6 +1770,7 @@ fn level_27_matches_golden_bytes() {
                     rev: 1,
                     since: 2,
                     is_same_login: true,
+                    closed_at: 4,
                 }),
                 copy: Some(DatabaseCopy {
                     expires_at: Timestamp(3),
@@ -1783,7 +1784,7 @@ fn level_27_matches_golden_bytes() {
             user_id: Some("ada".to_owned()),
             rev: 7,
             is_deleted: true,
-            is_stale: true,
+            since: Some(5),
             has_moved: false,
         }),
         Command::Configure(Box::new(Configure {

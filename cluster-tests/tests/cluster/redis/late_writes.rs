@@ -7,6 +7,7 @@
 //! 3. The same browser logs in again, with a new key (like Express) or the old key
 //!    (like PHP). Every node has the new login.
 
+use cluster_tests::clock::now_us;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::redis_client::{RedisClient, RedisReply};
@@ -15,6 +16,7 @@ use serde_json::json;
 use std::thread;
 
 const LOGINS_PER_APPLICATION: u64 = 25;
+const RECONNECT_MAX_US: u64 = 500_000;
 
 /// How an application stores its sessions.
 #[derive(Clone, Copy, Debug)]
@@ -59,34 +61,108 @@ fn late_write_does_not_revive_a_session() {
     conditions::check_final_state(&cluster);
 }
 
-/// PHP's `rediscluster` handler picks a node for each key, so each step uses a different one.
-#[test]
-fn real_login_follows_a_late_save_on_any_node() {
-    let cluster = TestCluster::launch_with(ClusterPlan::new("late_login", 3).redis(&["user_id"]));
-    let mut browser = 0;
-    for [save_node, page_node, login_node] in [[1, 2, 3], [2, 3, 1], [3, 1, 2]] {
-        let reply = wait_until("every step has a reply", || {
-            browser += 1;
-            let user = format!("user-{browser}");
-            let value = Application::Php.value(&user, 1);
-            let [old, unused, new] = [1, 2, 3].map(|n| format!("PHPREDIS_SESSION:b{browser}k{n}"));
-            let open = |node, key: &str| {
-                let mut connection = connect(&cluster, node)?;
-                get(&mut connection, key).map(|_| connection)
+/// One browser of an application with PHP's `rediscluster` handler, which picks a node for each key.
+struct PhpBrowser<'a> {
+    cluster: &'a TestCluster,
+    user: String,
+}
+
+impl PhpBrowser<'_> {
+    fn key(&self, number: u64) -> String {
+        format!("PHPREDIS_SESSION:{}k{number}", self.user)
+    }
+
+    /// Connects and reads a key, as a request does when it starts or regenerates its ID.
+    fn open(&self, node: u64, number: u64) -> Result<RedisClient, String> {
+        let mut request = connect(self.cluster, node)?;
+        send(&mut request, &["CLUSTER", "SLOTS"])?;
+        get(&mut request, &self.key(number)).map(|_| request)
+    }
+
+    /// Saves the login, and returns whether the node accepted the command.
+    fn save(&self, mut request: RedisClient, number: u64) -> Result<bool, String> {
+        let value = Application::Php.value(&self.user, 1);
+        match send(
+            &mut request,
+            &["SET", &self.key(number), &value, "EX", "86400"],
+        )? {
+            RedisReply::Simple(_) => Ok(true),
+            RedisReply::Error(error) if error.starts_with("LATESAVE") => Ok(false),
+            other => panic!("SET returned {other:?}"),
+        }
+    }
+
+    fn delete(&self, mut request: RedisClient, number: u64) -> Result<(), String> {
+        send(&mut request, &["DEL", &self.key(number)]).map(drop)
+    }
+
+    fn revoke(&self) {
+        revoke(self.cluster, 1, &self.user, &self.key(0));
+    }
+
+    /// The browser returns with its first key, and logs in, which regenerates a new key.
+    fn log_in_again(&self, page_node: u64, login_node: u64) -> Result<bool, String> {
+        self.open(page_node, 0)?;
+        self.delete(self.open(page_node, 8)?, 8)?;
+        self.save(self.open(login_node, 9)?, 9)
+    }
+}
+
+/// Logs a new browser in under its key 0, and asserts that the steps return true, whichever nodes
+/// they use. If a node doesn't reply, another browser starts over.
+fn assert_on_any_nodes(name: &str, steps: impl Fn(&PhpBrowser, [u64; 3]) -> Result<bool, String>) {
+    let cluster = TestCluster::launch_with(ClusterPlan::new(name, 3).redis(&["user_id"]));
+    let mut browsers = 0;
+    for nodes in [[1, 2, 3], [2, 3, 1], [3, 1, 2]] {
+        let holds = wait_until("every step has a reply", || {
+            browsers += 1;
+            let user = format!("user{browsers}");
+            let browser = PhpBrowser {
+                cluster: &cluster,
+                user,
             };
-            set(&mut open(save_node, &old)?, &old, &value)?;
-            let mut late_request = open(save_node, &old)?;
-            revoke(&cluster, save_node, &user, &old);
-            set(&mut late_request, &old, &value)?;
-            // The browser returns, gets a new key, and logs in, which regenerates that key.
-            open(page_node, &old)?;
-            send(&mut open(page_node, &unused)?, &["DEL", &unused])?;
-            let login = ["SET", &new, &value, "EX", "86400"];
-            send(&mut open(login_node, &new)?, &login)
+            assert!(browser.save(browser.open(nodes[0], 0)?, 0)?);
+            steps(&browser, nodes)
         });
-        assert_eq!(reply, RedisReply::Simple("OK".to_owned()));
+        assert!(holds, "on the nodes {nodes:?}");
     }
     conditions::check_final_state(&cluster);
+}
+
+#[test]
+fn real_login_follows_a_late_save_on_any_node() {
+    assert_on_any_nodes("late_login", |browser, [first, second, third]| {
+        let late_request = browser.open(first, 0)?;
+        browser.revoke();
+        browser.save(late_request, 0)?;
+        browser.log_in_again(second, third)
+    });
+}
+
+#[test]
+fn unchanged_login_cannot_escape_to_another_node() {
+    assert_on_any_nodes("late_copy", |browser, [first, second, _]| {
+        browser.save(browser.open(first, 0)?, 0)?;
+        let request = browser.open(second, 1)?;
+        browser.revoke();
+        Ok(!browser.save(request, 1)?)
+    });
+}
+
+#[test]
+fn two_regenerations_are_followed_across_nodes() {
+    assert_on_any_nodes("late_twice", |browser, [first, second, third]| {
+        let started_us = now_us();
+        browser.delete(browser.open(first, 0)?, 0)?;
+        let request = browser.open(second, 1)?;
+        browser.revoke();
+        browser.delete(request, 1)?;
+        let request = browser.open(third, 2)?;
+        if now_us() - started_us > RECONNECT_MAX_US {
+            return Err("the machine was too slow for Curfew to follow the request".to_owned());
+        }
+        Ok(!browser.save(request, 2)? && browser.log_in_again(first, second)?)
+    });
 }
 
 fn revoke_during_save(

@@ -857,8 +857,10 @@ pub enum Event {
     DroppedAtLogout(DroppedItem),
     /// The entry with this index closed a key.
     KeyClosed(LogIndex, Box<ClosedKey>),
-    /// An application read the key of the ended login with this start index.
-    KeyRead(LogIndex),
+    /// The entry with the first index recorded a read of the ended login that began at the second.
+    KeyRead(LogIndex, LogIndex),
+    /// A save tried to move a login to a new key.
+    KeyMoved(MovedLogin),
 }
 
 /// What a logout can do without if the cluster is full.

@@ -145,6 +145,8 @@ pub struct MovedLogin {
     pub since: LogIndex,
     /// Whether the save is certain to be the same login, and not one from another device.
     pub is_same_login: bool,
+    /// The entry that closed the old key, or 0 if none is known.
+    pub closed_at: LogIndex,
 }
 
 /// A key that a PHP request has saved or deleted, which may be the first step of regenerating its
@@ -157,9 +159,10 @@ pub struct ClosedKey {
     /// that time.
     pub rev: LogIndex,
     pub is_deleted: bool,
-    /// Whether the login had ended since the request read it.
+    /// [`MovedLogin::since`], if it is known already. It is 0 if the login had ended since the
+    /// request read it.
     #[serde(with = "Since::<27>")]
-    pub is_stale: bool,
+    pub since: Option<LogIndex>,
     /// Whether the save brought the login from another key. Only `apply` knows that.
     #[serde(skip)]
     pub has_moved: bool,
@@ -173,7 +176,7 @@ impl ClosedKey {
             user_id: session.user_id.clone(),
             rev: session.rev,
             is_deleted,
-            is_stale: false,
+            since: None,
             has_moved: false,
         }
     }

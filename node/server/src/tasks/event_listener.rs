@@ -59,10 +59,9 @@ impl Listener for EventListener {
                     let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
                     metrics::counter!(name, "item" => item.name()).increment(1);
                 }
-                (Event::KeyClosed(index, key), Some(actors)) => {
-                    actors.on_key_closed(*index, key, self.clock.boot());
+                (Event::KeyClosed(..) | Event::KeyRead(..) | Event::KeyMoved(_), Some(actors)) => {
+                    actors.on_key_event(event, self.clock.boot());
                 }
-                (Event::KeyRead(rev), Some(actors)) => actors.on_key_read(*rev, self.clock.boot()),
                 _ => {}
             }
         }

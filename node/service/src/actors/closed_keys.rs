@@ -5,21 +5,24 @@
 //! it when the request ends. Nothing but the user and the timing connects the two keys, and the second
 //! connection may reach a different node. Every node therefore learns about closed keys from the log.
 
+use crate::provider_keys::lock;
 use curfew_model::command::{ClosedKey, MovedLogin};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::BootTime;
 use curfew_platform::memory;
 use curfew_state::REQUEST_DURATION_MAX_MS;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// The longest time between closing the old key and reading the new one.
 pub(crate) const RECONNECT_MAX_MS: u64 = 500;
 /// The same limit if the login had already ended, or if the session's value shows that it has moved.
 const STAMPED_MAX_MS: u64 = 2_000;
 /// Without such a mark, an equal value can be another device's login, unless it follows at once.
-const SAME_LOGIN_MAX_MS: u64 = 100;
+pub(crate) const SAME_LOGIN_MAX_MS: u64 = 100;
+/// Limits the log entries for one request. Its own key is among the last few that were closed.
+const CARRIED_MAX: usize = 4;
 const CLOSED_MAX: usize = 1 << 18;
 
 /// A connection's read of a key.
@@ -73,17 +76,23 @@ struct Close {
     is_first_save: bool,
     /// Whether a new key has taken over the login, or none can because the save was itself a login.
     is_taken: bool,
-    /// Whether the key has been read since the login ended, as a browser does that still has it.
-    was_read: bool,
+    /// The entry that recorded the first read of the key since the login ended.
+    read_at: Option<LogIndex>,
     /// Whether only this node knows about it, so that `index` doesn't show when it happened.
     is_local: bool,
 }
 
 impl Close {
+    /// Whether the browser came back with its old key, as it does before a real login.
+    fn was_read_before(&self, opened: Read) -> bool {
+        self.read_at.is_some_and(|index| index < opened.index)
+    }
+
     /// Returns the log index from which a revocation makes a move to `opened` late.
     fn late_since(&self, opened: Read) -> LogIndex {
         // A revocation can arrive while the request reconnects.
-        let is_reconnect = opened.at.ms_since(self.at) <= SAME_LOGIN_MAX_MS && !self.was_read;
+        let is_reconnect =
+            opened.at.ms_since(self.at) <= SAME_LOGIN_MAX_MS && !self.was_read_before(opened);
         (self.since).unwrap_or(if is_reconnect {
             self.index + 1
         } else {
@@ -92,9 +101,13 @@ impl Close {
     }
 }
 
-/// Closed keys in log order.
 #[derive(Default)]
-pub(crate) struct ClosedKeys(Mutex<VecDeque<Close>>);
+pub(crate) struct ClosedKeys {
+    /// In log order.
+    closed: Mutex<VecDeque<Close>>,
+    /// The applications whose clients pick a node for each connection.
+    roaming: Mutex<HashSet<u64>>,
+}
 
 impl ClosedKeys {
     pub(crate) fn push(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
@@ -107,7 +120,7 @@ impl ClosedKeys {
     }
 
     fn insert(&self, index: LogIndex, key: &ClosedKey, now: BootTime, is_local: bool) {
-        let mut closed = self.lock();
+        let mut closed = lock(&self.closed);
         let index = closed.back().map_or(index, |last| last.index.max(index));
         let is_old = |close: &Close| now.ms_since(close.at) > REQUEST_DURATION_MAX_MS;
         while closed.len() >= memory::scale(CLOSED_MAX) || closed.front().is_some_and(is_old) {
@@ -121,59 +134,88 @@ impl ClosedKeys {
             rev: key.rev,
             is_deleted: key.is_deleted,
             application: hash_owner(&key.application, None),
-            since: key.is_stale.then_some(0),
+            since: key.since,
             is_first_save,
             is_taken: is_first_save && !key.has_moved,
-            was_read: false,
+            read_at: None,
             is_local,
         });
     }
 
     /// Records a read of the key of a login that has ended.
-    pub(crate) fn record_read(&self, rev: LogIndex, now: BootTime) {
-        let mut closed = self.lock();
-        (closed.iter_mut().rev())
+    pub(crate) fn record_read(&self, index: LogIndex, rev: LogIndex, now: BootTime) {
+        (lock(&self.closed).iter_mut().rev())
             .take_while(|close| now.ms_since(close.at) <= STAMPED_MAX_MS)
             .filter(|close| close.rev == rev)
-            .for_each(|close| close.was_read = true);
+            .for_each(|close| close.read_at = close.read_at.or(Some(index)));
     }
 
     /// Whether [`Self::record_read`] would change anything.
     pub(crate) fn awaits_read(&self, rev: LogIndex, now: BootTime) -> bool {
-        (self.lock().iter().rev())
+        (lock(&self.closed).iter().rev())
             .take_while(|close| now.ms_since(close.at) <= STAMPED_MAX_MS)
-            .any(|close| close.rev == rev && !close.was_read)
+            .any(|close| close.rev == rev && close.read_at.is_none())
+    }
+
+    /// Repeats what [`Self::take_move`] did on the node that received the save.
+    pub(crate) fn record_move(&self, moved: MovedLogin) {
+        let mut closed = lock(&self.closed);
+        let start = closed.partition_point(|close| close.index < moved.closed_at);
+        (closed.range_mut(start..))
+            .take_while(|close| close.index == moved.closed_at)
+            .filter(|close| close.rev == moved.rev && !close.is_local)
+            .for_each(|close| close.is_taken = true);
     }
 
     /// Whether the key that was just `opened` follows a late save whose browser has returned since.
     pub(crate) fn follows_late_save(&self, application: &str, opened: Read) -> bool {
         let anonymous = hash_owner(application, None);
-        let closed = self.lock();
-        last_move(&closed, anonymous, None, opened, STAMPED_MAX_MS)
-            .map(|position| closed[position])
-            .is_some_and(|close| close.since.is_some() && close.was_read && !close.is_deleted)
+        closed_before(&lock(&self.closed), opened, STAMPED_MAX_MS).any(|(_, close)| {
+            close.application == anonymous
+                && close.since.is_some()
+                && close.was_read_before(opened)
+                && !close.is_taken
+        })
     }
 
-    /// Follows a request that deletes the new key that it has just `opened`, as it does when it
-    /// regenerates its ID twice. Call this after recording that deletion.
-    pub(crate) fn carry_over(&self, application: &str, opened: Read, now: BootTime) {
+    /// Returns the logins that a request may be carrying if it deletes the new key that it has just
+    /// `opened`, as it does when it regenerates its ID twice. Each comes with its
+    /// [`MovedLogin::since`]. The key names no user, so other users' logins can be among them.
+    pub(crate) fn carried_logins(
+        &self,
+        application: &str,
+        opened: Read,
+    ) -> Vec<(LogIndex, LogIndex)> {
         let anonymous = hash_owner(application, None);
-        let mut closed = self.lock();
-        let Some(position) = last_move(&closed, anonymous, None, opened, RECONNECT_MAX_MS) else {
-            return;
-        };
-        let close = closed[position];
-        // A late save is often followed by a real login, which looks just like this.
-        if close.owner != anonymous && (close.is_deleted || !close.was_read) {
-            let index = closed.back().map_or(0, |last| last.index);
-            closed.push_back(Close {
-                index,
-                at: now,
-                since: Some(close.late_since(opened)),
-                is_local: true,
-                ..close
-            });
-        }
+        let closed = lock(&self.closed);
+        let last = last_move(&closed, anonymous, None, opened, RECONNECT_MAX_MS);
+        closed_before(&closed, opened, RECONNECT_MAX_MS)
+            .filter(|(_, close)| close.application == anonymous && close.owner != anonymous)
+            .filter(|(position, close)| {
+                // A late save is often followed by a real login, which looks just like this.
+                let is_last_save = last == Some(*position) && !close.was_read_before(opened);
+                (close.is_deleted || is_last_save) && !close.is_taken
+            })
+            .map(|(_, close)| (close.rev, close.late_since(opened)))
+            .take(CARRIED_MAX)
+            .collect()
+    }
+
+    pub(crate) fn add_roaming(&self, application: &str) {
+        lock(&self.roaming).insert(hash_owner(application, None));
+    }
+
+    /// Whether the key that was just `opened` may continue a login that [`Self::take_move`] can't
+    /// find, because another node received the old key or another user's login page hides it.
+    pub(crate) fn may_hide_move(&self, (application, user_id): (&str, &str), opened: Read) -> bool {
+        let user = hash_owner(application, Some(user_id));
+        let anonymous = hash_owner(application, None);
+        let is_roaming = lock(&self.roaming).contains(&anonymous);
+        let closed = lock(&self.closed);
+        let recent = |max_ms| closed_before(&closed, opened, max_ms).map(|(_, close)| close);
+        let is_login_page = |close: &Close| close.owner == anonymous && close.is_deleted;
+        recent(RECONNECT_MAX_MS).any(|close| close.owner == user && !close.is_taken)
+            || is_roaming && !recent(SAME_LOGIN_MAX_MS).any(is_login_page)
     }
 
     /// Takes the login that this user's request may have left just before `opened` found the new
@@ -188,12 +230,12 @@ impl ClosedKeys {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let age_ms = |close: &Close| opened.at.ms_since(close.at);
-        let is_unread_and_late = |close: &Close| close.since.is_some() && !close.was_read;
+        let is_unread_and_late =
+            |close: &Close| close.since.is_some() && !close.was_read_before(opened);
         let close = {
-            let mut closed = self.lock();
-            let end = closed.partition_point(|close| close.index < opened.index);
+            let mut closed = lock(&self.closed);
             // A login page this soon after a late request is more likely part of that request.
-            let position = closed_before(&closed, end, opened, SAME_LOGIN_MAX_MS)
+            let position = closed_before(&closed, opened, SAME_LOGIN_MAX_MS)
                 .find(|(_, close)| close.owner == user && !close.is_taken)
                 .filter(|(_, close)| is_unread_and_late(close))
                 .map(|(position, _)| position)
@@ -217,6 +259,7 @@ impl ClosedKeys {
                 && close.since.is_none()
                 && !close.is_first_save
                 && is_copy(close.rev),
+            closed_at: if close.is_local { 0 } else { close.index },
         })
     }
 
@@ -232,9 +275,9 @@ impl ClosedKeys {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let (mut logins, login_page) = {
-            let closed = self.lock();
+            let closed = lock(&self.closed);
             let end = closed.partition_point(|close| close.index < opened.index);
-            let recent = closed_before(&closed, end, opened, RECONNECT_MAX_MS)
+            let recent = closed_before(&closed, opened, RECONNECT_MAX_MS)
                 .map(|(_, close)| close)
                 .filter(|close| close.since.is_none());
             // A login page regenerates an anonymous key, and continues nothing from before that key.
@@ -266,10 +309,6 @@ impl ClosedKeys {
             is_uncertain: saved.is_some(),
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Close>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Returns the position of the last login that was closed before `opened`, or of a later login page.
@@ -280,27 +319,25 @@ fn last_move(
     opened: Read,
     max_ms: u64,
 ) -> Option<usize> {
-    let end = closed.partition_point(|close| close.index < opened.index);
-    let found = closed_before(closed, end, opened, max_ms).find(|(_, close)| {
-        match close.owner == anonymous {
+    let found =
+        closed_before(closed, opened, max_ms).find(|(_, close)| match close.owner == anonymous {
             true => close.is_deleted,
             false => {
                 close.application == anonymous
                     && user.is_none_or(|user| user == close.owner)
                     && !close.is_taken
             }
-        }
-    });
+        });
     found.map(|(position, _)| position)
 }
 
-/// Returns the keys among the first `end` that were closed just before `opened`, newest first.
+/// Returns the keys that were closed just before `opened`, newest first.
 fn closed_before(
     closed: &VecDeque<Close>,
-    end: usize,
     opened: Read,
     max_ms: u64,
 ) -> impl Iterator<Item = (usize, &Close)> + Clone {
+    let end = closed.partition_point(|close| close.index < opened.index);
     (closed.range(..end).enumerate().rev())
         .take_while(move |(_, close)| opened.at.ms_since(close.at) <= max_ms)
         .filter(move |(_, close)| !close.is_local || close.at <= opened.at)
@@ -338,7 +375,7 @@ mod tests {
                     user_id: user.map(str::to_owned),
                     rev,
                     is_deleted,
-                    is_stale: false,
+                    since: None,
                     has_moved: false,
                 };
                 closed.push(index, &key, clock.boot());
@@ -368,14 +405,14 @@ mod tests {
                     user_id: Some("ada".to_owned()),
                     rev: 1,
                     is_deleted: false,
-                    is_stale: true,
+                    since: Some(0),
                     has_moved: false,
                 };
                 closed.push(10, &key, clock.boot());
-                closed.record_read(if was_read { 1 } else { 2 }, clock.boot());
+                closed.record_read(if was_read { 11 } else { 12 }, 1, clock.boot());
                 control.advance_ms(delay_ms);
                 let opened = Read {
-                    index: 11,
+                    index: 12,
                     at: clock.boot(),
                     found: Found::Nothing,
                 };

@@ -22,7 +22,6 @@ use arc_swap::ArcSwapOption;
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError};
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::{MintedJwt, PresentedJwt, SigningKeys};
-use curfew_model::command::ClosedKey;
 use curfew_model::command::{Command, DisabledTasks, Event, PeriodicTask};
 use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
@@ -346,7 +345,8 @@ impl Actors {
                 | Event::ApiKeyRevoked(_)
                 | Event::DroppedAtLogout(_)
                 | Event::KeyClosed(..)
-                | Event::KeyRead(_) => {}
+                | Event::KeyRead(..)
+                | Event::KeyMoved(_) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps
                     // that the actors hold. The sweep catches any actor that is just starting.
@@ -368,14 +368,15 @@ impl Actors {
         }
     }
 
-    /// Remembers a key that the entry at `index` closed.
-    pub fn on_key_closed(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
-        self.shared.closed_keys.push(index, key, now);
-    }
-
-    /// Remembers that the key of an ended login was read.
-    pub fn on_key_read(&self, rev: LogIndex, now: BootTime) {
-        self.shared.closed_keys.record_read(rev, now);
+    /// Remembers what an entry has shown about a PHP request that may be changing its key.
+    pub fn on_key_event(&self, event: &Event, now: BootTime) {
+        let closed = &self.shared.closed_keys;
+        match event {
+            Event::KeyClosed(index, key) => closed.push(*index, key, now),
+            Event::KeyRead(index, rev) => closed.record_read(*index, *rev, now),
+            Event::KeyMoved(moved) => closed.record_move(*moved),
+            _ => {}
+        }
     }
 
     pub(crate) fn closed_keys(&self) -> &ClosedKeys {

@@ -2,7 +2,7 @@
 
 use super::handle::StoredSessions;
 use super::transaction_draft::ActiveSession;
-use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read};
+use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS};
 use crate::error::Problem;
 use curfew_model::command::{ClosedKey, Command, MovedLogin, Selector};
 use curfew_model::domain::{Session, SessionStatus, TokenHash};
@@ -11,6 +11,11 @@ use curfew_values::{Writer, is_copy, move_stamp};
 use std::sync::{Arc, PoisonError};
 
 impl StoredSessions<'_> {
+    /// Records that the application's client picks a node for each connection.
+    pub fn record_roaming(self) {
+        (self.call.service.actors.closed_keys()).add_roaming(self.application());
+    }
+
     pub(super) fn last_read(self, token: &TokenHash) -> Option<Read> {
         self.recent_reads?.borrow().get(token)
     }
@@ -66,42 +71,49 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Handles the deletion of a key that this connection found empty. That is how a browser's first
-    /// request logs in, how a request regenerates its ID again, and how a browser logs out while
-    /// another of its requests moves the login to a new key.
-    pub(super) async fn deleted_empty_key(
-        self,
-        token: &TokenHash,
-        read: Read,
-    ) -> Result<(), Problem> {
+    /// Handles the deletion of a key in which this connection found no login. A browser logs out like
+    /// that while another of its requests moves the login to a new key.
+    pub(super) async fn revoke_moving_login(self, token: &TokenHash) -> Result<(), Problem> {
         let now = self.call.now();
-        let last_login = self.call.state().last_login(token, self.application());
-        let is_moving = |login: &&Arc<Session>| self.call.state().may_be_moving(login, now);
-        if let Some(login) = last_login
-            .as_ref()
-            .filter(is_moving)
-            .filter(|_| self.draft.is_none())
-        {
-            self.call
-                .revoke(Selector::Listed(vec![login.rev]), None)
-                .await?;
+        let login = self.call.state().last_login(token, self.application());
+        let is_moving = |login: &Arc<Session>| self.call.state().may_be_moving(login, now);
+        if let Some(login) = login.filter(is_moving).filter(|_| self.draft.is_none()) {
+            (self.call.revoke(Selector::Listed(vec![login.rev]), None)).await?;
         }
-        let key = ClosedKey {
-            application: self.application().to_owned(),
+        Ok(())
+    }
+
+    /// Handles the deletion of a key that this connection found empty. That is how a browser's first
+    /// request logs in, and how a request regenerates its ID again.
+    pub(super) async fn deleted_empty_key(self, token: &TokenHash, read: Read) {
+        let (application, closed) = (self.application(), self.call.service.actors.closed_keys());
+        let carried: Vec<_> = {
+            let state = self.call.state();
+            let is_new = state.last_login(token, application).is_none();
+            (closed.carried_logins(application, read).into_iter().rev())
+                .filter(|_| is_new && state.needs_no_store_settings())
+                .filter_map(|(rev, since)| {
+                    let key = ClosedKey::new(&*state.session_by_rev(rev)?, false);
+                    Some(ClosedKey {
+                        since: Some(since),
+                        ..key
+                    })
+                })
+                .collect()
+        };
+        let page = ClosedKey {
+            application: application.to_owned(),
             user_id: None,
             rev: read.index,
             is_deleted: true,
-            is_stale: false,
+            since: None,
             has_moved: false,
         };
         // The login may be saved on another node, which would take it for the late request.
-        let (application, closed) = (self.application(), self.call.service.actors.closed_keys());
-        self.announce_close(key, closed.follows_late_save(application, read))
-            .await;
-        if last_login.is_none() {
-            closed.carry_over(application, read, self.call.service.clock.boot());
+        (self.announce_close(page, closed.follows_late_save(application, read))).await;
+        for key in carried {
+            self.announce_close(key, true).await;
         }
-        Ok(())
     }
 
     /// Announces a deletion by a request that doesn't know that the login which it read has ended.
@@ -116,7 +128,7 @@ impl StoredSessions<'_> {
         };
         if let Some(login) = login {
             let key = ClosedKey {
-                is_stale: true,
+                since: Some(0),
                 ..ClosedKey::new(&login, true)
             };
             self.announce_close(key, true).await;
@@ -188,16 +200,24 @@ impl StoredSessions<'_> {
                     _ => 0,
                 },
                 is_same_login: read.is_none() || is_copy(open.index),
+                closed_at: 0,
             });
         }
         let closed = self.call.service.actors.closed_keys();
         let is_stamped = is_php && move_stamp(value).is_some();
-        closed.take_move(
-            (self.application(), user_id),
-            self.opened(token),
-            is_stamped,
-            is_copy,
-        )
+        let (owner, opened) = ((self.application(), user_id), self.opened(token));
+        let moved = closed.take_move(owner, opened, is_stamped, is_copy);
+        if moved.is_some() || !is_php || !closed.may_hide_move(owner, opened) {
+            return moved;
+        }
+        // A fast request is more likely a login that overlaps a logout on another device.
+        let is_slow = self.call.service.clock.boot().ms_since(opened.at) > SAME_LOGIN_MAX_MS;
+        Some(MovedLogin {
+            rev: state.login_revoked_since(owner, opened.index, is_slow)?,
+            since: opened.index,
+            is_same_login: false,
+            closed_at: 0,
+        })
     }
 
     /// Returns the login that is moving to this key, if its maximum age must move with it.

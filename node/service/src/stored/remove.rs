@@ -46,12 +46,20 @@ impl StoredSessions<'_> {
                 .state()
                 .active_session_by_token(token, self.call.now())
         };
-        let deleted_rev = read.and_then(|_| Some(active(&tokens[0])?.rev));
+        let deleted = read.and_then(|_| active(&tokens[0]));
+        let deleted_rev = deleted.as_ref().map(|session| session.rev);
+        let deleted_login = deleted.is_some_and(|session| session.user_id.is_some());
         let mut removed = self.remove_sessions(&session_keys, &tokens).await?;
         self.record_close(read);
+        // The deletion itself may have ended a login that was saved after the read.
+        if !deleted_login
+            && read.is_some_and(|read| matches!(read.found, Found::Nothing | Found::Anonymous))
+        {
+            Box::pin(self.revoke_moving_login(&tokens[0])).await?;
+        }
         match read {
             Some(read) if read.found == Found::Nothing && removed == 0 => {
-                Box::pin(self.deleted_empty_key(&tokens[0], read)).await?;
+                Box::pin(self.deleted_empty_key(&tokens[0], read)).await;
             }
             Some(read)
                 if read.found == Found::Login

@@ -12,6 +12,9 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
+/// Keeps the cost of a login independent of the number of its user's sessions.
+const RECENT_LOGINS_MAX: usize = 32;
+
 impl State {
     /// If the save may be an old copy of an ended session, returns that session's tombstone and the
     /// reason to drop the save. `current` is the key's active session.
@@ -114,23 +117,42 @@ impl State {
     ) -> Option<Arc<Session>> {
         let moved = put.metadata.moved_from?;
         let login = self.session_by_rev(moved.rev)?;
-        let SessionStatus::Ended(end) = self.session_status(&login, self.last_applied_at()) else {
-            return None;
-        };
-        let store = self.application_store(&login.client_id);
-        let bulk = store.map(|store| store.last_revocation).unwrap_or_default();
-        let revoked_at = (end.index.max(key_record(&login).metadata.revoked_again_at)).max(
-            if login.rev < bulk.rev_below {
-                bulk.index
-            } else {
-                0
-            },
-        );
-        let is_late = revoked_at >= moved.since
-            && !matches!(end.cause, EndCause::Expired(_))
+        let is_late = self.was_revoked_since(&login, moved.since)
             && login.user_id == put.user_id
             && current.is_none_or(|current| current.user_id != put.user_id);
         is_late.then_some(login)
+    }
+
+    fn was_revoked_since(&self, login: &Session, since: LogIndex) -> bool {
+        let SessionStatus::Ended(end) = self.session_status(login, self.last_applied_at()) else {
+            return false;
+        };
+        let store = self.application_store(&login.client_id);
+        let bulk = store.map(|store| store.last_revocation);
+        let bulk = bulk.filter(|bulk| login.rev < bulk.rev_below);
+        let revoked_at = (end.index.max(key_record(login).metadata.revoked_again_at))
+            .max(bulk.map_or(0, |bulk| bulk.index));
+        revoked_at >= since && !matches!(end.cause, EndCause::Expired(_))
+    }
+
+    /// Returns one of the user's recent logins that was revoked at the index `since` or later.
+    #[must_use]
+    pub fn login_revoked_since(
+        &self,
+        (application, user): (&str, &str),
+        since: LogIndex,
+        counts_logouts: bool,
+    ) -> Option<LogIndex> {
+        let is_logout =
+            |end: &SessionEnd| end.index >= since && (end.is_deletion() || is_replacement(end));
+        let revs = self.newest_user_revs(user, true, since, RECENT_LOGINS_MAX);
+        revs.into_iter()
+            .filter_map(|rev| self.session_by_rev(rev))
+            .filter(|login| login.client_id == application && login.user() == user)
+            .filter(|login| key_record(login).writer == SessionWriter::ReadsBeforeWrite)
+            .filter(|login| counts_logouts || !login.ended.as_ref().is_some_and(is_logout))
+            .find(|login| self.was_revoked_since(login, since))
+            .map(|login| login.rev)
     }
 
     /// Returns whether a save has ended this login by changing or removing its user.

@@ -300,6 +300,51 @@ fn logout_holds_while_another_request_regenerates_the_id() {
 }
 
 #[test]
+fn logout_holds_if_another_tab_has_saved_the_old_key_of_a_moving_login() {
+    let mut app = TestApp::new("late-logout-tab");
+    let login = php_login(1, "");
+    let (old, new) = (app.log_in(&login), new_key());
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    let mut request = app.open(&new);
+    assert_eq!(app.page(&old, "page|i:1;"), OK);
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    let reply = request.call(&["SETEX", &new, "1440", &login]);
+    assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
+
+    // A real login deletes that key in the same way.
+    assert_eq!(app.page(&old, "page|i:2;"), OK);
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    app.log_in(&login);
+}
+
+#[test]
+fn other_users_do_not_hide_a_request_that_regenerates_its_id() {
+    let mut app = TestApp::new("late-other-users");
+    let bystander = app.log_in(&php_login(9, ""));
+    for (user, regenerates_twice) in [(1, false), (2, true)] {
+        let login = php_login(user, "");
+        let (old, visitor, mut new) = (app.log_in(&login), new_key(), new_key());
+        assert_eq!(app.page(&visitor, "page|i:1;"), OK);
+        assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+        assert_eq!(
+            app.page(&bystander, &php_login(9, &format!("page|i:{user};"))),
+            OK
+        );
+        assert_eq!(app.open(&visitor).call(&["DEL", &visitor]), ":1\r\n");
+        let mut request = app.open(&new);
+        app.revoke(&user.to_string());
+        if regenerates_twice {
+            assert_eq!(request.call(&["DEL", &new]), ":0\r\n");
+            new = new_key();
+            request = app.open(&new);
+        }
+        let reply = request.call(&["SETEX", &new, "1440", &login]);
+        assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
+    }
+    assert!(app.has(&bystander));
+}
+
+#[test]
 fn login_that_follows_a_move_belongs_to_another_device() {
     let mut app = TestApp::new("late-two-devices");
     let login = php_login(7, "__ci_last_regenerate|i:1;");

@@ -122,7 +122,7 @@ impl<'a> Generator<'a> {
                 user_id: Some(self.user()),
                 rev: state.last_applied(),
                 is_deleted: self.one_in(2),
-                is_stale: self.one_in_at_27(2),
+                since: self.one_in_at_27(2).then_some(0),
                 has_moved: false,
             }),
             Kind::ResumeApiKey => {
@@ -424,6 +424,7 @@ impl Generator<'_> {
             rev: self.pick(logins)?.rev,
             since: self.one_of([0, self.state.last_applied()]),
             is_same_login: self.one_in(2),
+            closed_at: 0,
         })
     }
 

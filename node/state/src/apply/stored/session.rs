@@ -308,6 +308,7 @@ impl State {
         }
         if let Some(moved) = put.metadata.moved_from {
             self.finalize_session(entry, moved.rev);
+            self.ledger.emit(Event::KeyMoved(moved));
         }
         let Some((tombstone, reason)) = self.blocking_tombstone(existing, put) else {
             return Ok(None);
@@ -324,7 +325,7 @@ impl State {
         }
         if reason == DropReason::StaleRead && tombstone.user_id.is_some() {
             self.announce_closed_key(ClosedKey {
-                is_stale: true,
+                since: Some(0),
                 ..ClosedKey::new(&tombstone, false)
             });
         }
@@ -645,7 +646,7 @@ impl State {
             })
             .collect();
         if let Some(login) = ended.iter().find(|session| session.user_id.is_some()) {
-            self.ledger.emit(Event::KeyRead(login.rev));
+            self.ledger.emit(Event::KeyRead(entry.index, login.rev));
         }
         let tombstones: Vec<_> = (ended.into_iter())
             .filter_map(|session| {
