@@ -22,7 +22,7 @@ const STAMPED_MAX_MS: u64 = 2_000;
 /// Without such a mark, an equal value can be another device's login, unless it follows at once.
 pub(crate) const SAME_LOGIN_MAX_MS: u64 = 100;
 /// Limits the log entries for one request. Its own key is among the last few that were closed.
-const CARRIED_MAX: usize = 4;
+const CARRIED_MAX: usize = 16;
 const CLOSED_MAX: usize = 1 << 18;
 
 /// A connection's read of a key.
@@ -205,17 +205,26 @@ impl ClosedKeys {
         lock(&self.roaming).insert(hash_owner(application, None));
     }
 
-    /// Whether the key that was just `opened` may continue a login that [`Self::take_move`] can't
-    /// find, because another node received the old key or another user's login page hides it.
-    pub(crate) fn may_hide_move(&self, (application, user_id): (&str, &str), opened: Read) -> bool {
+    /// Returns the login that this user closed last, even if a login page followed. That page may
+    /// have been another user's.
+    pub(crate) fn last_login(
+        &self,
+        (application, user_id): (&str, &str),
+        opened: Read,
+    ) -> Option<LogIndex> {
         let user = hash_owner(application, Some(user_id));
+        closed_before(&lock(&self.closed), opened, RECONNECT_MAX_MS)
+            .find(|(_, close)| close.owner == user && !close.is_taken)
+            .map(|(_, close)| close.rev)
+    }
+
+    /// Whether a login's old key may have been closed on another node just before `opened`.
+    pub(crate) fn may_have_roamed(&self, application: &str, opened: Read) -> bool {
         let anonymous = hash_owner(application, None);
         let is_roaming = lock(&self.roaming).contains(&anonymous);
-        let closed = lock(&self.closed);
-        let recent = |max_ms| closed_before(&closed, opened, max_ms).map(|(_, close)| close);
-        let is_login_page = |close: &Close| close.owner == anonymous && close.is_deleted;
-        recent(RECONNECT_MAX_MS).any(|close| close.owner == user && !close.is_taken)
-            || is_roaming && !recent(SAME_LOGIN_MAX_MS).any(is_login_page)
+        is_roaming
+            && !closed_before(&lock(&self.closed), opened, SAME_LOGIN_MAX_MS)
+                .any(|(_, close)| close.owner == anonymous && close.is_deleted)
     }
 
     /// Takes the login that this user's request may have left just before `opened` found the new
@@ -235,7 +244,7 @@ impl ClosedKeys {
         let close = {
             let mut closed = lock(&self.closed);
             // A login page this soon after a late request is more likely part of that request.
-            let position = closed_before(&closed, opened, SAME_LOGIN_MAX_MS)
+            let position = closed_before(&closed, opened, RECONNECT_MAX_MS)
                 .find(|(_, close)| close.owner == user && !close.is_taken)
                 .filter(|(_, close)| is_unread_and_late(close))
                 .map(|(position, _)| position)

@@ -8,7 +8,11 @@ use curfew_model::command::{ClosedKey, Command, MovedLogin, Selector};
 use curfew_model::domain::{Session, SessionStatus, TokenHash};
 use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_values::{Writer, is_copy, move_stamp};
+use futures::future::join_all;
 use std::sync::{Arc, PoisonError};
+
+/// Keeps the cost of a login independent of the number of its user's sessions.
+const RECENT_LOGINS_MAX: usize = 32;
 
 impl StoredSessions<'_> {
     /// Records that the application's client picks a node for each connection.
@@ -90,7 +94,7 @@ impl StoredSessions<'_> {
         let carried: Vec<_> = {
             let state = self.call.state();
             let is_new = state.last_login(token, application).is_none();
-            (closed.carried_logins(application, read).into_iter().rev())
+            (closed.carried_logins(application, read).into_iter())
                 .filter(|_| is_new && state.needs_no_store_settings())
                 .filter_map(|(rev, since)| {
                     let key = ClosedKey::new(&*state.session_by_rev(rev)?, false);
@@ -111,9 +115,12 @@ impl StoredSessions<'_> {
         };
         // The login may be saved on another node, which would take it for the late request.
         (self.announce_close(page, closed.follows_late_save(application, read))).await;
-        for key in carried {
-            self.announce_close(key, true).await;
-        }
+        join_all(
+            carried
+                .into_iter()
+                .map(|key| self.announce_close(key, true)),
+        )
+        .await;
     }
 
     /// Announces a deletion by a request that doesn't know that the login which it read has ended.
@@ -207,13 +214,20 @@ impl StoredSessions<'_> {
         let is_stamped = is_php && move_stamp(value).is_some();
         let (owner, opened) = ((self.application(), user_id), self.opened(token));
         let moved = closed.take_move(owner, opened, is_stamped, is_copy);
-        if moved.is_some() || !is_php || !closed.may_hide_move(owner, opened) {
+        if moved.is_some() || !is_php {
             return moved;
         }
+        let logins = match closed.last_login(owner, opened) {
+            Some(rev) => vec![rev],
+            None if closed.may_have_roamed(self.application(), opened) => {
+                state.newest_user_revs(user_id, true, opened.index, RECENT_LOGINS_MAX)
+            }
+            None => return None,
+        };
         // A fast request is more likely a login that overlaps a logout on another device.
         let is_slow = self.call.service.clock.boot().ms_since(opened.at) > SAME_LOGIN_MAX_MS;
         Some(MovedLogin {
-            rev: state.login_revoked_since(owner, opened.index, is_slow)?,
+            rev: state.first_revoked_since(&logins, owner, opened.index, is_slow)?,
             since: opened.index,
             is_same_login: false,
             closed_at: 0,

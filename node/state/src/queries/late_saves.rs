@@ -12,9 +12,6 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// Keeps the cost of a login independent of the number of its user's sessions.
-const RECENT_LOGINS_MAX: usize = 32;
-
 impl State {
     /// If the save may be an old copy of an ended session, returns that session's tombstone and the
     /// reason to drop the save. `current` is the key's active session.
@@ -135,19 +132,20 @@ impl State {
         revoked_at >= since && !matches!(end.cause, EndCause::Expired(_))
     }
 
-    /// Returns one of the user's recent logins that was revoked at the index `since` or later.
+    /// Returns the first of `revs` that is this user's PHP login and was revoked at the index `since`
+    /// or later.
     #[must_use]
-    pub fn login_revoked_since(
+    pub fn first_revoked_since(
         &self,
+        revs: &[LogIndex],
         (application, user): (&str, &str),
         since: LogIndex,
         counts_logouts: bool,
     ) -> Option<LogIndex> {
         let is_logout =
             |end: &SessionEnd| end.index >= since && (end.is_deletion() || is_replacement(end));
-        let revs = self.newest_user_revs(user, true, since, RECENT_LOGINS_MAX);
-        revs.into_iter()
-            .filter_map(|rev| self.session_by_rev(rev))
+        revs.iter()
+            .filter_map(|rev| self.session_by_rev(*rev))
             .filter(|login| login.client_id == application && login.user() == user)
             .filter(|login| key_record(login).writer == SessionWriter::ReadsBeforeWrite)
             .filter(|login| counts_logouts || !login.ended.as_ref().is_some_and(is_logout))

@@ -345,6 +345,23 @@ fn other_users_do_not_hide_a_request_that_regenerates_its_id() {
 }
 
 #[test]
+fn logout_spares_another_device_that_regenerates_its_id() {
+    let mut app = TestApp::new("late-spares-device");
+    let login = php_login(1, "");
+    let (phone, laptop) = (app.log_in(&login), app.log_in(&login));
+    let (visitor, new) = (new_key(), new_key());
+    assert_eq!(app.page(&visitor, "page|i:1;"), OK);
+    assert_eq!(app.open(&phone).call(&["DEL", &phone]), ":1\r\n");
+    assert_eq!(app.open(&laptop).call(&["DEL", &laptop]), ":1\r\n");
+    assert_eq!(app.open(&visitor).call(&["DEL", &visitor]), ":1\r\n");
+    let mut request = app.open(&new);
+    // The user clicks "Log out" again.
+    assert_eq!(app.open(&phone).call(&["DEL", &phone]), ":0\r\n");
+    assert_eq!(request.call(&["SETEX", &new, "1440", &login]), OK);
+    assert!(app.has(&new));
+}
+
+#[test]
 fn login_that_follows_a_move_belongs_to_another_device() {
     let mut app = TestApp::new("late-two-devices");
     let login = php_login(7, "__ci_last_regenerate|i:1;");
