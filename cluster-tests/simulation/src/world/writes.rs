@@ -177,7 +177,9 @@ async fn finish_logout(node: &Node, index: u64) -> bool {
 async fn finish_operation(node: &Node, first: &CommittedWrite) -> Option<CommittedWrite> {
     let mut last = first.clone();
     loop {
-        node.cluster.barrier().await.ok()?;
+        if node.cluster.last_applied() < last.index {
+            node.cluster.barrier().await.ok()?;
+        }
         let finished = node.cluster.view().read().operation(first.index)?.finished;
         if finished.is_some_and(|(index, _)| index <= last.index) {
             return Some(last);
