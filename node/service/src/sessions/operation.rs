@@ -23,9 +23,10 @@ use std::time::Duration;
 
 /// How long after its arrival a request waits for the last batch. Clients time out a little later.
 const WAIT_MAX_MS: u64 = 4_000;
-/// The pause between a caller's batches, which leaves time for other writes and lets
-/// verifiers keep up.
-const BATCH_INTERVAL: Duration = Duration::from_millis(40);
+/// The pause after a batch, which leaves time for other writes and lets verifiers keep up.
+const PAUSE_US_PER_SESSION: u64 = 100;
+/// The longest pause, which also follows a batch that made no progress.
+const PAUSE_MAX_US: u64 = 40_000;
 
 impl ServiceCall<'_> {
     /// Starts a revocation. See [`Self::finish_operation`].
@@ -99,6 +100,7 @@ impl ServiceCall<'_> {
     ) -> Result<OperationTotals, Problem> {
         let index = write.index;
         let cluster = &self.service.cluster;
+        let mut handled = 0;
         let (record, last_index) = loop {
             let (record, last_applied) = {
                 let state = self.state();
@@ -121,7 +123,12 @@ impl ServiceCall<'_> {
             if self.service.clock.boot().ms_since(self.arrival.since()) >= WAIT_MAX_MS {
                 return Err(Problem::in_progress(sessions));
             }
-            wait::sleep(BATCH_INTERVAL).await;
+            let pause_us = match sessions.saturating_sub(handled) {
+                0 => PAUSE_MAX_US,
+                batch => (batch * PAUSE_US_PER_SESSION).min(PAUSE_MAX_US),
+            };
+            handled = sessions;
+            wait::sleep(Duration::from_micros(pause_us)).await;
             if propose_as_node(cluster, Command::ContinueOperation(index))
                 .await
                 .is_err()

@@ -18,6 +18,10 @@ use std::sync::Arc;
 
 /// The maximum number of sessions or operations that one call reads, because it blocks writers.
 const SCAN_MAX: usize = 2_000;
+/// Other writes wait while a batch is applied, so batches have this size unless they are behind schedule.
+const BATCH_MIN: u64 = 50;
+/// The schedule of an operation.
+const SESSIONS_PER_MS: u64 = 5;
 
 /// Some of the selected sessions, oldest first, and the `rev` from which to look for more.
 pub(crate) type SelectedPage = (Vec<Arc<Session>>, Option<LogIndex>);
@@ -153,8 +157,14 @@ impl State {
         now: Timestamp,
     ) -> Result<SelectedPage, Rejection> {
         let revs = record.resume_from..record.index;
-        let page =
-            self.select_sessions(&record.selection, revs, page_size(LISTED_SESSIONS_MAX), now);
+        let scheduled = now.ms_since(record.at).saturating_mul(SESSIONS_PER_MS);
+        let due = scheduled.saturating_sub(record.totals.sessions());
+        // A large first batch makes most operations atomic.
+        let size = match record.resume_from {
+            0 => LISTED_SESSIONS_MAX,
+            _ => due.clamp(BATCH_MIN, LISTED_SESSIONS_MAX as u64) as usize,
+        };
+        let page = self.select_sessions(&record.selection, revs, page_size(size), now);
         if let Some((first, others)) = page.0.split_first() {
             let headroom = others.len() * REVOCATION_HEADROOM_PER_SESSION;
             self.check_revocation_limit(REVOCATIONS_MAX - headroom)?;

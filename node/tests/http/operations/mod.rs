@@ -111,10 +111,20 @@ fn response_waits_for_the_last_batch_and_a_retry_repeats_it() {
     let response = revoke();
     assert_eq!(response["revoked"], 520);
     expect_token(node, &sessions[519], 401, "session_revoked");
-    let events = [(); 3].map(|()| stream.next_named("revocation").data);
-    let count = |event: &Value| event["revocations"].as_array().unwrap().len();
-    assert_eq!(events.each_ref().map(count), [250, 250, 20]);
-    assert_eq!(events[2]["index"], response["index"]);
+    let mut batches = Vec::new();
+    loop {
+        let event = stream.next_named("revocation").data;
+        batches.push(event["revocations"].as_array().unwrap().len());
+        if event["index"] == response["index"] {
+            break;
+        }
+    }
+    assert_eq!((batches[0], batches.iter().sum()), (250, 520));
+    let (_, full_batches) = batches.split_last().unwrap();
+    assert!(
+        full_batches.iter().all(|size| (50..=250).contains(size)),
+        "{batches:?}"
+    );
 
     let later = log_in(node, "later", &["org"]);
     let retry = revoke();

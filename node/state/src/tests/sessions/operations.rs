@@ -420,3 +420,23 @@ fn entries_from_before_operations_replay_unchanged() {
     assert_eq!(published_revocations(&result), []);
     assert!(env.is_active(2));
 }
+
+#[test]
+fn later_batches_are_small_unless_the_operation_is_behind_schedule() {
+    let mut env = TestEnv::at_newest_level();
+    for number in 1..=800_usize {
+        let mut login = member(&format!("user-{number}"), 0, "org");
+        login.session_id.0[..8].copy_from_slice(&number.to_be_bytes());
+        login.token.0[..8].copy_from_slice(&number.to_be_bytes());
+        env.run(Command::Start(login));
+    }
+    env.operate(revocation(tagged("org")));
+    let (index, started) = (env.state.last_applied(), env.now);
+    for (elapsed_ms, size) in [(10, 50), (80, 100), (1_000, 250)] {
+        env.now = started.plus_ms(elapsed_ms);
+        assert_eq!(
+            env.run(Command::ContinueOperation(index)),
+            Outcome::Count(size)
+        );
+    }
+}
