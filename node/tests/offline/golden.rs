@@ -1658,8 +1658,7 @@ fn level_26_commands() -> Vec<Command> {
             user_id: Some("ada".to_owned()),
             rev: 7,
             is_deleted: true,
-            since: None,
-            has_moved: false,
+            kind: CloseKind::Ordinary,
         }),
         Command::Start(Start {
             sessions_per_user_max: Some(100),
@@ -1770,6 +1769,7 @@ fn level_27_matches_golden_bytes() {
                     rev: 1,
                     since: 2,
                     is_same_login: true,
+                    is_guess: false,
                     closed_at: 4,
                 }),
                 copy: Some(DatabaseCopy {
@@ -1784,8 +1784,7 @@ fn level_27_matches_golden_bytes() {
             user_id: Some("ada".to_owned()),
             rev: 7,
             is_deleted: true,
-            since: Some(5),
-            has_moved: false,
+            kind: CloseKind::Unused(5),
         }),
         Command::Configure(Box::new(Configure {
             version: 3,

@@ -17,6 +17,7 @@ use std::thread;
 
 const LOGINS_PER_APPLICATION: u64 = 25;
 const RECONNECT_MAX_US: u64 = 500_000;
+const FAST_RECONNECT_MAX_US: u64 = 100_000;
 
 /// How an application stores its sessions.
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +147,28 @@ fn unchanged_login_cannot_escape_to_another_node() {
         let request = browser.open(second, 1)?;
         browser.revoke();
         Ok(!browser.save(request, 1)?)
+    });
+}
+
+#[test]
+fn unchanged_login_cannot_escape_through_an_unused_key() {
+    assert_on_any_nodes("late_unused", |browser, [first, second, third]| {
+        browser.save(browser.open(first, 0)?, 0)?;
+        let request = browser.open(second, 1)?;
+        let opened_us = now_us();
+        browser.revoke();
+        wait_until("the request is slow", || match now_us() - opened_us {
+            age_us if age_us > 2 * RECONNECT_MAX_US => Ok(()),
+            age_us => Err(format!("it has run for {age_us} µs")),
+        });
+        let deleted_us = now_us();
+        browser.delete(request, 1)?;
+        let request = browser.open(third, 2)?;
+        let was_slow = now_us() - deleted_us > FAST_RECONNECT_MAX_US;
+        match browser.save(request, 2)? {
+            true if was_slow => Err("the machine was too slow for Curfew to follow".to_owned()),
+            is_saved => Ok(!is_saved),
+        }
     });
 }
 

@@ -135,6 +135,14 @@ pub struct WriteMetadata {
     pub tags: Option<Vec<String>>,
 }
 
+impl WriteMetadata {
+    /// Returns [`Self::moved_from`] unless it is only a guess.
+    #[must_use]
+    pub fn likely_move(&self) -> Option<MovedLogin> {
+        self.moved_from.filter(|moved| !moved.is_guess)
+    }
+}
+
 /// A login that a request has read under one key, and now saves under another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MovedLogin {
@@ -145,6 +153,8 @@ pub struct MovedLogin {
     pub since: LogIndex,
     /// Whether the save is certain to be the same login, and not one from another device.
     pub is_same_login: bool,
+    /// Whether the save is more likely a new login, which inherits nothing.
+    pub is_guess: bool,
     /// The entry that closed the old key, or 0 if none is known.
     pub closed_at: LogIndex,
 }
@@ -159,13 +169,25 @@ pub struct ClosedKey {
     /// that time.
     pub rev: LogIndex,
     pub is_deleted: bool,
-    /// [`MovedLogin::since`], if it is known already. It is 0 if the login had ended since the
-    /// request read it.
     #[serde(with = "Since::<27>")]
-    pub since: Option<LogIndex>,
-    /// Whether the save brought the login from another key. Only `apply` knows that.
-    #[serde(skip)]
-    pub has_moved: bool,
+    pub kind: CloseKind,
+}
+
+tagged! {
+    /// What is known about the request that closed a key.
+    #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+    pub enum CloseKind {
+        #[default]
+        1 => Ordinary,
+        /// It brought the login from another key.
+        2 => Moved,
+        /// The login had ended since the request read it.
+        3 => Late,
+        /// It removed the user, or it found the login ended and deleted its session, as a login page does.
+        4 => Ended,
+        /// It found the key empty this many microseconds earlier, and never saved it.
+        5 => Unused(u64),
+    }
 }
 
 impl ClosedKey {
@@ -176,8 +198,7 @@ impl ClosedKey {
             user_id: session.user_id.clone(),
             rev: session.rev,
             is_deleted,
-            since: None,
-            has_moved: false,
+            kind: CloseKind::Ordinary,
         }
     }
 

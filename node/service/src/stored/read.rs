@@ -105,7 +105,7 @@ impl StoredSessions<'_> {
     /// Records that the key of an ended session was read. This distinguishes a new login from a
     /// save by a request that began before the logout.
     async fn record_read(self, token: TokenHash) -> Result<(), Problem> {
-        let has_returned = self.shows_returning_browser(&token);
+        let has_returned = self.note_returning_browser(&token);
         let command = {
             let now = self.call.now();
             let state = self.call.state();

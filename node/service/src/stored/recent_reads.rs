@@ -2,33 +2,38 @@
 //! from a request that read the session before it was revoked.
 
 use crate::actors::closed_keys::{Found, Read};
-use curfew_model::domain::TokenHash;
+use curfew_model::domain::{Session, TokenHash};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Maximum keys tracked per connection. A PHP process has its own connection and uses only a few
 /// keys per page. For pooled connections, read order is meaningless anyway.
 const KEYS_MAX: usize = 16;
 
-/// The last read of each recently used key.
 #[derive(Default)]
-pub struct RecentReads(VecDeque<(TokenHash, Read)>);
+pub struct RecentReads {
+    /// The last read of each recently used key.
+    keys: VecDeque<(TokenHash, Read)>,
+    /// The PHP login that the current request looked for and found ended.
+    pub(super) ended_login: Option<Arc<Session>>,
+}
 
 impl RecentReads {
     pub(super) fn record(&mut self, key: TokenHash, read: Read) {
-        self.0.retain(|(entry_key, _)| *entry_key != key);
-        if self.0.len() == KEYS_MAX {
-            self.0.pop_front();
+        self.keys.retain(|(entry_key, _)| *entry_key != key);
+        if self.keys.len() == KEYS_MAX {
+            self.keys.pop_front();
         }
-        self.0.push_back((key, read));
+        self.keys.push_back((key, read));
     }
 
     pub(super) fn remove_if(&mut self, predicate: impl Fn(&TokenHash) -> bool) {
-        self.0.retain(|(key, _)| !predicate(key));
+        self.keys.retain(|(key, _)| !predicate(key));
     }
 
     /// Replaces the state of the matching keys whose login the connection's request still has open.
     pub(super) fn close(&mut self, matches: impl Fn(&TokenHash) -> bool, found: Found) {
-        for (key, read) in &mut self.0 {
+        for (key, read) in &mut self.keys {
             if read.found.is_open() && matches(key) {
                 read.found = found;
             }
@@ -37,12 +42,12 @@ impl RecentReads {
 
     /// Returns the logins that the connection has read and not saved since, newest first.
     pub(super) fn open_logins(&self) -> impl Iterator<Item = Read> {
-        let reads = self.0.iter().rev().map(|(_, read)| *read);
+        let reads = self.keys.iter().rev().map(|(_, read)| *read);
         reads.filter(|read| read.found.is_open())
     }
 
     pub(super) fn get(&self, key: &TokenHash) -> Option<Read> {
-        let entry = self.0.iter().find(|(entry_key, _)| entry_key == key);
+        let entry = self.keys.iter().find(|(entry_key, _)| entry_key == key);
         entry.map(|(_, read)| *read)
     }
 }
@@ -65,7 +70,7 @@ mod tests {
             reads.record(key(n), read(u64::from(n) + 1));
             reads.record(key(0), read(100 + u64::from(n)));
         }
-        assert_eq!(reads.0.len(), KEYS_MAX);
+        assert_eq!(reads.keys.len(), KEYS_MAX);
         let indexes = [0, 19, 1].map(|n| reads.get(&key(n)).map(|read| read.index));
         assert_eq!(indexes, [Some(119), Some(20), None]);
     }

@@ -1,15 +1,16 @@
-//! Follows a login to a new key, on its own connection or through `actors/closed_keys.rs`.
+//! Follows a login to a new key, on its own connection or through `actors/closed_keys`.
 
 use super::handle::StoredSessions;
 use super::transaction_draft::ActiveSession;
-use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS};
+use crate::actors::closed_keys::{
+    Continuation, Found, Origin, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS,
+};
 use crate::error::Problem;
-use curfew_model::command::{ClosedKey, Command, MovedLogin, Selector};
-use curfew_model::domain::{Session, SessionStatus, TokenHash};
+use curfew_model::command::{CloseKind, ClosedKey, Command, MovedLogin, Selector};
+use curfew_model::domain::{SessionStatus, SessionWriter, TokenHash};
 use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_values::{Writer, is_copy, move_stamp};
-use futures::future::join_all;
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 
 /// Keeps the cost of a login independent of the number of its user's sessions.
 const RECENT_LOGINS_MAX: usize = 32;
@@ -47,14 +48,24 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Whether a read of this key shows that the browser of an ended login didn't get a new key.
-    pub(super) fn shows_returning_browser(self, token: &TokenHash) -> bool {
+    /// Remembers if this key's login has ended, which shows that its browser didn't get a new key.
+    /// Returns whether the other nodes need to know that.
+    pub(super) fn note_returning_browser(self, token: &TokenHash) -> bool {
         let (service, now) = (self.call.service, self.call.now());
         let state = self.call.state();
-        (state.last_login(token, self.application())).is_some_and(|login| {
-            state.session_status(&login, now) != SessionStatus::Active
-                && (service.actors.closed_keys()).awaits_read(login.rev, service.clock.boot())
-        })
+        let Some(login) = (state.last_login(token, self.application()))
+            .filter(|login| state.session_status(login, now) != SessionStatus::Active)
+        else {
+            return false;
+        };
+        let is_php =
+            (login.stored_key).is_some_and(|key| key.writer == SessionWriter::ReadsBeforeWrite);
+        if let Some(reads) =
+            (self.recent_reads).filter(|_| is_php && state.needs_no_store_settings())
+        {
+            reads.borrow_mut().ended_login = Some(login.clone());
+        }
+        (service.actors.closed_keys()).awaits_read(login.rev, service.clock.boot())
     }
 
     /// Whether a login may be between its old key and its new one.
@@ -75,14 +86,27 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Handles the deletion of a key in which this connection found no login. A browser logs out like
-    /// that while another of its requests moves the login to a new key.
-    pub(super) async fn revoke_moving_login(self, token: &TokenHash) -> Result<(), Problem> {
+    /// Handles a save or a deletion by a request that found its browser's login ended. That is all that
+    /// a logout does while a slow request of the same browser moves the login to a new key.
+    pub(super) async fn leave_ended_login(self, is_deleted: bool) -> Result<(), Problem> {
+        let reads = self.recent_reads.filter(|_| self.draft.is_none());
+        let Some(login) = reads.and_then(|reads| reads.borrow_mut().ended_login.take()) else {
+            return Ok(());
+        };
         let now = self.call.now();
-        let login = self.call.state().last_login(token, self.application());
-        let is_moving = |login: &Arc<Session>| self.call.state().may_be_moving(login, now);
-        if let Some(login) = login.filter(is_moving).filter(|_| self.draft.is_none()) {
-            (self.call.revoke(Selector::Listed(vec![login.rev]), None)).await?;
+        // A page that merely runs beside a fast regeneration saves its session too.
+        let may_log_out = is_deleted
+            || (login.ended.as_ref()).is_some_and(|end| now.ms_since(end.at) > SAME_LOGIN_MAX_MS)
+                && (login.stored_key).is_some_and(|key| key.metadata.revoked_again_at == 0);
+        if may_log_out && self.call.state().may_be_moving(&login, now) {
+            Box::pin(self.call.revoke(Selector::Listed(vec![login.rev]), None)).await?;
+        }
+        if is_deleted {
+            let key = ClosedKey {
+                kind: CloseKind::Ended,
+                ..ClosedKey::new(&login, true)
+            };
+            self.announce_close(key, true).await;
         }
         Ok(())
     }
@@ -90,37 +114,23 @@ impl StoredSessions<'_> {
     /// Handles the deletion of a key that this connection found empty. That is how a browser's first
     /// request logs in, and how a request regenerates its ID again.
     pub(super) async fn deleted_empty_key(self, token: &TokenHash, read: Read) {
-        let (application, closed) = (self.application(), self.call.service.actors.closed_keys());
-        let carried: Vec<_> = {
+        let (service, application) = (self.call.service, self.application());
+        let is_new = {
             let state = self.call.state();
-            let is_new = state.last_login(token, application).is_none();
-            (closed.carried_logins(application, read).into_iter())
-                .filter(|_| is_new && state.needs_no_store_settings())
-                .filter_map(|(rev, since)| {
-                    let key = ClosedKey::new(&*state.session_by_rev(rev)?, false);
-                    Some(ClosedKey {
-                        since: Some(since),
-                        ..key
-                    })
-                })
-                .collect()
+            state.needs_no_store_settings() && state.last_login(token, application).is_none()
         };
+        let may_carry = is_new && (service.actors.closed_keys()).follows_login(application, read);
         let page = ClosedKey {
             application: application.to_owned(),
             user_id: None,
             rev: read.index,
             is_deleted: true,
-            since: None,
-            has_moved: false,
+            kind: match may_carry {
+                true => CloseKind::Unused(service.clock.boot().us_since(read.at)),
+                false => CloseKind::Ordinary,
+            },
         };
-        // The login may be saved on another node, which would take it for the late request.
-        (self.announce_close(page, closed.follows_late_save(application, read))).await;
-        join_all(
-            carried
-                .into_iter()
-                .map(|key| self.announce_close(key, true)),
-        )
-        .await;
+        self.announce_close(page, may_carry).await;
     }
 
     /// Announces a deletion by a request that doesn't know that the login which it read has ended.
@@ -135,7 +145,7 @@ impl StoredSessions<'_> {
         };
         if let Some(login) = login {
             let key = ClosedKey {
-                since: Some(0),
+                kind: CloseKind::Late,
                 ..ClosedKey::new(&login, true)
             };
             self.announce_close(key, true).await;
@@ -207,29 +217,29 @@ impl StoredSessions<'_> {
                     _ => 0,
                 },
                 is_same_login: read.is_none() || is_copy(open.index),
+                is_guess: false,
                 closed_at: 0,
             });
         }
         let closed = self.call.service.actors.closed_keys();
         let is_stamped = is_php && move_stamp(value).is_some();
         let (owner, opened) = ((self.application(), user_id), self.opened(token));
-        let moved = closed.take_move(owner, opened, is_stamped, is_copy);
-        if moved.is_some() || !is_php {
-            return moved;
-        }
-        let logins = match closed.last_login(owner, opened) {
-            Some(rev) => vec![rev],
-            None if closed.may_have_roamed(self.application(), opened) => {
-                state.newest_user_revs(user_id, true, opened.index, RECENT_LOGINS_MAX)
-            }
-            None => return None,
+        let (logins, opened) = match closed.take_move(owner, opened, is_stamped, is_copy) {
+            Origin::Moved(moved) => return Some(moved),
+            Origin::Uncertain(rev) if is_php => (vec![rev], opened),
+            Origin::Unseen(first) if is_php => (
+                state.newest_user_revs(user_id, true, opened.index, RECENT_LOGINS_MAX),
+                first,
+            ),
+            _ => return None,
         };
         // A fast request is more likely a login that overlaps a logout on another device.
         let is_slow = self.call.service.clock.boot().ms_since(opened.at) > SAME_LOGIN_MAX_MS;
         Some(MovedLogin {
-            rev: state.first_revoked_since(&logins, owner, opened.index, is_slow)?,
+            rev: state.guess_origin(&logins, owner, opened.index, is_slow)?,
             since: opened.index,
             is_same_login: false,
+            is_guess: true,
             closed_at: 0,
         })
     }

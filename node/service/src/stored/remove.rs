@@ -51,12 +51,6 @@ impl StoredSessions<'_> {
         let deleted_login = deleted.is_some_and(|session| session.user_id.is_some());
         let mut removed = self.remove_sessions(&session_keys, &tokens).await?;
         self.record_close(read);
-        // The deletion itself may have ended a login that was saved after the read.
-        if !deleted_login
-            && read.is_some_and(|read| matches!(read.found, Found::Nothing | Found::Anonymous))
-        {
-            Box::pin(self.revoke_moving_login(&tokens[0])).await?;
-        }
         match read {
             Some(read) if read.found == Found::Nothing && removed == 0 => {
                 Box::pin(self.deleted_empty_key(&tokens[0], read)).await;
@@ -72,6 +66,12 @@ impl StoredSessions<'_> {
                 self.close_read(&tokens[0], Found::DeletedLogin(index));
             }
             None => {}
+        }
+        // The deletion itself may have ended a login that was saved after the read.
+        if !deleted_login
+            && read.is_some_and(|read| matches!(read.found, Found::Nothing | Found::Anonymous))
+        {
+            Box::pin(self.leave_ended_login(true)).await?;
         }
         if removed < tokens.len() as u64 {
             // After catching up, this node may classify some of these as non-session keys.

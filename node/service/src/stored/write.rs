@@ -245,6 +245,7 @@ impl StoredSessions<'_> {
         }
         self.record_close(self.last_read(&token));
         self.close_read(&token, Found::ClosedLogin);
+        self.leave_ended_login(false).await?;
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }
 

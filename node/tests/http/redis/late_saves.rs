@@ -3,10 +3,12 @@
 use super::stored_sessions::{NIL, OK, TestApp, node};
 use crate::redis::new_key;
 use serde_json::json;
+use std::time::{Duration, Instant};
 use test_support::redis::{RedisClient, bulk};
 use test_support::wait_until;
 
 const REFUSED: &str = "-LATESAVE";
+const SLOW_REQUEST: Duration = Duration::from_millis(150);
 
 fn php_login(user: u8, rest: &str) -> String {
     format!("user_id|i:{user};{rest}")
@@ -207,6 +209,13 @@ fn real_login_under_a_new_key_follows_a_revocation_at_once() {
     let new = app.log_in(&login);
     assert!(app.has(&new));
 
+    // The user logs out, and another browser's first request logs in.
+    assert_eq!(app.page(&new, &login), OK);
+    assert_eq!(app.page(&new, ""), OK);
+    let unused = new_key();
+    assert_eq!(app.open(&unused).call(&["DEL", &unused]), ":0\r\n");
+    app.log_in(&login);
+
     // Node.js shares one connection between all requests.
     let passport = json!({"passport": {"user": "ada"}});
     let old = app.store(&passport);
@@ -315,6 +324,30 @@ fn logout_holds_if_another_tab_has_saved_the_old_key_of_a_moving_login() {
     assert_eq!(app.page(&old, "page|i:2;"), OK);
     assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
     app.log_in(&login);
+}
+
+#[test]
+fn logout_in_any_style_holds_after_a_slow_request_has_deleted_the_old_key() {
+    let mut app = TestApp::new("late-logout-styles");
+    // With `session.use_strict_mode`, PHP replaces an ID that doesn't exist.
+    for (user, is_strict, deletes) in [(1, false, false), (2, true, false), (3, true, true)] {
+        let login = php_login(user, "");
+        let (old, new) = (app.log_in(&login), new_key());
+        assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+        let deleted = Instant::now();
+        let mut request = app.open(&new);
+        wait_until("the request is slow", || deleted.elapsed() > SLOW_REQUEST);
+        let mut logout = node().redis_as(&app.key);
+        assert_eq!(logout.call(&["EXISTS", &old]), ":0\r\n");
+        let key = if is_strict { new_key() } else { old };
+        assert_eq!(logout.call(&["GET", &key]), NIL);
+        match deletes {
+            true => assert_eq!(logout.call(&["DEL", &key]), ":0\r\n"),
+            false => assert_eq!(logout.call(&["SETEX", &key, "1440", ""]), OK),
+        }
+        let reply = request.call(&["SETEX", &new, "1440", &login]);
+        assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
+    }
 }
 
 #[test]

@@ -122,8 +122,10 @@ impl<'a> Generator<'a> {
                 user_id: Some(self.user()),
                 rev: state.last_applied(),
                 is_deleted: self.one_in(2),
-                since: self.one_in_at_27(2).then_some(0),
-                has_moved: false,
+                kind: match self.one_in_at_27(2) {
+                    true => CloseKind::Late,
+                    false => CloseKind::Ordinary,
+                },
             }),
             Kind::ResumeApiKey => {
                 Command::ResumeApiKey(self.pick(state.api_keys_after(None, usize::MAX))?.id)
@@ -424,6 +426,7 @@ impl Generator<'_> {
             rev: self.pick(logins)?.rev,
             since: self.one_of([0, self.state.last_applied()]),
             is_same_login: self.one_in(2),
+            is_guess: self.one_in(4),
             closed_at: 0,
         })
     }

@@ -72,7 +72,7 @@ impl State {
 
     /// Returns the login that the save moves to a new key, if it has limits of its own.
     pub(crate) fn limited_predecessor(&self, put: &StoreSession) -> Option<Arc<Session>> {
-        let moved = put.metadata.moved_from.map(|moved| moved.rev);
+        let moved = put.metadata.likely_move().map(|moved| moved.rev);
         let login = self.session_by_rev(put.metadata.continues.or(moved)?);
         login.filter(|login| login.user_id == put.user_id && !login.limits.is_empty())
     }

@@ -12,8 +12,8 @@ use crate::queries::late_saves::key_record;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, ClosedKey, EndStoredSession, Event, Outcome, PutCondition, PutData,
-    Rejection, RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start,
+    CACHED_OUTCOMES_MAX, CloseKind, ClosedKey, EndStoredSession, Event, Outcome, PutCondition,
+    PutData, Rejection, RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start,
     StoreSession, ValueError,
 };
 use curfew_model::domain::{
@@ -140,7 +140,11 @@ impl State {
         let may_move = put.condition != PutCondition::Import
             && put.writer == SessionWriter::ReadsBeforeWrite
             && put.user_id.is_some();
-        let has_moved = put.metadata.moved_from.is_some();
+        let kind = (put.metadata.likely_move()).map_or(CloseKind::Ordinary, |_| CloseKind::Moved);
+        let logout = (existing.as_deref())
+            .filter(|old| old.user_id.is_some() && put.user_id.is_none())
+            .filter(|old| key_record(old).writer == SessionWriter::ReadsBeforeWrite)
+            .map(|old| ClosedKey::new(old, false));
         let (rev, version) = match existing {
             Some(existing) if existing.user_id == put.user_id => (
                 existing.rev,
@@ -162,9 +166,13 @@ impl State {
         if let Some((id, _)) = record {
             self.remove_non_session_value(id);
         }
+        if let Some(key) = logout {
+            let kind = CloseKind::Ended;
+            self.announce_closed_key(ClosedKey { kind, ..key });
+        }
         if let Some(session) = may_move.then(|| self.session_by_rev(rev)).flatten() {
             self.announce_closed_key(ClosedKey {
-                has_moved,
+                kind,
                 ..ClosedKey::new(&session, false)
             });
         }
@@ -325,7 +333,7 @@ impl State {
         }
         if reason == DropReason::StaleRead && tombstone.user_id.is_some() {
             self.announce_closed_key(ClosedKey {
-                since: Some(0),
+                kind: CloseKind::Late,
                 ..ClosedKey::new(&tombstone, false)
             });
         }

@@ -3,7 +3,7 @@
 
 use super::sessions::{EXPRESS, GORILLA, LastRead, PHP, some_session};
 use crate::tests::*;
-use curfew_model::command::{EndStoredSession, RemoveCondition};
+use curfew_model::command::{EndStoredSession, MovedLogin, RemoveCondition};
 
 impl TestEnv {
     pub(crate) fn delete_key(&mut self, key: u8) {
@@ -127,5 +127,29 @@ fn tombstone_outlasts_the_copy_in_the_applications_database() {
         env.advance(days * DAY);
         env.delete_expired();
         assert_eq!(env.state.empty_value(&token(1), "shop"), expected, "{days}");
+    }
+}
+
+#[test]
+fn revocation_stops_a_guessed_move_that_was_proposed_before_it() {
+    for is_revoked in [false, true] {
+        let mut env = TestEnv::at_newest_level();
+        env.put(PHP, LastRead::default(), 1, "ann", "login");
+        let logins = [env.state.last_applied()];
+        let since = logins[0] + 1;
+        let rev = (env.state).guess_origin(&logins, ("shop", "ann"), since, true);
+        let mut put = env.build_put(PHP, LastRead::default(), 2, "ann", "login");
+        put.metadata.moved_from = rev.map(|rev| MovedLogin {
+            rev,
+            since,
+            is_same_login: false,
+            is_guess: true,
+            closed_at: 0,
+        });
+        if is_revoked {
+            env.revoke_user("ann", None);
+        }
+        env.run(Command::StoreSession(put));
+        assert_eq!(env.lookup(2).is_none(), is_revoked);
     }
 }

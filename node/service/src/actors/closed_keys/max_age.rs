@@ -1,0 +1,141 @@
+//! Finds the login whose maximum age a new key inherits.
+
+use super::{Close, ClosedKeys, RECONNECT_MAX_MS, Read, closed_before, hash_owner};
+use crate::provider_keys::lock;
+use curfew_model::command::CloseKind;
+use curfew_model::domain::LogIndex;
+
+/// The result of looking for the login that a new key continues.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Continuation {
+    /// The start index of that login, or `None` if the key is a new login.
+    pub(crate) login: Option<LogIndex>,
+    pub(crate) is_uncertain: bool,
+}
+
+impl ClosedKeys {
+    /// Finds the login that this user closed just before `opened` found the new key empty.
+    /// `has_same_value` compares an active session with the value of the new key.
+    pub(crate) fn find_login(
+        &self,
+        application: &str,
+        user_id: &str,
+        opened: Read,
+        has_same_value: impl Fn(LogIndex) -> bool,
+    ) -> Continuation {
+        let user = hash_owner(application, Some(user_id));
+        let anonymous = hash_owner(application, None);
+        let (mut logins, login_page) = {
+            let closed = lock(&self.closed);
+            let end = closed.partition_point(|close| close.index < opened.index);
+            let recent = closed_before(&closed, opened, RECONNECT_MAX_MS)
+                .map(|(_, close)| close)
+                .filter(|close| !matches!(close.kind, CloseKind::Late | CloseKind::Ended));
+            // A login page regenerates an anonymous key, and continues nothing from before that key.
+            let pages = recent.clone().filter(|close| close.owner == anonymous);
+            let login_page = pages.map(|close| close.rev).max();
+            let is_candidate =
+                |close: &&Close| close.owner == user && Some(close.index) >= login_page;
+            let logins = recent.filter(is_candidate).map(|login| {
+                let is_still_used = closed
+                    .range(end..)
+                    .any(|later| later.rev == login.rev && later.owner == user);
+                (*login, is_still_used)
+            });
+            (logins.collect::<Vec<_>>().into_iter(), login_page)
+        };
+        let is_certain = |(login, _): &(Close, bool)| login.is_deleted || has_same_value(login.rev);
+        if let Some((login, _)) = logins.clone().find(is_certain) {
+            return Continuation {
+                login: Some(login.rev),
+                is_uncertain: false,
+            };
+        }
+        // A save with a different value may be an ordinary request from the user's other device.
+        let saved = logins.find(|(_, is_still_used)| !is_still_used);
+        Continuation {
+            login: saved
+                .filter(|_| login_page.is_none())
+                .map(|(login, _)| login.rev),
+            is_uncertain: saved.is_some(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::closed_keys::Found;
+    use curfew_model::command::ClosedKey;
+    use curfew_platform::clock::Clock;
+
+    /// The application, the user, the session's start index, and whether it was deleted.
+    type Step = (&'static str, Option<&'static str>, LogIndex, bool);
+
+    const DELETED: Step = ("shop", Some("ada"), 1, true);
+    const SAVED: Step = ("shop", Some("ada"), 1, false);
+    const SAVED_WITH_SAME_VALUE: Step = ("shop", Some("ada"), 2, false);
+    const OLD_LOGIN_PAGE: Step = ("shop", None, 3, true);
+    /// This key was created after the first step.
+    const NEW_LOGIN_PAGE: Step = ("shop", None, 11, true);
+
+    /// Closes keys in the entries 10, 12, and so on, and opens a new key `delay_ms` after `before`.
+    fn find(before: &[Step], delay_ms: u64, after: &[Step]) -> (Option<LogIndex>, bool) {
+        let (clock, control) = Clock::manual();
+        let closed = ClosedKeys::default();
+        let push = |first: LogIndex, steps: &[Step]| {
+            for (&(application, user, rev, is_deleted), index) in
+                steps.iter().zip((first..).step_by(2))
+            {
+                let key = ClosedKey {
+                    application: application.to_owned(),
+                    user_id: user.map(str::to_owned),
+                    rev,
+                    is_deleted,
+                    kind: CloseKind::Ordinary,
+                };
+                closed.push(index, &key, clock.boot());
+            }
+        };
+        push(10, before);
+        control.advance_ms(delay_ms);
+        let opened = Read {
+            index: 100,
+            at: clock.boot(),
+            found: Found::Nothing,
+        };
+        control.advance_ms(60_000);
+        push(100, after);
+        let found = closed.find_login("shop", "ada", opened, |rev| rev == 2);
+        (found.login, found.is_uncertain)
+    }
+
+    #[test]
+    fn deleted_or_copied_login_continues() {
+        assert_eq!(find(&[DELETED], RECONNECT_MAX_MS, &[]), (Some(1), false));
+        assert_eq!(
+            find(&[SAVED_WITH_SAME_VALUE, SAVED], 0, &[]),
+            (Some(2), false)
+        );
+        assert_eq!(find(&[DELETED, OLD_LOGIN_PAGE], 0, &[]), (Some(1), false));
+    }
+
+    #[test]
+    fn new_login_starts_its_own_age() {
+        assert_eq!(find(&[DELETED], RECONNECT_MAX_MS + 1, &[]), (None, false));
+        assert_eq!(find(&[], 0, &[DELETED]), (None, false));
+        assert_eq!(find(&[DELETED, NEW_LOGIN_PAGE], 0, &[]), (None, false));
+        assert_eq!(find(&[SAVED], 0, &[SAVED]), (None, false));
+        let others = [
+            ("blog", Some("ada"), 1, true),
+            ("shop", Some("bob"), 1, true),
+        ];
+        assert_eq!(find(&others, 0, &[]), (None, false));
+    }
+
+    #[test]
+    fn login_with_a_different_value_is_a_guess() {
+        assert_eq!(find(&[SAVED], 0, &[]), (Some(1), true));
+        assert_eq!(find(&[OLD_LOGIN_PAGE, SAVED], 0, &[]), (None, true));
+    }
+}
