@@ -2,13 +2,13 @@
 
 use super::stored_sessions::{NIL, OK, TestApp, node};
 use crate::redis::new_key;
+use curfew_platform::clock::Clock;
 use serde_json::json;
-use std::time::{Duration, Instant};
 use test_support::redis::{RedisClient, bulk};
 use test_support::wait_until;
 
 const REFUSED: &str = "-LATESAVE";
-const SLOW_REQUEST: Duration = Duration::from_millis(150);
+const SLOW_REQUEST_MS: u64 = 150;
 
 fn php_login(user: u8, rest: &str) -> String {
     format!("user_id|i:{user};{rest}")
@@ -334,9 +334,11 @@ fn logout_in_any_style_holds_after_a_slow_request_has_deleted_the_old_key() {
         let login = php_login(user, "");
         let (old, new) = (app.log_in(&login), new_key());
         assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-        let deleted = Instant::now();
+        let deleted_ms = Clock::system().wall_ms();
         let mut request = app.open(&new);
-        wait_until("the request is slow", || deleted.elapsed() > SLOW_REQUEST);
+        wait_until("the request is slow", || {
+            Clock::system().wall_ms() > deleted_ms + SLOW_REQUEST_MS
+        });
         let mut logout = node().redis_as(&app.key);
         assert_eq!(logout.call(&["EXISTS", &old]), ":0\r\n");
         let key = if is_strict { new_key() } else { old };

@@ -110,19 +110,9 @@ impl ClosedKeys {
             .min_by_key(|link| (link.total_ms(), link.open.read.index));
         if (link.as_ref()).is_none_or(|link| link.has_login_page && !link.is_move(is_stamped))
             && lock(&self.roaming).contains(&anonymous)
+            && let Some(first) = first_read(&closed, anonymous, opened, link.as_ref())
         {
-            let mut pages = closed_before(&closed, opened, SAME_LOGIN_MAX_MS)
-                .take_while(|(position, _)| {
-                    (link.as_ref()).is_none_or(|link| *position > link.position)
-                })
-                .filter(|(_, close)| close.owner == anonymous && close.is_deleted);
-            // A first request that logs in doesn't keep its unused key for this long.
-            let slow = (pages.clone().filter_map(|(_, page)| unused_read(page)))
-                .filter(|first| opened.at.ms_since(first.at) > RECONNECT_MAX_MS)
-                .min_by_key(|first| first.index);
-            if slow.is_some() || link.is_none() && pages.next().is_none() {
-                return Origin::Unseen(slow.unwrap_or(opened));
-            }
+            return Origin::Unseen(first);
         }
         let Some(link) = link.filter(|link| link.close.kind != CloseKind::Ended) else {
             return Origin::NewLogin;
@@ -184,6 +174,23 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         opens.extend(earlier.take(OPENS_MAX - opens.len()));
     }
     opens
+}
+
+/// Returns the read that may have followed an unchanged save, which only its own node knows about.
+fn first_read(
+    closed: &VecDeque<Close>,
+    anonymous: u64,
+    opened: Read,
+    link: Option<&Link>,
+) -> Option<Read> {
+    let mut pages = closed_before(closed, opened, SAME_LOGIN_MAX_MS)
+        .take_while(|(position, _)| link.is_none_or(|link| *position > link.position))
+        .filter(|(_, close)| close.owner == anonymous && close.is_deleted);
+    // A first request that logs in doesn't keep its unused key for this long.
+    (pages.clone().filter_map(|(_, page)| unused_read(page)))
+        .filter(|first| opened.at.ms_since(first.at) > RECONNECT_MAX_MS)
+        .min_by_key(|first| first.index)
+        .or_else(|| (link.is_none() && pages.next().is_none()).then_some(opened))
 }
 
 /// Returns when a request opened this key, if it deleted the key unused.
