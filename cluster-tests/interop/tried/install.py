@@ -97,14 +97,14 @@ def with_libraries(root: Path) -> list[str]:
 def from_pypi(*packages: str) -> Path:
     """Returns a folder for PYTHONPATH."""
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", ".", *packages]
-    return once("python", packages, lambda folder: run(install, folder))
+    return once("python-packages", packages, lambda folder: run(install, folder))
 
 
-def python_application(*packages: str) -> Path:
+def python_application(*packages: str, python: Path = Path(sys.executable)) -> Path:
     """Returns the programs of an environment that has only these packages."""
 
     def fill(folder: Path) -> None:
-        run([sys.executable, "-m", "venv", "--without-pip", "."], folder)
+        run([python, "-m", "venv", "--without-pip", "."], folder)
         pip = [sys.executable, "-m", "pip", "--python", "bin/python"]
         run([*pip, "install", "--quiet", "--no-compile", *packages], folder)
 

@@ -37,7 +37,10 @@ class Superset(Application):
     keeps_session_id = True
 
     def __init__(self, site: Site, store: Store) -> None:
-        programs = install.python_application("apache-superset==6.1.0", "flask-caching==2.3.1", "cachetools")
+        # Superset pins a version of NumPy that has no build for a later Python.
+        python = install.from_conda("python", "3.12")
+        packages = ("apache-superset==6.1.0", "flask-caching==2.3.1", "cachetools")
+        programs = install.python_application(*packages, python=python)
         folder, port = site.new_folder(), next(site.ports)
         client = "import os, redis\nSESSION_REDIS = redis.from_url(os.environ['REDIS_URL'])"
         if "REDIS_SENTINELS" in store:

@@ -143,17 +143,37 @@ fn real_login_follows_a_late_save_on_any_node() {
 #[test]
 fn unchanged_login_cannot_escape_to_another_node() {
     assert_on_any_nodes("late_copy", |browser, [first, second, _]| {
-        browser.save(browser.open(first, 0)?, 0)?;
+        let request = browser.open(first, 0)?;
+        let started_us = now_us();
+        browser.save(request, 0)?;
+        // Another visitor logs in meanwhile.
+        browser.delete(browser.open(second, 7)?, 7)?;
         let request = browser.open(second, 1)?;
+        if now_us() - started_us > RECONNECT_MAX_US {
+            return Err("the machine was too slow for Curfew to follow the request".to_owned());
+        }
         browser.revoke();
         Ok(!browser.save(request, 1)?)
     });
 }
 
 #[test]
+fn logout_spares_another_device_that_moves_to_another_node() {
+    assert_on_any_nodes("late_device", |browser, [first, second, third]| {
+        browser.save(browser.open(first, 5)?, 5)?;
+        browser.save(browser.open(first, 0)?, 0)?;
+        let request = browser.open(second, 1)?;
+        browser.delete(browser.open(third, 5)?, 5)?;
+        browser.save(request, 1)
+    });
+}
+
+#[test]
 fn unchanged_login_cannot_escape_through_an_unused_key() {
     assert_on_any_nodes("late_unused", |browser, [first, second, third]| {
-        browser.save(browser.open(first, 0)?, 0)?;
+        let request = browser.open(first, 0)?;
+        let saved_us = now_us();
+        browser.save(request, 0)?;
         let request = browser.open(second, 1)?;
         let opened_us = now_us();
         browser.revoke();
@@ -164,7 +184,7 @@ fn unchanged_login_cannot_escape_through_an_unused_key() {
         let deleted_us = now_us();
         browser.delete(request, 1)?;
         let request = browser.open(third, 2)?;
-        let was_slow = now_us() - deleted_us > FAST_RECONNECT_MAX_US;
+        let was_slow = (opened_us - saved_us) + (now_us() - deleted_us) > FAST_RECONNECT_MAX_US;
         match browser.save(request, 2)? {
             true if was_slow => Err("the machine was too slow for Curfew to follow".to_owned()),
             is_saved => Ok(!is_saved),

@@ -2,18 +2,13 @@
 
 use super::handle::StoredSessions;
 use super::transaction_draft::ActiveSession;
-use crate::actors::closed_keys::{
-    Continuation, Found, Origin, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS,
-};
+use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS};
 use crate::error::Problem;
 use curfew_model::command::{CloseKind, ClosedKey, Command, MovedLogin, Selector};
 use curfew_model::domain::{SessionStatus, SessionWriter, TokenHash};
 use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_values::{Writer, is_copy, move_stamp};
 use std::sync::PoisonError;
-
-/// Keeps the cost of a login independent of the number of its user's sessions.
-const RECENT_LOGINS_MAX: usize = 32;
 
 impl StoredSessions<'_> {
     /// Records that the application's client picks a node for each connection.
@@ -82,7 +77,11 @@ impl StoredSessions<'_> {
     /// may be regenerating the ID.
     pub(super) async fn announce_unchanged_save(self, current: &ActiveSession, value: &[u8]) {
         if let Some(key) = ClosedKey::for_session(&current.session, value, false) {
-            self.announce_close(key, false).await;
+            let service = self.call.service;
+            let may_roam = key.user_id.is_some()
+                && service.actors.closed_keys().is_roaming(self.application())
+                && service.cluster.has_other_members() != Some(false);
+            self.announce_close(key, may_roam).await;
         }
     }
 
@@ -152,14 +151,14 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Tells every node about a late request, or if the policy has a maximum age. Otherwise, a log
-    /// entry for each page would cost too much, so only this node is told.
-    async fn announce_close(self, key: ClosedKey, affects_late_request: bool) {
+    /// Tells every node if another one may need to know, or if the policy has a maximum age. Otherwise,
+    /// a log entry for each page would cost too much, so only this node is told.
+    async fn announce_close(self, key: ClosedKey, is_needed_elsewhere: bool) {
         let has_max_age = self.call.state().policy().session_max_age_ms.is_some();
         let service = self.call.service;
         match self.draft {
             Some(_) => {}
-            None if has_max_age || affects_late_request => Box::pin(self.announce(key)).await,
+            None if has_max_age || is_needed_elsewhere => Box::pin(self.announce(key)).await,
             None => (service.actors.closed_keys()).push_local(&key, service.clock.boot()),
         }
     }
@@ -224,24 +223,8 @@ impl StoredSessions<'_> {
         let closed = self.call.service.actors.closed_keys();
         let is_stamped = is_php && move_stamp(value).is_some();
         let (owner, opened) = ((self.application(), user_id), self.opened(token));
-        let (logins, opened) = match closed.take_move(owner, opened, is_stamped, is_copy) {
-            Origin::Moved(moved) => return Some(moved),
-            Origin::Uncertain(rev) if is_php => (vec![rev], opened),
-            Origin::Unseen(first) if is_php => (
-                state.newest_user_revs(user_id, true, opened.index, RECENT_LOGINS_MAX),
-                first,
-            ),
-            _ => return None,
-        };
-        // A fast request is more likely a login that overlaps a logout on another device.
-        let is_slow = self.call.service.clock.boot().ms_since(opened.at) > SAME_LOGIN_MAX_MS;
-        Some(MovedLogin {
-            rev: state.guess_origin(&logins, owner, opened.index, is_slow)?,
-            since: opened.index,
-            is_same_login: false,
-            is_guess: true,
-            closed_at: 0,
-        })
+        (closed.take_move(owner, opened, is_stamped, is_copy))
+            .filter(|moved| is_php || !moved.is_guess)
     }
 
     /// Returns the login that is moving to this key, if its maximum age must move with it.

@@ -132,32 +132,6 @@ impl State {
         revoked_at >= since && !matches!(end.cause, EndCause::Expired(_))
     }
 
-    /// Returns the first of `revs` that is this user's PHP login and was revoked at the index `since`
-    /// or later. Otherwise, returns one that a revocation may still reach before the save is applied.
-    #[must_use]
-    pub fn guess_origin(
-        &self,
-        revs: &[LogIndex],
-        (application, user): (&str, &str),
-        since: LogIndex,
-        counts_logouts: bool,
-    ) -> Option<LogIndex> {
-        let is_logout =
-            |end: &SessionEnd| end.index >= since && (end.is_deletion() || is_replacement(end));
-        let now = self.last_applied_at();
-        let is_revocable = |login: &Session| {
-            self.session_status(login, now) == SessionStatus::Active
-                || self.may_be_moving(login, now)
-        };
-        revs.iter()
-            .filter_map(|rev| self.session_by_rev(*rev))
-            .filter(|login| login.client_id == application && login.user() == user)
-            .filter(|login| key_record(login).writer == SessionWriter::ReadsBeforeWrite)
-            .filter(|login| counts_logouts || !login.ended.as_ref().is_some_and(is_logout))
-            .min_by_key(|login| (!self.was_revoked_since(login, since), !is_revocable(login)))
-            .map(|login| login.rev)
-    }
-
     /// Returns whether a save has ended this login by changing or removing its user.
     #[must_use]
     pub fn was_replaced(&self, rev: LogIndex) -> bool {

@@ -8,7 +8,6 @@ mod max_age;
 mod moves;
 
 pub(crate) use max_age::Continuation;
-pub(crate) use moves::Origin;
 
 use crate::provider_keys::lock;
 use curfew_model::command::{CloseKind, ClosedKey, MovedLogin};
@@ -144,6 +143,10 @@ impl ClosedKeys {
 
     pub(crate) fn add_roaming(&self, application: &str) {
         lock(&self.roaming).insert(hash_owner(application, None));
+    }
+
+    pub(crate) fn is_roaming(&self, application: &str) -> bool {
+        lock(&self.roaming).contains(&hash_owner(application, None))
     }
 }
 

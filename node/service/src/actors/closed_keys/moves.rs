@@ -2,8 +2,8 @@
 //! the shortest time for reconnecting.
 
 use super::{
-    Close, ClosedKeys, Found, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS, STAMPED_MAX_MS,
-    closed_before, hash_owner,
+    Close, ClosedKeys, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS, STAMPED_MAX_MS, closed_before,
+    hash_owner,
 };
 use crate::provider_keys::lock;
 use curfew_model::command::{CloseKind, MovedLogin};
@@ -13,16 +13,6 @@ use std::collections::VecDeque;
 
 /// Limits the work for one login. The request's own unused keys are among the last few.
 const OPENS_MAX: usize = 16;
-
-/// Where the login under a new key comes from.
-pub(crate) enum Origin {
-    Moved(MovedLogin),
-    /// Either this login or a login page.
-    Uncertain(LogIndex),
-    /// Any of the user's logins, because another node may have seen its key being closed before this read.
-    Unseen(Read),
-    NewLogin,
-}
 
 /// A read with which the request may have opened one of its keys.
 #[derive(Clone, Copy)]
@@ -97,7 +87,7 @@ impl ClosedKeys {
         opened: Read,
         is_stamped: bool,
         is_copy: impl Fn(LogIndex) -> bool,
-    ) -> Origin {
+    ) -> Option<MovedLogin> {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let mut closed = lock(&self.closed);
@@ -107,39 +97,34 @@ impl ClosedKeys {
                 link.is_move(is_stamped)
                     || !link.open.is_unused && link.gap_ms() <= RECONNECT_MAX_MS
             })
-            .min_by_key(|link| (link.total_ms(), link.open.read.index));
-        if (link.as_ref()).is_none_or(|link| link.has_login_page && !link.is_move(is_stamped))
-            && lock(&self.roaming).contains(&anonymous)
-            && let Some(first) = first_read(&closed, anonymous, opened, link.as_ref())
-        {
-            return Origin::Unseen(first);
-        }
-        let Some(link) = link.filter(|link| link.close.kind != CloseKind::Ended) else {
-            return Origin::NewLogin;
-        };
-        let close = link.close;
-        if !link.is_move(is_stamped) {
-            return Origin::Uncertain(close.rev);
-        }
-        closed[link.position].is_taken = true;
+            .min_by_key(|link| (link.total_ms(), link.open.read.index))
+            .filter(|link| link.close.kind != CloseKind::Ended)?;
+        let (close, is_move) = (link.close, link.is_move(is_stamped));
+        closed[link.position].is_taken = is_move;
         drop(closed);
-        Origin::Moved(MovedLogin {
+        Some(MovedLogin {
             rev: close.rev,
-            since: link.late_since(),
-            is_same_login: (is_stamped || link.gap_ms() <= SAME_LOGIN_MAX_MS)
+            since: if is_move {
+                link.late_since()
+            } else {
+                opened.index
+            },
+            is_same_login: is_move
+                && (is_stamped || link.gap_ms() <= SAME_LOGIN_MAX_MS)
                 && !(link.open.is_unused || close.kind == CloseKind::Late || close.is_first_save)
                 && is_copy(close.rev),
-            is_guess: false,
-            closed_at: if close.is_local { 0 } else { close.index },
+            is_guess: !is_move,
+            closed_at: if close.is_local || !is_move {
+                0
+            } else {
+                close.index
+            },
         })
     }
 
     /// Whether any login of the application may have been moving to the key that was just `opened`.
     pub(crate) fn follows_login(&self, application: &str, opened: Read) -> bool {
         let anonymous = hash_owner(application, None);
-        if lock(&self.roaming).contains(&anonymous) {
-            return true;
-        }
         let closed = lock(&self.closed);
         (possible_opens(&closed, anonymous, opened).into_iter())
             .flat_map(|open| closed_before(&closed, open.read, STAMPED_MAX_MS))
@@ -165,8 +150,15 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         let pages = closed_before(closed, later.read, RECONNECT_MAX_MS - later.spent_ms)
             .filter(|(_, close)| close.owner == anonymous);
         let earlier = pages.filter_map(|(_, page)| {
+            let CloseKind::Unused(open_us) = page.kind else {
+                return None;
+            };
             Some(Open {
-                read: unused_read(page)?,
+                read: Read {
+                    index: page.rev,
+                    at: BootTime(page.at.0.saturating_sub(open_us)),
+                    ..opened
+                },
                 spent_ms: later.spent_ms + later.read.at.ms_since(page.at),
                 is_unused: true,
             })
@@ -174,35 +166,6 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         opens.extend(earlier.take(OPENS_MAX - opens.len()));
     }
     opens
-}
-
-/// Returns the read that may have followed an unchanged save, which only its own node knows about.
-fn first_read(
-    closed: &VecDeque<Close>,
-    anonymous: u64,
-    opened: Read,
-    link: Option<&Link>,
-) -> Option<Read> {
-    let mut pages = closed_before(closed, opened, SAME_LOGIN_MAX_MS)
-        .take_while(|(position, _)| link.is_none_or(|link| *position > link.position))
-        .filter(|(_, close)| close.owner == anonymous && close.is_deleted);
-    // A first request that logs in doesn't keep its unused key for this long.
-    (pages.clone().filter_map(|(_, page)| unused_read(page)))
-        .filter(|first| opened.at.ms_since(first.at) > RECONNECT_MAX_MS)
-        .min_by_key(|first| first.index)
-        .or_else(|| (link.is_none() && pages.next().is_none()).then_some(opened))
-}
-
-/// Returns when a request opened this key, if it deleted the key unused.
-fn unused_read(close: &Close) -> Option<Read> {
-    let CloseKind::Unused(open_us) = close.kind else {
-        return None;
-    };
-    Some(Read {
-        index: close.rev,
-        at: BootTime(close.at.0.saturating_sub(open_us)),
-        found: Found::Nothing,
-    })
 }
 
 fn last_link(closed: &VecDeque<Close>, (anonymous, user): (u64, u64), open: Open) -> Option<Link> {
@@ -221,6 +184,7 @@ fn last_link(closed: &VecDeque<Close>, (anonymous, user): (u64, u64), open: Open
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::closed_keys::Found;
     use curfew_model::command::ClosedKey;
 
     #[derive(Clone, Copy)]
@@ -277,10 +241,8 @@ mod tests {
             at: at(opened_ms),
             found: Found::Nothing,
         };
-        match closed.take_move(("shop", "ada"), opened, false, |_| false) {
-            Origin::Moved(moved) => Some(moved.since),
-            _ => None,
-        }
+        let moved = closed.take_move(("shop", "ada"), opened, false, |_| false)?;
+        (!moved.is_guess).then_some(moved.since)
     }
 
     #[test]

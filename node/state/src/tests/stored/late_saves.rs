@@ -135,13 +135,11 @@ fn revocation_stops_a_guessed_move_that_was_proposed_before_it() {
     for is_revoked in [false, true] {
         let mut env = TestEnv::at_newest_level();
         env.put(PHP, LastRead::default(), 1, "ann", "login");
-        let logins = [env.state.last_applied()];
-        let since = logins[0] + 1;
-        let rev = (env.state).guess_origin(&logins, ("shop", "ann"), since, true);
+        let rev = env.state.last_applied();
         let mut put = env.build_put(PHP, LastRead::default(), 2, "ann", "login");
-        put.metadata.moved_from = rev.map(|rev| MovedLogin {
+        put.metadata.moved_from = Some(MovedLogin {
             rev,
-            since,
+            since: rev + 1,
             is_same_login: false,
             is_guess: true,
             closed_at: 0,
