@@ -256,8 +256,12 @@ def get_each_step_wrong(page: Page) -> None:
         page.change_django("OIDC_STORE_ID_TOKEN = False")
     with page.mistake("Django keeps its sessions in its database", "logins_missing"):
         page.change_django("del SESSION_ENGINE")
-    with page.mistake("Django keeps a copy in its database", "sessions_copied"):
+    with site.check("a logout holds although Django keeps a copy in its database"):
         page.change_django('SESSION_ENGINE = "django.contrib.sessions.backends.cached_db"')
+        try:
+            assert page.logout_works()
+        finally:
+            page.mend()
 
 
 def get_the_step_for_spring_wrong(page: Page) -> None:
