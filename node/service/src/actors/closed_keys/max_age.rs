@@ -1,6 +1,6 @@
 //! Finds the login whose maximum age a new key inherits.
 
-use super::{Close, ClosedKeys, RECONNECT_MAX_MS, Read, closed_before, hash_owner};
+use super::history::{Close, ClosedKeys, RECONNECT_MAX_MS, Read, closed_before, hash_owner};
 use crate::provider_keys::lock;
 use curfew_model::command::CloseKind;
 use curfew_model::domain::LogIndex;
@@ -65,7 +65,7 @@ impl ClosedKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::closed_keys::Found;
+    use crate::actors::closed_keys::history::Found;
     use curfew_model::command::ClosedKey;
     use curfew_platform::clock::Clock;
 

@@ -1,7 +1,7 @@
 //! Finds the login that a request moves to a new key: of the user's closed keys, the one that implies
 //! the shortest time for reconnecting.
 
-use super::{
+use super::history::{
     Close, ClosedKeys, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS, STAMPED_MAX_MS, closed_before,
     hash_owner,
 };
@@ -184,7 +184,7 @@ fn last_link(closed: &VecDeque<Close>, (anonymous, user): (u64, u64), open: Open
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::closed_keys::Found;
+    use crate::actors::closed_keys::history::Found;
     use curfew_model::command::ClosedKey;
 
     #[derive(Clone, Copy)]
