@@ -93,7 +93,7 @@ impl StoredSessions<'_> {
             return Ok(());
         };
         let now = self.call.now();
-        // A page that merely runs beside a fast regeneration saves its session too.
+        // Ordinary concurrent requests also save, so ignore a save that closely follows the deletion.
         let may_log_out = is_deleted
             || (login.ended.as_ref()).is_some_and(|end| now.ms_since(end.at) > SAME_LOGIN_MAX_MS)
                 && (login.stored_key).is_some_and(|key| key.metadata.revoked_again_at == 0);
