@@ -9,6 +9,7 @@ use test_support::wait_until;
 
 const REFUSED: &str = "-LATESAVE";
 const SLOW_REQUEST_MS: u64 = 150;
+const STALL_MS: u64 = 600;
 
 fn php_login(user: u8, rest: &str) -> String {
     format!("user_id|i:{user};{rest}")
@@ -348,6 +349,29 @@ fn logout_in_any_style_holds_after_a_slow_request_has_deleted_the_old_key() {
             false => assert_eq!(logout.call(&["SETEX", &key, "1440", ""]), OK),
         }
         let reply = request.call(&["SETEX", &new, "1440", &login]);
+        assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
+    }
+}
+
+#[test]
+fn revocation_holds_if_a_reconnect_stalls() {
+    let mut app = TestApp::new("late-stall");
+    let pass = |ms: u64| {
+        let end_ms = Clock::system().wall_ms() + ms;
+        wait_until("the time has passed", || Clock::system().wall_ms() > end_ms);
+    };
+    for (user, stalled_step) in [(1, 0), (2, 1)] {
+        let login = php_login(user, "");
+        let (old, unused, new) = (app.log_in(&login), new_key(), new_key());
+        let reconnect = |step| pass(if step == stalled_step { STALL_MS } else { 0 });
+        assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+        reconnect(0);
+        let mut request = app.open(&unused);
+        pass(SLOW_REQUEST_MS);
+        app.revoke(&user.to_string());
+        assert_eq!(request.call(&["DEL", &unused]), ":0\r\n");
+        reconnect(1);
+        let reply = app.page(&new, &login);
         assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
     }
 }

@@ -10,11 +10,11 @@ use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Mutex;
 
-/// The longest time between closing the old key and reading the new one.
+/// The longest ordinary time between closing the old key and reading the new one.
 pub(crate) const RECONNECT_MAX_MS: u64 = 500;
-/// The same limit if the login had already ended, or if the session's value shows that it has moved.
-pub(super) const STAMPED_MAX_MS: u64 = 2_000;
-/// Without such a mark, an equal value can be another device's login, unless it follows at once.
+/// The same limit if the reconnect may have stalled. PHP's documented timeouts are no longer than this.
+pub(super) const STALL_MAX_MS: u64 = 2_000;
+/// Unless the framework has marked it, an equal value is the same login only if it follows at once.
 pub(crate) const SAME_LOGIN_MAX_MS: u64 = 100;
 const CLOSED_MAX: usize = 1 << 18;
 
@@ -110,7 +110,7 @@ impl ClosedKeys {
     /// Records a read of the key of a login that has ended.
     pub(crate) fn record_read(&self, index: LogIndex, rev: LogIndex, now: BootTime) {
         (lock(&self.closed).iter_mut().rev())
-            .take_while(|close| now.ms_since(close.at) <= STAMPED_MAX_MS)
+            .take_while(|close| now.ms_since(close.at) <= STALL_MAX_MS)
             .filter(|close| close.rev == rev)
             .for_each(|close| close.read_at = close.read_at.or(Some(index)));
     }
@@ -118,7 +118,7 @@ impl ClosedKeys {
     /// Whether [`Self::record_read`] would change anything.
     pub(crate) fn awaits_read(&self, rev: LogIndex, now: BootTime) -> bool {
         (lock(&self.closed).iter().rev())
-            .take_while(|close| now.ms_since(close.at) <= STAMPED_MAX_MS)
+            .take_while(|close| now.ms_since(close.at) <= STALL_MAX_MS)
             .any(|close| close.rev == rev && close.read_at.is_none())
     }
 

@@ -2,7 +2,7 @@
 //! the shortest time for reconnecting.
 
 use super::history::{
-    Close, ClosedKeys, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS, STAMPED_MAX_MS, closed_before,
+    Close, ClosedKeys, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS, STALL_MAX_MS, closed_before,
     hash_owner,
 };
 use crate::provider_keys::lock;
@@ -22,6 +22,8 @@ struct Open {
     spent_ms: u64,
     /// Whether the request has deleted that key unused, and is saving a later one.
     is_unused: bool,
+    /// Whether no other key is a better candidate, so that a long gap may be a stalled reconnect.
+    may_stall: bool,
 }
 
 /// The user's last closed key before an [`Open`].
@@ -31,6 +33,8 @@ struct Link {
     open: Open,
     /// Whether an anonymous key was deleted in between. It may have been another visitor's.
     has_login_page: bool,
+    /// Whether a later key of the user has already moved.
+    is_outdated: bool,
 }
 
 impl Link {
@@ -47,12 +51,21 @@ impl Link {
         (self.close.read_at).is_some_and(|index| index < self.open.read.index)
     }
 
+    /// Whether a stalled reconnect would explain the gap.
+    fn may_be_stall(&self) -> bool {
+        let is_finished = self.is_outdated || self.close.kind == CloseKind::Ended;
+        self.open.may_stall
+            && self.total_ms() <= STALL_MAX_MS
+            && !(self.open.is_unused && is_finished)
+    }
+
     /// Whether one request has most likely closed the old key and opened the new one.
     fn is_move(&self, is_stamped: bool) -> bool {
         let is_late = self.close.kind == CloseKind::Late;
         let is_pending = is_late && !self.has_returned();
         let max_ms = match (self.open.is_unused, self.has_login_page) {
-            (false, false) if is_pending || is_stamped => STAMPED_MAX_MS,
+            (_, false) if is_pending && self.may_be_stall() => return true,
+            (false, false) if is_stamped => STALL_MAX_MS,
             _ if is_pending || is_late && self.close.is_deleted => RECONNECT_MAX_MS,
             (false, true) => return false,
             (false, false) if is_late => SAME_LOGIN_MAX_MS,
@@ -91,12 +104,17 @@ impl ClosedKeys {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let mut closed = lock(&self.closed);
-        let link = (possible_opens(&closed, anonymous, opened).into_iter())
+        let links: Vec<_> = (possible_opens(&closed, anonymous, opened).into_iter())
             .filter_map(|open| last_link(&closed, (anonymous, user), open))
-            .filter(|link| {
-                link.is_move(is_stamped)
-                    || !link.open.is_unused && link.gap_ms() <= RECONNECT_MAX_MS
-            })
+            .filter(|link| link.is_move(is_stamped) || link.may_be_stall())
+            .collect();
+        let is_slow_page = (links.iter()).any(|link| link.open.is_unused && link.may_be_stall());
+        // A key that was closed during that page is more likely a logout than a slow reconnect.
+        let is_during_page = |link: &Link| {
+            !link.open.is_unused && link.has_login_page && link.gap_ms() > SAME_LOGIN_MAX_MS
+        };
+        let link = (links.iter())
+            .filter(|link| !(is_slow_page && is_during_page(link)))
             .min_by_key(|link| (link.total_ms(), link.open.read.index))
             .filter(|link| link.close.kind != CloseKind::Ended)?;
         let (close, is_move) = (link.close, link.is_move(is_stamped));
@@ -107,7 +125,7 @@ impl ClosedKeys {
             since: if is_move {
                 link.late_since()
             } else {
-                opened.index
+                link.open.read.index
             },
             is_same_login: is_move
                 && (is_stamped || link.gap_ms() <= SAME_LOGIN_MAX_MS)
@@ -127,7 +145,7 @@ impl ClosedKeys {
         let anonymous = hash_owner(application, None);
         let closed = lock(&self.closed);
         (possible_opens(&closed, anonymous, opened).into_iter())
-            .flat_map(|open| closed_before(&closed, open.read, STAMPED_MAX_MS))
+            .flat_map(|open| closed_before(&closed, open.read, STALL_MAX_MS))
             .any(|(_, close)| {
                 close.application == anonymous && close.owner != anonymous && !close.is_taken
             })
@@ -142,25 +160,30 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         read: opened,
         spent_ms: 0,
         is_unused: false,
+        may_stall: true,
     }];
     for next in 0..OPENS_MAX {
         let Some(&later) = opens.get(next) else {
             break;
         };
-        let pages = closed_before(closed, later.read, RECONNECT_MAX_MS - later.spent_ms)
-            .filter(|(_, close)| close.owner == anonymous);
-        let earlier = pages.filter_map(|(_, page)| {
+        let pages = closed_before(closed, later.read, STALL_MAX_MS)
+            .filter(|(_, close)| close.owner == anonymous && close.is_deleted);
+        let earlier = pages.enumerate().filter_map(|(rank, (_, page))| {
             let CloseKind::Unused(open_us) = page.kind else {
                 return None;
             };
-            Some(Open {
+            let spent_ms = later.spent_ms + later.read.at.ms_since(page.at);
+            // Every new visitor can delete an unused key, but not at the end of a slow page.
+            let may_stall = next == 0 && rank == 0 && open_us > SAME_LOGIN_MAX_MS * 1_000;
+            (may_stall || spent_ms <= RECONNECT_MAX_MS).then(|| Open {
                 read: Read {
                     index: page.rev,
                     at: BootTime(page.at.0.saturating_sub(open_us)),
                     ..opened
                 },
-                spent_ms: later.spent_ms + later.read.at.ms_since(page.at),
+                spent_ms,
                 is_unused: true,
+                may_stall,
             })
         });
         opens.extend(earlier.take(OPENS_MAX - opens.len()));
@@ -169,14 +192,16 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
 }
 
 fn last_link(closed: &VecDeque<Close>, (anonymous, user): (u64, u64), open: Open) -> Option<Link> {
-    let mut has_login_page = false;
-    closed_before(closed, open.read, STAMPED_MAX_MS).find_map(|(position, close)| {
+    let (mut has_login_page, mut is_outdated) = (false, false);
+    closed_before(closed, open.read, STALL_MAX_MS).find_map(|(position, close)| {
         has_login_page |= close.owner == anonymous && close.is_deleted;
+        is_outdated |= close.owner == user && close.is_taken;
         (close.owner == user && !close.is_taken).then_some(Link {
             position,
             close: *close,
             open,
             has_login_page,
+            is_outdated,
         })
     })
 }
@@ -234,21 +259,67 @@ mod tests {
         closed
     }
 
-    /// Returns [`MovedLogin::since`] if Ada's key that was opened at this time continues her login.
-    fn since(closed: &ClosedKeys, opened_ms: u64) -> Option<LogIndex> {
+    fn take_move(closed: &ClosedKeys, opened_ms: u64) -> Option<MovedLogin> {
         let opened = Read {
             index: opened_ms,
             at: at(opened_ms),
             found: Found::Nothing,
         };
-        let moved = closed.take_move(("shop", "ada"), opened, false, |_| false)?;
+        closed.take_move(("shop", "ada"), opened, false, |_| false)
+    }
+
+    /// Returns [`MovedLogin::since`] if Ada's key that was opened at this time continues her login.
+    fn since(closed: &ClosedKeys, opened_ms: u64) -> Option<LogIndex> {
+        let moved = take_move(closed, opened_ms)?;
         (!moved.is_guess).then_some(moved.since)
+    }
+
+    /// Whether Ada's save of that key fails if her login was revoked at `revoked_ms`.
+    fn is_refused(closed: &ClosedKeys, opened_ms: u64, revoked_ms: u64) -> bool {
+        take_move(closed, opened_ms).is_some_and(|moved| moved.since <= revoked_ms)
+    }
+
+    #[test]
+    fn logout_during_a_slow_page_holds_if_either_reconnect_stalls() {
+        for (first, logout, revoked_ms) in [
+            (SAVE, DELETE, 4_700),
+            (DELETE, LOGIN_PAGE, 4_700),
+            (LATE_DELETE, LOGIN_PAGE, 5),
+        ] {
+            for (before_ms, after_ms) in [(1, 1_900), (1_900, 1), (700, 700)] {
+                let page = (5_000, Step::DeleteUnused(10 + before_ms));
+                let closed = replay(&[(10, first), (4_700, logout), page]);
+                assert!(is_refused(&closed, 5_000 + after_ms, revoked_ms));
+            }
+            assert!(is_refused(&replay(&[(10, first)]), 1_900, 3_000));
+        }
+    }
+
+    #[test]
+    fn real_login_is_not_mistaken_for_a_stall() {
+        assert!(!is_refused(&replay(&[(10, SAVE)]), 1_000, 500));
+        let new_visitor = (30, Step::DeleteUnused(20));
+        assert!(!is_refused(&replay(&[(10, SAVE), new_visitor]), 1_000, 500));
+        let slow_page = (900, Step::DeleteUnused(20));
+        let first_request = (998, Step::DeleteUnused(995));
+        let closed = replay(&[(10, SAVE), slow_page, first_request]);
+        assert!(!is_refused(&closed, 1_000, 500));
+        let closed = replay(&[(10, DELETE), slow_page]);
+        assert!(!is_refused(&closed, 900 + STALL_MAX_MS, 500));
+        let closed = replay(&[(5, SAVE), (10, DELETE), slow_page]);
+        assert!(is_refused(&closed, 902, 500) && !is_refused(&closed, 1_200, 500));
+    }
+
+    #[test]
+    fn other_visitors_slow_page_does_not_turn_a_regeneration_into_a_logout() {
+        let closed = replay(&[(10, SAVE), (899, DELETE), (900, Step::DeleteUnused(200))]);
+        assert!(!is_refused(&closed, 902, 899) && is_refused(&closed, 902, 903));
     }
 
     #[test]
     fn late_request_may_reconnect_slowly_unless_its_browser_returns() {
         let steps = [(10, LATE_SAVE), (11, Step::Return)];
-        for (steps, max_ms) in [(&steps[..1], STAMPED_MAX_MS), (&steps, SAME_LOGIN_MAX_MS)] {
+        for (steps, max_ms) in [(&steps[..1], STALL_MAX_MS), (&steps, SAME_LOGIN_MAX_MS)] {
             assert_eq!(since(&replay(steps), 10 + max_ms), Some(0));
             assert_eq!(since(&replay(steps), 11 + max_ms), None);
         }
