@@ -21,9 +21,12 @@ impl KeyKind {
     pub(crate) fn classify(key: &[u8]) -> Self {
         let key = String::from_utf8_lossy(key).to_ascii_lowercase();
         let (prefix, last) = key.rsplit_once(':').unwrap_or(("", &key));
-        let mut segments = prefix.rsplit(':').chain([last]);
-        segments
-            .find_map(Self::from_segment)
+        // Without an ID, a name such as `github:token` is the application's own setting.
+        let has_id = key.contains(|c: char| c.is_ascii_digit() || c == '@')
+            || (last.rsplit(|c: char| !c.is_ascii_alphabetic()).next()).and_then(Self::from_word)
+                != Some(Self::OneTimeToken);
+        (prefix.rsplit(':').find_map(Self::from_segment))
+            .or_else(|| has_id.then(|| Self::from_segment(last))?)
             .unwrap_or(Self::Unknown)
     }
 
@@ -90,6 +93,10 @@ mod tests {
             ("user:account:github:7", Data),
             ("settings", Data),
             (":1:cart:5d0c7e21", Data),
+            ("user:7:reset_token", OneTimeToken),
+            ("reset-abcdef", OneTimeToken),
+            ("github:token", Unknown),
+            ("slack_access_token", Unknown),
             ("assessment:12", Unknown),
             ("ticket:12", Unknown),
             ("d8c61eda7ed1522f", Unknown),
