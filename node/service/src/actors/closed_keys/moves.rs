@@ -22,7 +22,8 @@ struct Open {
     spent_ms: u64,
     /// Whether the request has deleted that key unused, and is saving a later one.
     is_unused: bool,
-    /// Whether no other key is a better candidate, so that a long gap may be a stalled reconnect.
+    /// Whether a long gap may be a stalled reconnect. Every new visitor can delete an unused key, so
+    /// such a key counts only if its page was slow.
     may_stall: bool,
 }
 
@@ -62,11 +63,11 @@ impl Link {
     /// Whether one request has most likely closed the old key and opened the new one.
     fn is_move(&self, is_stamped: bool) -> bool {
         let is_late = self.close.kind == CloseKind::Late;
-        let is_pending = is_late && !self.has_returned();
+        let is_pending = is_late && (self.close.is_deleted || !self.has_returned());
         let max_ms = match (self.open.is_unused, self.has_login_page) {
-            (_, false) if is_pending && self.may_be_stall() => return true,
+            _ if is_pending && self.may_be_stall() => STALL_MAX_MS,
             (false, false) if is_stamped => STALL_MAX_MS,
-            _ if is_pending || is_late && self.close.is_deleted => RECONNECT_MAX_MS,
+            _ if is_pending => RECONNECT_MAX_MS,
             (false, true) => return false,
             (false, false) if is_late => SAME_LOGIN_MAX_MS,
             // Most saves merely end a page, so both reconnects together must be fast.
@@ -79,11 +80,14 @@ impl Link {
     }
 
     /// Returns the log index from which a revocation makes the move late.
-    fn late_since(&self) -> LogIndex {
-        if self.close.kind == CloseKind::Late {
+    fn late_since(&self, is_stamped: bool) -> LogIndex {
+        let is_move = self.is_move(is_stamped);
+        // Most saves merely end a page, and a real login may follow a revocation.
+        let is_reconnecting =
+            self.close.is_deleted || is_move && self.gap_ms() <= SAME_LOGIN_MAX_MS;
+        if is_move && self.close.kind == CloseKind::Late {
             0
-        } else if self.gap_ms() <= SAME_LOGIN_MAX_MS && !self.has_returned() {
-            // A revocation can arrive while the request reconnects.
+        } else if is_reconnecting && !self.has_returned() {
             self.close.index + 1
         } else {
             self.open.read.index
@@ -108,25 +112,13 @@ impl ClosedKeys {
             .filter_map(|open| last_link(&closed, (anonymous, user), open))
             .filter(|link| link.is_move(is_stamped) || link.may_be_stall())
             .collect();
-        let is_slow_page = (links.iter()).any(|link| link.open.is_unused && link.may_be_stall());
-        // A key that was closed during that page is more likely a logout than a slow reconnect.
-        let is_during_page = |link: &Link| {
-            !link.open.is_unused && link.has_login_page && link.gap_ms() > SAME_LOGIN_MAX_MS
-        };
-        let link = (links.iter())
-            .filter(|link| !(is_slow_page && is_during_page(link)))
-            .min_by_key(|link| (link.total_ms(), link.open.read.index))
-            .filter(|link| link.close.kind != CloseKind::Ended)?;
+        let link = choose_link(&links, is_stamped)?;
         let (close, is_move) = (link.close, link.is_move(is_stamped));
         closed[link.position].is_taken = is_move;
         drop(closed);
         Some(MovedLogin {
             rev: close.rev,
-            since: if is_move {
-                link.late_since()
-            } else {
-                link.open.read.index
-            },
+            since: link.late_since(is_stamped),
             is_same_login: is_move
                 && (is_stamped || link.gap_ms() <= SAME_LOGIN_MAX_MS)
                 && !(link.open.is_unused || close.kind == CloseKind::Late || close.is_first_save)
@@ -152,6 +144,21 @@ impl ClosedKeys {
     }
 }
 
+/// Chooses the fastest link. If none is fast, a reconnect has stalled, and other visitors' keys can
+/// outrank the request's own. The link that a revocation affects the earliest is then the safest.
+fn choose_link(links: &[Link], is_stamped: bool) -> Option<&Link> {
+    let fastest = (links.iter()).min_by_key(|link| (link.total_ms(), link.open.read.index))?;
+    // A key that the user has closed since a slow page ended shows that the page was someone else's.
+    let direct = links.first().filter(|link| !link.open.is_unused);
+    let idle_ms = direct.map_or(u64::MAX, Link::gap_ms);
+    let safest = (links.iter())
+        .filter(|link| link.may_be_stall() && link.open.spent_ms <= idle_ms)
+        .filter(|link| link.close.kind != CloseKind::Ended)
+        .filter(|_| fastest.total_ms() > SAME_LOGIN_MAX_MS);
+    let fastest = Some(fastest).filter(|link| link.close.kind != CloseKind::Ended);
+    (fastest.into_iter().chain(safest)).min_by_key(|link| link.late_since(is_stamped))
+}
+
 /// Returns `opened`, and the reads of the keys that its request may have deleted unused, as it does
 /// when it regenerates its ID twice. An unused key names no user, so other visitors' keys can be among
 /// them.
@@ -167,14 +174,13 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
             break;
         };
         let pages = closed_before(closed, later.read, STALL_MAX_MS)
-            .filter(|(_, close)| close.owner == anonymous && close.is_deleted);
-        let earlier = pages.enumerate().filter_map(|(rank, (_, page))| {
+            .filter(|(_, close)| close.owner == anonymous);
+        let earlier = pages.filter_map(|(_, page)| {
             let CloseKind::Unused(open_us) = page.kind else {
                 return None;
             };
             let spent_ms = later.spent_ms + later.read.at.ms_since(page.at);
-            // Every new visitor can delete an unused key, but not at the end of a slow page.
-            let may_stall = next == 0 && rank == 0 && open_us > SAME_LOGIN_MAX_MS * 1_000;
+            let may_stall = next == 0 && open_us > SAME_LOGIN_MAX_MS * 1_000;
             (may_stall || spent_ms <= RECONNECT_MAX_MS).then(|| Open {
                 read: Read {
                     index: page.rev,
@@ -296,16 +302,37 @@ mod tests {
     }
 
     #[test]
+    fn revocation_during_a_stall_reaches_a_deleted_login() {
+        assert!(is_refused(&replay(&[(10, DELETE)]), 1_000, 500));
+        let logout = [(10, DELETE), (20, Step::Return)];
+        assert!(!is_refused(&replay(&logout), 1_000, 500));
+    }
+
+    #[test]
+    fn other_visitors_logins_do_not_hide_a_stall() {
+        let visitor = |ms| (ms, Step::DeleteUnused(ms - 2));
+        for late in [LATE_SAVE, LATE_DELETE] {
+            let closed = replay(&[(10, late), visitor(160), visitor(700)]);
+            assert!(is_refused(&closed, 810, 5));
+        }
+        let (logout, page) = ((1_300, LOGIN_PAGE), (1_800, Step::DeleteUnused(810)));
+        let closed = replay(&[(10, DELETE), logout, visitor(1_600), page]);
+        assert!(is_refused(&closed, 1_802, 1_300));
+        let page = (1_000, Step::DeleteUnused(12));
+        let closed = replay(&[(10, SAVE), (500, DELETE), page, visitor(1_790)]);
+        assert!(is_refused(&closed, 1_800, 500));
+    }
+
+    #[test]
     fn real_login_is_not_mistaken_for_a_stall() {
         assert!(!is_refused(&replay(&[(10, SAVE)]), 1_000, 500));
         let new_visitor = (30, Step::DeleteUnused(20));
         assert!(!is_refused(&replay(&[(10, SAVE), new_visitor]), 1_000, 500));
         let slow_page = (900, Step::DeleteUnused(20));
-        let first_request = (998, Step::DeleteUnused(995));
-        let closed = replay(&[(10, SAVE), slow_page, first_request]);
+        let closed = replay(&[(10, SAVE), slow_page, (998, LOGIN_PAGE)]);
         assert!(!is_refused(&closed, 1_000, 500));
         let closed = replay(&[(10, DELETE), slow_page]);
-        assert!(!is_refused(&closed, 900 + STALL_MAX_MS, 500));
+        assert!(!is_refused(&closed, 901 + STALL_MAX_MS, 500));
         let closed = replay(&[(5, SAVE), (10, DELETE), slow_page]);
         assert!(is_refused(&closed, 902, 500) && !is_refused(&closed, 1_200, 500));
     }
