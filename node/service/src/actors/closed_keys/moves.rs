@@ -27,7 +27,7 @@ struct Open {
     may_stall: bool,
 }
 
-/// The user's last closed key before an [`Open`].
+/// A key that the user closed before an [`Open`].
 struct Link {
     position: usize,
     close: Close,
@@ -108,13 +108,22 @@ impl ClosedKeys {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let mut closed = lock(&self.closed);
-        let links: Vec<_> = (possible_opens(&closed, anonymous, opened).into_iter())
-            .filter_map(|open| last_link(&closed, (anonymous, user), open))
+        let opens = possible_opens(&closed, anonymous, opened);
+        let last_links = (opens.iter())
+            .filter_map(|&open| earlier_links(&closed, (anonymous, user), open).next());
+        // The user may have logged in again while a late request was stalled.
+        let late_link = earlier_links(&closed, (anonymous, user), opens[0])
+            .skip(1)
+            .find(|link| link.close.kind == CloseKind::Late && link.is_move(is_stamped));
+        let links: Vec<_> = (last_links.chain(late_link))
             .filter(|link| link.is_move(is_stamped) || link.may_be_stall())
             .collect();
         let link = choose_link(&links, is_stamped)?;
         let (close, is_move) = (link.close, link.is_move(is_stamped));
-        closed[link.position].is_taken = is_move;
+        // After a long gap, this may be a real login, and the late request may be yet to come.
+        let is_taken =
+            is_move && (close.kind != CloseKind::Late || link.total_ms() <= SAME_LOGIN_MAX_MS);
+        closed[link.position].is_taken = is_taken;
         drop(closed);
         Some(MovedLogin {
             rev: close.rev,
@@ -124,7 +133,7 @@ impl ClosedKeys {
                 && !(link.open.is_unused || close.kind == CloseKind::Late || close.is_first_save)
                 && is_copy(close.rev),
             is_guess: !is_move,
-            closed_at: if close.is_local || !is_move {
+            closed_at: if close.is_local || !is_taken {
                 0
             } else {
                 close.index
@@ -151,12 +160,12 @@ fn choose_link(links: &[Link], is_stamped: bool) -> Option<&Link> {
     // A key that the user has closed since a slow page ended shows that the page was someone else's.
     let direct = links.first().filter(|link| !link.open.is_unused);
     let idle_ms = direct.map_or(u64::MAX, Link::gap_ms);
-    let safest = (links.iter())
+    let stalls = (links.iter())
         .filter(|link| link.may_be_stall() && link.open.spent_ms <= idle_ms)
-        .filter(|link| link.close.kind != CloseKind::Ended)
         .filter(|_| fastest.total_ms() > SAME_LOGIN_MAX_MS);
-    let fastest = Some(fastest).filter(|link| link.close.kind != CloseKind::Ended);
-    (fastest.into_iter().chain(safest)).min_by_key(|link| link.late_since(is_stamped))
+    (std::iter::once(fastest).chain(stalls))
+        .filter(|link| link.close.kind != CloseKind::Ended)
+        .min_by_key(|link| link.late_since(is_stamped))
 }
 
 /// Returns `opened`, and the reads of the keys that its request may have deleted unused, as it does
@@ -197,9 +206,14 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
     opens
 }
 
-fn last_link(closed: &VecDeque<Close>, (anonymous, user): (u64, u64), open: Open) -> Option<Link> {
+/// Returns the user's closed keys that no new key has taken over, newest first.
+fn earlier_links(
+    closed: &VecDeque<Close>,
+    (anonymous, user): (u64, u64),
+    open: Open,
+) -> impl Iterator<Item = Link> {
     let (mut has_login_page, mut is_outdated) = (false, false);
-    closed_before(closed, open.read, STALL_MAX_MS).find_map(|(position, close)| {
+    closed_before(closed, open.read, STALL_MAX_MS).filter_map(move |(position, close)| {
         has_login_page |= close.owner == anonymous && close.is_deleted;
         is_outdated |= close.owner == user && close.is_taken;
         (close.owner == user && !close.is_taken).then_some(Link {
@@ -341,6 +355,14 @@ mod tests {
     fn other_visitors_slow_page_does_not_turn_a_regeneration_into_a_logout() {
         let closed = replay(&[(10, SAVE), (899, DELETE), (900, Step::DeleteUnused(200))]);
         assert!(!is_refused(&closed, 902, 899) && is_refused(&closed, 902, 903));
+    }
+
+    #[test]
+    fn real_login_does_not_hide_a_stalled_late_request() {
+        let closed = replay(&[(10, LATE_DELETE), (600, LOGIN_PAGE)]);
+        assert!(!is_refused(&closed, 602, 5) && is_refused(&closed, 1_300, 5));
+        let closed = replay(&[(10, LATE_DELETE)]);
+        assert!(is_refused(&closed, 202, 5) && is_refused(&closed, 1_300, 5));
     }
 
     #[test]
