@@ -66,6 +66,7 @@ impl Link {
         let is_pending = is_late && (self.close.is_deleted || !self.has_returned());
         let max_ms = match (self.open.is_unused, self.has_login_page) {
             _ if is_pending && self.may_be_stall() => STALL_MAX_MS,
+            (false, _) if is_late && !self.has_returned() => STALL_MAX_MS,
             (false, false) if is_stamped => STALL_MAX_MS,
             _ if is_pending => RECONNECT_MAX_MS,
             (false, true) => return false,
@@ -83,8 +84,8 @@ impl Link {
     fn late_since(&self, is_stamped: bool) -> LogIndex {
         let is_move = self.is_move(is_stamped);
         // Most saves merely end a page, and a real login may follow a revocation.
-        let is_reconnecting =
-            self.close.is_deleted || is_move && self.gap_ms() <= SAME_LOGIN_MAX_MS;
+        let is_reconnecting = self.close.is_deleted && self.may_be_stall()
+            || is_move && self.gap_ms() <= SAME_LOGIN_MAX_MS;
         if is_move && self.close.kind == CloseKind::Late {
             0
         } else if is_reconnecting && !self.has_returned() {
@@ -114,9 +115,10 @@ impl ClosedKeys {
         // The user may have logged in again while a late request was stalled.
         let late_link = earlier_links(&closed, (anonymous, user), opens[0])
             .skip(1)
+            .take_while(Link::may_be_stall)
             .find(|link| link.close.kind == CloseKind::Late && link.is_move(is_stamped));
         let links: Vec<_> = (last_links.chain(late_link))
-            .filter(|link| link.is_move(is_stamped) || link.may_be_stall())
+            .filter(|link| !link.open.is_unused || link.is_move(is_stamped) || link.may_be_stall())
             .collect();
         let link = choose_link(&links, is_stamped)?;
         let (close, is_move) = (link.close, link.is_move(is_stamped));
@@ -172,11 +174,12 @@ fn choose_link(links: &[Link], is_stamped: bool) -> Option<&Link> {
 /// when it regenerates its ID twice. An unused key names no user, so other visitors' keys can be among
 /// them.
 fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec<Open> {
+    let own_page = own_page(closed, anonymous, opened);
     let mut opens = vec![Open {
         read: opened,
         spent_ms: 0,
         is_unused: false,
-        may_stall: true,
+        may_stall: own_page.is_none(),
     }];
     for next in 0..OPENS_MAX {
         let Some(&later) = opens.get(next) else {
@@ -184,12 +187,14 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         };
         let pages = closed_before(closed, later.read, STALL_MAX_MS)
             .filter(|(_, close)| close.owner == anonymous);
-        let earlier = pages.filter_map(|(_, page)| {
+        let earlier = pages.filter_map(|(position, page)| {
             let CloseKind::Unused(open_us) = page.kind else {
                 return None;
             };
             let spent_ms = later.spent_ms + later.read.at.ms_since(page.at);
-            let may_stall = next == 0 && open_us > SAME_LOGIN_MAX_MS * 1_000;
+            let may_stall = next == 0
+                && open_us > SAME_LOGIN_MAX_MS * 1_000
+                && own_page.is_none_or(|own| own == position);
             (may_stall || spent_ms <= RECONNECT_MAX_MS).then(|| Open {
                 read: Read {
                     index: page.rev,
@@ -204,6 +209,18 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         opens.extend(earlier.take(OPENS_MAX - opens.len()));
     }
     opens
+}
+
+/// Returns the position of the anonymous key that was deleted just before `opened`, unless another
+/// login has followed it. That key is the request's own, so it rules out a stalled reconnect.
+fn own_page(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Option<usize> {
+    let (position, page) = closed_before(closed, opened, RECONNECT_MAX_MS)
+        .find(|(_, close)| close.owner == anonymous && close.is_deleted)?;
+    // A new visitor's unused key is followed by an anonymous save, which isn't recorded.
+    let is_recent = !matches!(page.kind, CloseKind::Unused(_))
+        || opened.at.ms_since(page.at) <= SAME_LOGIN_MAX_MS;
+    let is_login = |close: &Close| close.application == anonymous && close.is_first_save;
+    (is_recent && !closed.range(position + 1..).any(is_login)).then_some(position)
 }
 
 /// Returns the user's closed keys that no new key has taken over, newest first.
@@ -238,6 +255,10 @@ mod tests {
         Close(CloseKind, bool),
         /// A request deletes a key that it found empty at this time.
         DeleteUnused(u64),
+        /// A login page deletes its anonymous session.
+        DeleteForm,
+        /// Bob's login saves its new key.
+        OtherLogin,
         /// Ada's browser returns with that key.
         Return,
     }
@@ -262,6 +283,8 @@ mod tests {
                     let kind = CloseKind::Unused((ms - opened_ms) * 1_000);
                     (None, opened_ms, true, kind)
                 }
+                Step::DeleteForm => (None, 2, true, CloseKind::Ordinary),
+                Step::OtherLogin => (Some("bob"), ms, false, CloseKind::Ordinary),
                 Step::Return => {
                     closed.record_read(ms, 1, at(ms));
                     continue;
@@ -333,8 +356,31 @@ mod tests {
         let closed = replay(&[(10, DELETE), logout, visitor(1_600), page]);
         assert!(is_refused(&closed, 1_802, 1_300));
         let page = (1_000, Step::DeleteUnused(12));
-        let closed = replay(&[(10, SAVE), (500, DELETE), page, visitor(1_790)]);
+        let closed = replay(&[
+            (10, SAVE),
+            (500, DELETE),
+            page,
+            visitor(1_790),
+            (1_795, Step::OtherLogin),
+        ]);
         assert!(is_refused(&closed, 1_800, 500));
+    }
+
+    #[test]
+    fn login_page_rules_out_a_stall_unless_it_was_another_users() {
+        for start in [
+            &[(10, DELETE)][..],
+            &[(10, LATE_DELETE), (20, Step::Return)],
+        ] {
+            let mut steps = [start, &[(900, Step::DeleteForm)]].concat();
+            assert!(!is_refused(&replay(&steps), 1_100, 500));
+            steps.push((950, Step::OtherLogin));
+            assert!(is_refused(&replay(&steps), 1_100, 500));
+        }
+        // Both logins check a password before they delete their unused key.
+        let (other, own) = (Step::DeleteUnused(400), Step::DeleteUnused(700));
+        let closed = replay(&[(10, SAVE), (600, other), (900, own)]);
+        assert!(!is_refused(&closed, 902, 500));
     }
 
     #[test]
