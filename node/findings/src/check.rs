@@ -277,8 +277,9 @@ checks! {
         UsersNotSeen "users_not_seen" Warning;
         /// Some session values are unreadable, or the policy has capped some TTLs.
         StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
-        /// Curfew has seen a logout end a session, and blocks [late
-        /// saves](../use/redis.md#late-saves). The finding also counts dropped saves.
+        /// Curfew has seen the application end a login, as a logout or a change of session ID does,
+        /// and blocks [late saves](../use/redis.md#late-saves). The finding also counts dropped
+        /// saves.
         LogoutSafe "logout_safe" Ok;
         /// The application's quarantine is turned off, or a recent login was restored from a
         /// remember-me cookie.
