@@ -25,6 +25,10 @@ impl KeyKind {
         let has_id = key.contains(|c: char| c.is_ascii_digit() || c == '@')
             || (last.rsplit(|c: char| !c.is_ascii_alphabetic()).next()).and_then(Self::from_word)
                 != Some(Self::OneTimeToken);
+        // Most fields of a record are permanent, including `user:7:github_token`.
+        if has_id && last.ends_with("token") && (last.contains("reset") || last.contains("verif")) {
+            return Self::OneTimeToken;
+        }
         (prefix.rsplit(':').find_map(Self::from_segment))
             .or_else(|| has_id.then(|| Self::from_segment(last))?)
             .unwrap_or(Self::Unknown)
@@ -94,6 +98,10 @@ mod tests {
             ("settings", Data),
             (":1:cart:5d0c7e21", Data),
             ("user:7:reset_token", OneTimeToken),
+            ("user:7:verificationToken", OneTimeToken),
+            ("user:7:github_token", Data),
+            ("user:7:otp_secret", Data),
+            ("user:7:last_reset", Data),
             ("reset-abcdef", OneTimeToken),
             ("github:token", Unknown),
             ("slack_access_token", Unknown),
