@@ -25,6 +25,9 @@ struct Open {
     /// Whether a long gap may be a stalled reconnect. Every new visitor can delete an unused key, so
     /// such a key counts only if its page was slow.
     may_stall: bool,
+    /// Whether a later key looks like the request's own login page, which suggests that nothing
+    /// stalled.
+    has_rival: bool,
 }
 
 /// A key that the user closed before an [`Open`].
@@ -52,10 +55,17 @@ impl Link {
         (self.close.read_at).is_some_and(|index| index < self.open.read.index)
     }
 
+    /// Whether the unused key was opened just as the user deleted a key. Its page is then most likely
+    /// the user's, whatever other visitors have done since.
+    fn is_users_page(&self) -> bool {
+        self.open.is_unused && self.close.is_deleted && self.gap_ms() <= SAME_LOGIN_MAX_MS
+    }
+
     /// Whether a stalled reconnect would explain the gap.
     fn may_be_stall(&self) -> bool {
         let is_finished = self.is_outdated || self.close.kind == CloseKind::Ended;
         self.open.may_stall
+            && (!self.open.has_rival || self.is_users_page())
             && self.total_ms() <= STALL_MAX_MS
             && !(self.open.is_unused && is_finished)
     }
@@ -64,8 +74,10 @@ impl Link {
     fn is_move(&self, is_stamped: bool) -> bool {
         let is_late = self.close.kind == CloseKind::Late;
         let is_pending = is_late && (self.close.is_deleted || !self.has_returned());
+        let is_outranked = self.open.has_rival && self.open.spent_ms > RECONNECT_MAX_MS;
         let max_ms = match (self.open.is_unused, self.has_login_page) {
             _ if is_pending && self.may_be_stall() => STALL_MAX_MS,
+            _ if is_outranked && !self.may_be_stall() => return false,
             (false, _) if is_late && !self.has_returned() => STALL_MAX_MS,
             (false, false) if is_stamped => STALL_MAX_MS,
             _ if is_pending => RECONNECT_MAX_MS,
@@ -164,7 +176,7 @@ fn choose_link(links: &[Link], is_stamped: bool) -> Option<&Link> {
     let idle_ms = direct.map_or(u64::MAX, Link::gap_ms);
     let stalls = (links.iter())
         .filter(|link| link.may_be_stall() && link.open.spent_ms <= idle_ms)
-        .filter(|_| fastest.total_ms() > SAME_LOGIN_MAX_MS);
+        .filter(|link| fastest.total_ms() > SAME_LOGIN_MAX_MS || link.is_users_page());
     (std::iter::once(fastest).chain(stalls))
         .filter(|link| link.close.kind != CloseKind::Ended)
         .min_by_key(|link| link.late_since(is_stamped))
@@ -179,7 +191,8 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
         read: opened,
         spent_ms: 0,
         is_unused: false,
-        may_stall: own_page.is_none(),
+        may_stall: true,
+        has_rival: own_page.is_some(),
     }];
     for next in 0..OPENS_MAX {
         let Some(&later) = opens.get(next) else {
@@ -192,9 +205,7 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
                 return None;
             };
             let spent_ms = later.spent_ms + later.read.at.ms_since(page.at);
-            let may_stall = next == 0
-                && open_us > SAME_LOGIN_MAX_MS * 1_000
-                && own_page.is_none_or(|own| own == position);
+            let may_stall = next == 0 && open_us > SAME_LOGIN_MAX_MS * 1_000;
             (may_stall || spent_ms <= RECONNECT_MAX_MS).then(|| Open {
                 read: Read {
                     index: page.rev,
@@ -204,6 +215,7 @@ fn possible_opens(closed: &VecDeque<Close>, anonymous: u64, opened: Read) -> Vec
                 spent_ms,
                 is_unused: true,
                 may_stall,
+                has_rival: own_page.is_some_and(|own| own != position),
             })
         });
         opens.extend(earlier.take(OPENS_MAX - opens.len()));
@@ -362,6 +374,31 @@ mod tests {
             page,
             visitor(1_790),
             (1_795, Step::OtherLogin),
+        ]);
+        assert!(is_refused(&closed, 1_800, 500));
+    }
+
+    #[test]
+    fn unfinished_login_of_another_visitor_does_not_hide_a_stalled_slow_page() {
+        for rival in [Step::DeleteForm, Step::DeleteUnused(1_780)] {
+            let is_refused_after = |first, opened_ms| {
+                let page = (1_000, Step::DeleteUnused(opened_ms));
+                is_refused(&replay(&[(10, first), page, (1_790, rival)]), 1_800, 500)
+            };
+            assert!(is_refused_after(DELETE, 12));
+            // These pages may have been anyone's.
+            assert!(!is_refused_after(DELETE, 11 + SAME_LOGIN_MAX_MS));
+            assert!(!is_refused_after(SAVE, 12));
+        }
+    }
+
+    #[test]
+    fn other_visitors_page_that_follows_the_logout_does_not_hide_a_stall() {
+        let closed = replay(&[
+            (10, DELETE),
+            (500, LOGIN_PAGE),
+            (1_000, Step::DeleteUnused(12)),
+            (1_799, Step::DeleteUnused(520)),
         ]);
         assert!(is_refused(&closed, 1_800, 500));
     }
