@@ -64,8 +64,11 @@ impl Link {
     /// Whether a stalled reconnect would explain the gap.
     fn may_be_stall(&self) -> bool {
         let is_finished = self.is_outdated || self.close.kind == CloseKind::Ended;
+        // Of two pages that ended just before the new key was opened, either may be the request's.
+        let is_tied =
+            self.open.is_unused && self.close.is_deleted && self.open.spent_ms <= SAME_LOGIN_MAX_MS;
         self.open.may_stall
-            && (!self.open.has_rival || self.is_users_page())
+            && (!self.open.has_rival || is_tied || self.is_users_page())
             && self.total_ms() <= STALL_MAX_MS
             && !(self.open.is_unused && is_finished)
     }
@@ -401,6 +404,15 @@ mod tests {
             (1_799, Step::DeleteUnused(520)),
         ]);
         assert!(is_refused(&closed, 1_800, 500));
+    }
+
+    #[test]
+    fn other_visitors_login_during_the_second_reconnect_does_not_hide_a_stalled_first_one() {
+        for rival in [Step::DeleteForm, Step::DeleteUnused(1_895)] {
+            let page = (1_900, Step::DeleteUnused(700));
+            let closed = replay(&[(10, DELETE), (1_300, LOGIN_PAGE), page, (1_901, rival)]);
+            assert!(is_refused(&closed, 1_903, 1_300));
+        }
     }
 
     #[test]
