@@ -1,4 +1,6 @@
 //! Checks whether an application's logouts can be undone, and suggests a fix if so.
+//!
+//! `state/src/apply/stored/behavior.rs` records the evidence.
 
 use super::check::{Check, Finding};
 use super::formatting::shell_quote;

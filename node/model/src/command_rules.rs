@@ -3,6 +3,8 @@
 //! [`Command::rules`] has no wildcard, so a new command doesn't compile until it has a row. `apply`
 //! reads the disk use, the deduplication, and `may_skip_record`, so those can't change for a
 //! released command (G9).
+//!
+//! `service/src/permission.rs` enforces who may send a command.
 
 use crate::command::{
     Action, Command, Configure, CreateApiKey, Declare, EndStoredSession, NonSessionChange,

@@ -1,4 +1,6 @@
 //! Decides whether Redis clients should use this node, and makes them fail over if not.
+//!
+//! `redis/src/sentinel/` tells Sentinel clients which node to use.
 
 use super::error::{CommandError, CommandResult};
 use super::lock_holders::LockHolders;

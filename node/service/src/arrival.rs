@@ -2,6 +2,8 @@
 //!
 //! A client that receives no response gives up and sends a newer write to another node. A node that
 //! was stalled must therefore not execute the requests that were waiting in its sockets.
+//!
+//! `connection/src/arrival_time.rs` estimates how long a request waited there.
 
 use curfew_platform::clock::BootTime;
 use curfew_state::PUT_AGE_MAX_MS;

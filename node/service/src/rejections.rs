@@ -1,5 +1,7 @@
 //! Counts the commands that this node rejects, per application. Many applications hide these
 //! errors, so the operator needs to see them here.
+//!
+//! `findings/src/rejections.rs` turns the counts into findings.
 
 use curfew_consensus::raft::Cluster;
 use curfew_model::domain::{LogIndex, RejectedCommands, RejectionKind};

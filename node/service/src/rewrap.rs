@@ -4,6 +4,8 @@
 //! `read` returns the slice that starts at a given position. The state may change between slices,
 //! but a value can only move to a position after all others, so a pass that reaches the end has not
 //! missed any.
+//!
+//! If a secret is compromised, `state/src/apply/compromise.rs` also revokes what it exposed.
 
 use curfew_crypto::secret::{SecretRing, hex};
 use curfew_model::command::{Reseal, ResealedValue};

@@ -1,4 +1,7 @@
 //! How clusters are related through restores and quorum recoveries.
+//!
+//! A replaced cluster is fenced by its peers (`consensus/src/raft/peers/handshake/mod.rs`) and by a
+//! marker in the backup destination (`backup/src/tasks/watcher.rs`).
 
 use crate::{INDEX_GAP, State};
 use curfew_model::domain::{ClusterId, LogIndex};

@@ -4,6 +4,8 @@
 //! A *proposer* is a process that numbers its writes. One row per proposer records which numbers
 //! are *closed* (used or abandoned). The row does not store outcomes, because the proposer applies
 //! the log itself and so sees the outcome of the first attempt.
+//!
+//! The proposer's side is in `consensus/src/raft/engine/pending_writes.rs`.
 
 use super::table::Record;
 use super::{Row, State};

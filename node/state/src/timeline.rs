@@ -8,6 +8,8 @@
 //! `ConfirmArchive` before each upload, and only if its history contains the archive. A rolled-back
 //! cluster can't do so, so its last confirmation stays behind the archive's. Changes that were
 //! archived without a quorum have no confirmation, and differ only in their timestamps.
+//!
+//! `backup/src/tasks/history.rs` runs the check against the archive.
 
 use crate::State;
 use crate::rows::{ClusterMetadata, ClusterTime};

@@ -1,4 +1,7 @@
 //! Combines the files in a backup destination into the state that a restore starts from.
+//!
+//! `backup/src/archive/load.rs` reads the archive, and `state/src/apply/restore.rs` turns the
+//! result into a new cluster's state.
 
 use super::old_revocation_log::{replay_other_cluster_log, replay_revocation_log};
 use super::revocation_replay::{ReplaySummary, replay_export};

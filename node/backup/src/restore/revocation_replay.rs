@@ -1,4 +1,6 @@
 //! Replays later revocations from an export onto a backup's state.
+//!
+//! `state/src/early_expiry.rs` tracks the stored sessions that an export must also end.
 
 use crate::RestoreError;
 use crate::format::{ExistingApiKey, ExportError, ExportPart, ExportReader, ExportedPolicy};

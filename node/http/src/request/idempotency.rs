@@ -8,6 +8,8 @@
 //! already knows about the write, it replays the response after a barrier, because the response
 //! includes the session's current status. If the route rejects the request, this node looks for a
 //! recorded write after a barrier, because the first request may have caused the rejection.
+//!
+//! `state/src/apply/deduplication.rs` stores the results.
 
 use super::call::Call;
 use crate::format::header::single_header;

@@ -3,6 +3,9 @@
 //! Such a disk has lost votes and log entries that it had acknowledged. The other members detect
 //! the rollback in one of two ways: the disk has no record of the last node startup that they saw,
 //! or its log ends before an entry that it had acknowledged.
+//!
+//! `model/src/digest.rs` detects the states that then diverge, and
+//! `consensus/src/raft/engine/consistency.rs` stops the node.
 
 use super::{LogIndex, NodeId};
 use serde::{Deserialize, Serialize};

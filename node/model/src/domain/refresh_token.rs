@@ -5,6 +5,9 @@
 //! or concurrent refreshes never invalidate a client's token. When a child is old enough, using it
 //! makes it the anchor, which retires its parent and siblings. If two clients share a session, one
 //! of them is then left with a retired token.
+//!
+//! `service/src/sessions/refresh.rs` handles a refresh, and `state/src/apply/sessions/refresh.rs`
+//! applies a rotation.
 
 use super::{Timestamp, TokenHash};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,6 @@
 //! The session record, and queries on it that need no clock or I/O.
+//!
+//! The leader expires idle sessions in `service/src/actors/maintenance/leader_tasks.rs`.
 
 use super::basic::validation::NAME_MAX_BYTES;
 use super::{

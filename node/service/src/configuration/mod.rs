@@ -3,6 +3,8 @@
 //! Every entry point translates its request into a [`Change`]. `plan` compares that with the current
 //! configuration without any I/O, and `commit` proposes the result as one command, which fails if
 //! the configuration has changed in the meantime.
+//!
+//! `state/src/apply/configuration.rs` applies that command.
 
 mod api_keys;
 mod applications;

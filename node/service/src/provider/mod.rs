@@ -1,5 +1,7 @@
 //! Identity providers: links a session to its ID token, and revokes the session when the provider
 //! reports a logout.
+//!
+//! `state/src/apply/provider.rs` applies the commands.
 
 mod claims;
 pub mod key_refresh;

@@ -1,4 +1,6 @@
 //! Redis hashes. A hash is stored as one value, so the session rules apply to it as a whole.
+//!
+//! Spring Session uses hashes. `model/src/command/hash.rs` defines the updates to their fields.
 
 use super::handle::{Lifetime, StoredSessions};
 use super::transaction_draft::StoredValue;

@@ -2,6 +2,8 @@
 //!
 //! The leader scans all of the keys. A key that is used before the scan reaches it is converted
 //! immediately.
+//!
+//! `state/src/apply/stored/key_migration.rs` applies each conversion.
 
 use super::handle::{StoredSessions, wrong_application_error};
 use crate::call::ServiceCall;

@@ -1,4 +1,7 @@
 //! Reads and writes the values of non-session keys.
+//!
+//! They are also called *plain keys*. `model/src/command/non_session.rs` defines the commands, and
+//! `state/src/apply/stored/non_session.rs` applies them.
 
 use super::handle::StoredSessions;
 use super::transaction_draft::StoredValue;

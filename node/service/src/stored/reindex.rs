@@ -2,6 +2,8 @@
 //!
 //! The leader scans all of them. A session that is used before the scan reaches it is reindexed
 //! immediately, so a revocation takes effect on the next page load.
+//!
+//! `state/src/apply/stored/fields.rs` applies the results.
 
 use super::handle::StoredSessions;
 use super::key_conversion::convert_all_keys;

@@ -3,6 +3,8 @@
 //! The node runs the operations against a draft. A single log entry then checks the versions of all
 //! the keys involved and applies the writes. If a key has changed, the node starts over. To avoid most of these
 //! conflicts, transactions on the same key and node commit one at a time.
+//!
+//! `state/src/apply/stored/transaction.rs` applies the entry.
 
 use super::handle::StoredSessions;
 use super::transaction_draft::{SessionDraft, TransactionDraft};

@@ -2,6 +2,9 @@
 //!
 //! The estimate depends only on the rows, so every node rejects the same writes. For the same reason,
 //! the constants in this file can change only with a new format level (G9).
+//!
+//! `platform/src/memory.rs` reads each node's memory, and
+//! `consensus/src/raft/cluster/maintenance/memory.rs` sets the limit from it.
 
 use super::Resource;
 use super::usage::Amount;

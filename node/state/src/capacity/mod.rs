@@ -1,4 +1,6 @@
 //! The capacity limits that all applications share: who uses how much, and who may use the rest.
+//!
+//! `findings/src/capacity.rs` reports on these limits.
 
 pub(crate) mod memory;
 pub(crate) mod report;

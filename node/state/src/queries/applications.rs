@@ -1,4 +1,6 @@
 //! Queries about applications.
+//!
+//! `model/src/domain/revocation.rs` defines the revocation of a whole application.
 
 use crate::table::Record;
 use crate::{EXACT_COUNT_MAX, State};

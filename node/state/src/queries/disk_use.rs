@@ -3,6 +3,9 @@
 //! The remaining space is reserved for revocations, deletions, and the small administrative and
 //! maintenance commands that keep the cluster running. [`Command::rules`] classifies each command,
 //! and this module decides the cases that depend on the state.
+//!
+//! A follower handles its full disk in `consensus/src/raft/peers/replication/append_receiver.rs`,
+//! and a leader hands over in `consensus/src/raft/cluster/leadership/mod.rs`.
 
 use crate::State;
 use curfew_model::command::{

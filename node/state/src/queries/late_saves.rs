@@ -3,6 +3,9 @@
 //! A request that provably read the ended login can't save it, under any key. If the framework
 //! replaces an unknown ID, the key stays closed permanently. Otherwise, it reopens when it is read after
 //! the *quarantine*: a real login reads its key first, but so does the redirect after a logout.
+//!
+//! `service/src/stored/regeneration.rs` and `service/src/actors/closed_keys/moves.rs` follow a
+//! login that moves to a new key.
 
 use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::command::{PutCondition, StoreSession};

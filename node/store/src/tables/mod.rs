@@ -4,6 +4,8 @@
 //! each changed row to the database as a run. When the file has grown too large, that thread copies
 //! the rows into a new database. After a crash, the log is replayed from the last checkpoint, so it
 //! is never purged beyond that point.
+//!
+//! `consensus/src/raft/engine/recovery.rs` loads the state at startup.
 
 mod backlog;
 mod base;

@@ -7,6 +7,8 @@
 //! A node repeatedly calls [`Archiver::read_head`], waits for a read barrier, and calls
 //! [`Archiver::write_changes`]. It runs [`Archiver::maintain`] and [`Archiver::renew_head`]
 //! concurrently, so that a long upload delays neither segments nor `head`.
+//!
+//! `state/src/changes.rs` tracks the changed rows, and `backup/src/tasks/` runs the archiver.
 
 mod maintenance;
 mod progress;

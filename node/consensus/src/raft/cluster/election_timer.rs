@@ -1,5 +1,8 @@
 //! Starts elections. openraft cannot change its election timeout at runtime, so this module decides
 //! when to campaign, based on the measured round-trip times.
+//!
+//! `consensus/src/raft/peers/latency.rs` measures those times, and
+//! `consensus/src/raft/peers/spare_connections.rs` speeds up a failover between distant nodes.
 
 use super::leadership::Leadership;
 use crate::raft::engine::types::{TypeConfig, to_store_vote};

@@ -2,6 +2,8 @@
 //!
 //! A mismatch alone doesn't show which side is wrong, so it only makes a node *disputed*, and
 //! therefore stale. A majority of voters with the same digest at the same index settles the dispute.
+//!
+//! `consensus/src/raft/peers/state_comparison.rs` collects the digests.
 
 use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,7 @@
 //! Reports an entry that cannot be decoded or whose command panics. Every node fails at the same
 //! entry on every start, so the operator needs to know which entry it is and how to get past it.
+//!
+//! `dropped_entries.rs` records what the operator discards.
 
 use super::types::Proposal;
 use curfew_model::codec;

@@ -5,6 +5,9 @@
 //! the node replicates and votes as usual, and the leader commits an entry that raises the level.
 //! Until the node has applied that entry, it gets no lease, passes no read barrier, and proposes
 //! nothing else. No code above this crate therefore has to handle an older level.
+//!
+//! `state/src/old_rules.rs` keeps the old rules, and `old_formats.rs` in `store`, `consensus`, and
+//! `backup` reads the old formats.
 
 use curfew_model::codec::{self, OLDEST_SERVED_LEVEL};
 use curfew_model::command::{Command, Request};

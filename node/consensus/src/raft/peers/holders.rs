@@ -3,6 +3,9 @@
 //!
 //! The holder is the process that answers this node's pings. A process that exits closes its
 //! connections, so a restarted node doesn't have to wait.
+//!
+//! `consensus/src/raft/peers/handshake/copy_check.rs` refuses the copy, and
+//! `backup/src/tasks/ownership.rs` keeps it from writing to the backup destination.
 
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::BootTime;

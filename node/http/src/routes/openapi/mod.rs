@@ -295,7 +295,7 @@ fn headers(route: &Route, status: u16) -> Map<String, Value> {
     route.headers(status).into_iter().map(header).collect()
 }
 
-/// Loads the example requests, and adds the responses that `scripts/check-deployments --record` saved.
+/// Loads the example requests, and adds the responses that `scripts/test deployments --record` saved.
 fn load_examples() -> Value {
     let [mut examples, responses]: [Value; 2] = [
         include_str!("examples.json"),

@@ -3,6 +3,8 @@
 //! During a rotation, the two CAs cross-sign each other's keys, and nodes include the cross-signed
 //! certificate in their chain. A client that trusts only one of the CAs can therefore connect,
 //! regardless of which CA is signing.
+//!
+//! `server/src/tasks/certificate_issuer.rs` issues and renews each node's certificate.
 
 use crate::domain::{SealedSecret, Timestamp};
 use crate::tagged;

@@ -1,6 +1,9 @@
 //! Applies operations in batches. Before a batch or an update touches a session, every unfinished
 //! operation that selects the session is applied in log order. The result is therefore the same as if
 //! each operation had been atomic.
+//!
+//! `model/src/command/operation.rs` defines the commands, and `service/src/sessions/operation.rs`
+//! proposes them.
 
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;

@@ -4,6 +4,8 @@
 //!
 //! The leader probes the other members' disks with a `Propose` request that contains no command. A
 //! healthy member responds with an empty list.
+//!
+//! `placement.rs` decides which voter is better placed.
 
 mod placement;
 pub(crate) mod slow_disk;

@@ -13,6 +13,8 @@
 //! reject it, and it asks them for admission (`rejoin.rs`). Its settings may not list every surviving
 //! member, so before it forms a cluster, it listens briefly for members that are still trying to
 //! connect to its address.
+//!
+//! An empty node joins an existing cluster through `rejoin.rs`.
 
 use super::rejoin::{Restart, admission_hint, request_admission, wait_until_replaced};
 use super::seeds::Survey;

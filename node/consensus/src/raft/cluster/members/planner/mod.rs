@@ -1,5 +1,7 @@
 //! Decides every automatic change of the voters and the spares. [`Roster::plan`] is a pure function
 //! that returns one step at a time, and `repair.rs` carries the steps out.
+//!
+//! `consensus/src/raft/cluster/health.rs` defines which members are healthy.
 
 use super::membership::MEMBERS_MAX;
 use crate::raft::cluster::health::failure_tolerance;
