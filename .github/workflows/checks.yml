@@ -53,6 +53,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: scripts/check-macos
+      - run: scripts/test macos
         env:
           CURFEW_FORBID_SKIPS: 1

@@ -30,16 +30,16 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: actions/setup-python@v6
         with:
           python-version: "3.15"
       - uses: astral-sh/setup-uv@v7
       - run: rustup toolchain install
       - run: |
-          program="$(scripts/build-release "$PLATFORM")"
-          scripts/pack "$PLATFORM" "$program"
-      - run: scripts/check-pack target/packages
+          program="$(scripts/build binary "$PLATFORM")"
+          scripts/build packages "$PLATFORM" "$program"
+      - run: scripts/test packages target/packages
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.platform }}
@@ -64,7 +64,7 @@ jobs:
           sudo apt-get -qq update
           sudo apt-get -qq install musl-tools podman
           rustup toolchain install
-      - run: scripts/image
+      - run: scripts/build image
       - name: Log in to a node that runs from the image
         run: |
           podman run --detach --name curfew --read-only --network none localhost/curfew
@@ -109,7 +109,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24 # its npm can publish without a stored token
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - uses: astral-sh/setup-uv@v7
       # One after the other: each has the launcher, and downloads at the same time could damage that file.
       - uses: actions/download-artifact@v5
@@ -120,7 +123,7 @@ jobs:
         with: { name: linux-arm64, path: target/packages }
       - uses: actions/download-artifact@v5
         with: { name: linux-x64, path: target/packages }
-      - run: scripts/publish target/packages
+      - run: python3 scripts/release/publish.py target/packages
         env:
           GH_TOKEN: ${{ github.token }}
 

@@ -14,7 +14,7 @@ from host import Host
 
 @pytest.fixture
 def host(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Host]:
-    assert os.getpid() == 1, "these tests change the network and /etc/hosts: run them with scripts/check-deployments"
+    assert os.getpid() == 1, "these tests change the network and /etc/hosts: run them with scripts/test deployments"
     os.umask(0o022)
     with ExitStack() as cleanup:
         yield Host(tmp_path, cleanup, is_ipv6=getattr(request, "param", "") == "ipv6")

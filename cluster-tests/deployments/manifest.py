@@ -14,7 +14,7 @@ from commands import REPOSITORY
 
 MANIFEST = REPOSITORY / "configs/container/kubernetes.yaml"
 HEADER = """\
-# Generated from the Helm chart by `scripts/check-deployments --update`.
+# Generated from the Helm chart by `scripts/test deployments --update`.
 #
 # A three-node cluster in the `default` namespace, for Kubernetes 1.28 or later. Push the image to your registry and set
 # `image` below. Then create the secrets and apply this file:

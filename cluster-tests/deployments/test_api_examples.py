@@ -58,7 +58,7 @@ def test_example_responses(host: Host) -> None:
     schemas = recorder.document["components"]["schemas"].values()
     optional = {name for schema in schemas for name in schema.get("properties", {}).keys() - schema.get("required", [])}
     stale = differences(json.loads(RESPONSES.read_text()), recorder.responses, "", optional)
-    assert not stale, "run scripts/check-deployments --record, and then scripts/generate-docs"
+    assert not stale, "run scripts/test deployments --record, and then scripts/generate-docs"
 
 
 def test_sdk_examples(host: Host) -> None:

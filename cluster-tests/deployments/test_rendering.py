@@ -13,7 +13,7 @@ DECLARED: Document = {"declaration": {"applications": {"shop": {}}}, "tls": {"ex
 
 
 def test_manifest_matches_chart() -> None:
-    assert MANIFEST.read_text() == generate(), "run scripts/check-deployments --update"
+    assert MANIFEST.read_text() == generate(), "run scripts/test deployments --update"
 
 
 def test_manifest_keeps_released_names_and_immutable_fields() -> None:

@@ -1,10 +1,17 @@
 # shellcheck shell=bash
-# Shared helpers for the check and build scripts. Each script sources this file from the repository root.
+# Shared helpers for the check and build scripts. Those that use target/ expect to run in the repository root.
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
 # Prints the comment at the top of a script.
 print_help() { sed -n '2,/^set /s/^# \{0,1\}//p' "$1"; }
+
+# Replaces this process with a script in scripts/lib, or prints that script's help. Arguments: the script, then its own.
+exec_subcommand() {
+    [[ "${2:-}" == -h || "${2:-}" == --help ]] || exec "$@"
+    print_help "$1"
+    exit
+}
 
 # Reports that a check can't run on this machine. Fails if CURFEW_FORBID_SKIPS=1, as in CI.
 skip() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by scripts/bench and scripts/soak. Each sources this file, builds its binaries, and runs its driver from
+# Shared by the benchmarks and the load tests. Each sources this file, builds its binaries, and runs its driver from
 # cluster-tests.
 
 readonly root="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"

@@ -1,7 +1,5 @@
 """Uses the packages as a user does, without a registry: with uvx and npx, installed, and from the archive."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json
@@ -183,8 +181,8 @@ CHECKS: list[Callable[[User, Files], None]] = [
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/check-pack", description=__doc__)
-    parser.add_argument("path", type=Path, help="a folder that scripts/pack has filled, or any build of the program")
+    parser = argparse.ArgumentParser(prog="scripts/test packages", description=__doc__)
+    parser.add_argument("path", type=Path, help="a folder that scripts/build packages has filled, or any build of the program")
     path = parser.parse_args().path.resolve()
     if not path.exists():
         parser.error(f"{path} does not exist")

@@ -1,7 +1,5 @@
 """Prints the licenses of the third-party code in this machine's build of the binary, without compiling anything."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

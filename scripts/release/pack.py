@@ -3,8 +3,6 @@
 The same commit and binary always produce the same files. Requires git, and cargo for the list of licenses.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import gzip
@@ -69,7 +67,7 @@ def _oldest_system(program: bytes, platform: Platform, is_for_test: bool) -> tup
         problem = "needs {} {}.{}, and a release runs with {}.{}".format(system, *needs.oldest, *promised)
     else:
         return max(needs.oldest, promised)
-    raise SystemExit(f"error: the binary {problem}; build it with scripts/build-release {platform}")
+    raise SystemExit(f"error: the binary {problem}; build it with scripts/build binary {platform}")
 
 
 def _wheel(stem: str, program: bytes, readme: bytes, licences: Content) -> Content:
@@ -153,9 +151,9 @@ def _mode(name: str) -> int:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/pack", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/build packages", description=__doc__)
     parser.add_argument("platform", choices=PLATFORMS)
-    parser.add_argument("program", type=Path, help="the file that scripts/build-release has built")
+    parser.add_argument("program", type=Path, help="the file that scripts/build binary has built")
     parser.add_argument("--out", type=Path, default=ROOT / "target/packages", help="target/packages by default")
     parser.add_argument(
         "--for-test",

@@ -1,7 +1,5 @@
 """Determines the platform requirements of a 64-bit ELF or Mach-O file."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Requires npm, uv, and gh. Each reads its credentials from its own environment variables or settings.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import shlex
@@ -40,8 +38,8 @@ def run(*command: str | Path, is_dry: bool = False) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/publish", description=__doc__)
-    parser.add_argument("folder", type=Path, help="has the files of scripts/pack for all platforms, and no others")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path, help="has the files of scripts/build packages for all platforms, and no others")
     parser.add_argument("--dry-run", action="store_true", help="check the files and print the commands, offline")
     arguments = parser.parse_args()
     folder, is_dry, tag = arguments.folder.resolve(), arguments.dry_run, f"v{version()}"

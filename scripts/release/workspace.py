@@ -1,7 +1,5 @@
 """What a release is: its version, its platforms, and the names of its files."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,7 +40,7 @@ PLATFORMS = {
     )
 }
 
-# The oldest glibc and macOS on which a release runs. scripts/build-release builds for them.
+# The oldest glibc and macOS on which a release runs. scripts/build binary builds for them.
 OLDEST = {"linux": (2, 17), "darwin": (11, 0)}
 
 

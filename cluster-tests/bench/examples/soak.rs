@@ -1,4 +1,4 @@
-//! Entry point for `scripts/soak`; see [`cluster_bench::soak`].
+//! Entry point for `scripts/test soak`; see [`cluster_bench::soak`].
 
 use clap::Parser as _;
 use cluster_bench::machine::disk;
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 
 fn check_preconditions(options: &SoakOptions) -> Result<(), String> {
     if !watchdog::is_process_group_leader() {
-        return Err("start it by scripts/soak, which ends all that is started here".to_owned());
+        return Err("start it by scripts/test soak, which ends all that is started here".to_owned());
     }
     if !options.node.is_file() {
         return Err(format!("--node {} is not a file", options.node.display()));

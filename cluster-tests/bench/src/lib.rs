@@ -9,7 +9,7 @@
 //!   benchmark.
 //! - `child_process` manages processes. [`machine`] reads system statistics.
 //!
-//! [`soak`] is the driver for `scripts/soak`.
+//! [`soak`] is the driver for `scripts/test soak`.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Targets for the files that a node reads. Under `scripts/fuzz`, the store ignores checksums.
+//! Targets for the files that a node reads. Under `scripts/test fuzz`, the store ignores checksums.
 
 use crate::{chunk_size, seeds};
 use curfew_backup::format::BackupReader;

@@ -1,5 +1,5 @@
 //! Fuzz targets for the parsers. Each target checks a property of one input, in addition to the
-//! absence of panics and the limits on time and memory that `scripts/fuzz` sets.
+//! absence of panics and the limits on time and memory that `scripts/test fuzz` sets.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
 //! Runs the target that `FUZZ_TARGET` names under libFuzzer, after writing its seeds to the directory
-//! `FUZZ_SEEDS`. Without a target, lists the names. Use `scripts/fuzz` to build and run this.
+//! `FUZZ_SEEDS`. Without a target, lists the names. Use `scripts/test fuzz` to build and run this.
 
 #![no_main]
 

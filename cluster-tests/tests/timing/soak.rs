@@ -1,4 +1,4 @@
-//! Smoke test for the `scripts/soak` driver on a three-node cluster.
+//! Smoke test for the `scripts/test soak` driver on a three-node cluster.
 //!
 //! 1. A light load runs for nine seconds, with two key rotations and two crashes.
 //! 2. The leader is killed first, then a follower. One node is never killed.

@@ -1,5 +1,5 @@
 image:
-  # Required. The repository to which you pushed the image from scripts/image, such as registry.example.org/curfew.
+  # Required. The repository to which you pushed the output of `scripts/build image`, such as registry.example.org/curfew.
   repository: ""
   # Default: the version of the chart.
   tag: ""

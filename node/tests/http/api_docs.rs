@@ -244,7 +244,7 @@ fn root_of_each_listener_links_to_the_reference() {
 }
 
 /// The examples that work on a single new node. Later ones depend on earlier ones.
-/// `scripts/check-deployments` checks all of them.
+/// `scripts/test deployments` checks all of them.
 const EXAMPLES: &[(&str, &str)] = &[
     ("POST", "/v1/sessions"),
     ("POST", "/v1/sessions/authenticate"),

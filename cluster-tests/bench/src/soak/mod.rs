@@ -2,7 +2,7 @@
 //! nodes are killed. It shows whether resource usage grows and whether the cluster retains every
 //! acknowledged write.
 //!
-//! `scripts/soak` builds and starts it. Its `main` is in `examples/soak.rs`.
+//! `scripts/test soak` builds and starts it. Its `main` is in `examples/soak.rs`.
 //!
 //! - `load` chooses requests, and `session` sends and checks them. `faults` rotates keys and kills
 //!   nodes. `canaries` checks sessions that outlive the run.

@@ -13,7 +13,7 @@ const SAMPLES_MAX: u64 = 1_440;
 const SETUP_AND_TEARDOWN_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// Runs three nodes under a steady load, and says whether anything grows. Start it with
-/// scripts/soak, which builds the programs and stops them at the end.
+/// scripts/test soak, which builds the programs and stops them at the end.
 #[derive(Debug, Clone, Parser, Serialize)]
 #[command(name = "soak", args_override_self = true)]
 pub struct SoakOptions {

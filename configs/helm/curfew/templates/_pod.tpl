@@ -20,7 +20,7 @@ imagePullSecrets:
 {{- end -}}
 
 {{- define "curfew.commonContainerFields" -}}
-{{- $repository := required "image.repository is missing: push the image of scripts/image to your registry, and name it here" .Values.image.repository -}}
+{{- $repository := required "image.repository is missing: push the image from 'scripts/build image' to your registry, and name it here" .Values.image.repository -}}
 image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 {{- with .Values.image.pullPolicy }}
 imagePullPolicy: {{ . }}

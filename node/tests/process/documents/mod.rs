@@ -56,12 +56,12 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     (
         "docs/run/install.md",
-        "scripts/package",
-        "it builds a release; scripts/check-package tests the package",
+        "scripts/build deb",
+        "it builds a release; scripts/test deb tests the package",
     ),
     (
         "docs/run/containers.md",
-        "scripts/image",
+        "scripts/build image",
         "it builds a release",
     ),
     ("docs/run/containers.md", "docker ", "it needs containers"),
@@ -77,7 +77,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/run/backup.md",
         "sudo ",
-        "it changes the machine; scripts/check-service runs it",
+        "it changes the machine; scripts/test service runs it",
     ),
     (
         "docs/run/disaster-recovery.md",
@@ -97,7 +97,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     (
         "docs/run/cluster.md",
         "# Ctrl-C when the cluster is ready",
-        "scripts/check-service runs it",
+        "scripts/test service runs it",
     ),
     (
         "docs/run/cluster.md",
