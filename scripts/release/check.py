@@ -182,7 +182,7 @@ CHECKS: list[Callable[[User, Files], None]] = [
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/test packages", description=__doc__)
-    parser.add_argument("path", type=Path, help="a folder that scripts/build packages has filled, or any build of the program")
+    parser.add_argument("path", type=Path, help="the output of scripts/build packages, or any curfew binary")
     path = parser.parse_args().path.resolve()
     if not path.exists():
         parser.error(f"{path} does not exist")

@@ -39,7 +39,7 @@ def run(*command: str | Path, is_dry: bool = False) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("folder", type=Path, help="has the files of scripts/build packages for all platforms, and no others")
+    parser.add_argument("folder", type=Path, help="contains only the packages of all platforms")
     parser.add_argument("--dry-run", action="store_true", help="check the files and print the commands, offline")
     arguments = parser.parse_args()
     folder, is_dry, tag = arguments.folder.resolve(), arguments.dry_run, f"v{version()}"

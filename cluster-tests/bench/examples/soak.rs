@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 
 fn check_preconditions(options: &SoakOptions) -> Result<(), String> {
     if !watchdog::is_process_group_leader() {
-        return Err("start it by scripts/test soak, which ends all that is started here".to_owned());
+        return Err("run scripts/test soak, which stops the processes that this starts".to_owned());
     }
     if !options.node.is_file() {
         return Err(format!("--node {} is not a file", options.node.display()));
