@@ -19,10 +19,11 @@ from curfew import (
     StepUpRequired,
     Unavailable,
 )
+from curfew._calls import CRITERIA
 from curfew.testing.node import free_ports
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from cluster import Cluster
 
@@ -235,3 +236,33 @@ def test_selector_narrows_lists_and_changes(client: Client) -> None:
     with pytest.raises(TypeError, match="user_id is None"):
         client.revoke(user_id=None, tag="org:acme")
     assert client.revoke(tag="org:acme")["revoked"] == 2
+
+
+@pytest.mark.parametrize(("value", "error"), [(None, TypeError), ("", ValueError)])
+@pytest.mark.parametrize("name", CRITERIA)
+def test_criterion_without_a_value_is_never_sent(name: str, value: str | None, error: type[Exception]) -> None:
+    selector: Any = {"user_id": "ada", "tag": "org:acme", name: value}
+
+    async def use_async_client(client: AsyncClient) -> None:
+        for call in (
+            client.revoke(**selector),
+            client.change_sessions(**selector, claims={"role": "admin"}),
+            client.change_claims(**selector, claims={"role": "admin"}),
+            anext(client.list(**selector)),
+        ):
+            with pytest.raises(error, match=f"^{name} is"):
+                await call
+
+    with FakeNode(OK) as node, Client(nodes=node.url, api_key="k") as client:
+        calls: list[Callable[[], object]] = [
+            lambda: client.revoke(**{name: selector[name]}),
+            lambda: client.revoke(**selector),
+            lambda: client.change_sessions(**selector, claims={"role": "admin"}),
+            lambda: client.change_claims(**selector, claims={"role": "admin"}),
+            lambda: next(client.list(**selector)),
+        ]
+        for call in calls:
+            with pytest.raises(error, match=f"^{name} is"):
+                call()
+        asyncio.run(use_async_client(AsyncClient(nodes=node.url, api_key="k")))
+        assert node.requests == []

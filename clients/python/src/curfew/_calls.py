@@ -38,7 +38,10 @@ RETRYABLE_STATUSES = frozenset({408, 502, 503, 504})
 API_KEY_ERROR_CODES = frozenset({"api_key_missing", "api_key_invalid", "insufficient_scope"})
 OVERLAP_RETRIES_MAX = 4
 """Limits how often a write is resent to find out whether an operation came before its request."""
-CRITERIA = ("user_id", "tag", "provider")
+SESSION_CRITERIA = ("session_id", "session_token", "session_jwt", "browser_id")
+CRITERIA = (*SESSION_CRITERIA, "user_id", "tag", "provider", "application", "issued_before", "except_session_id")
+OMITTED = sentinel("OMITTED")
+"""The default for a criterion, which must not be ``None``."""
 is_probing = ContextVar("is_probing", default=False)
 """While this is set, a call tries each node only once."""
 
@@ -93,11 +96,13 @@ def get(session_id: str) -> Call:
     return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
-def list_page(user_id: str | None, selector: Mapping[str, Any], status: str, cursor: str | None) -> Call:
-    if user_id is not None and not selector:
-        path, query = f"/v1/users/{_path_segment(user_id)}/sessions", {"status": status}
+def list_page(user_id: str | OMITTED, selector: Mapping[str, Any], status: str, cursor: str | None) -> Call:
+    query = {**selector} if user_id is OMITTED else {"user_id": user_id, **selector}
+    check_selector(query)
+    if query.keys() == {"user_id"}:
+        path, query = f"/v1/users/{_path_segment(query['user_id'])}/sessions", {"status": status}
     elif status == "active":
-        path, query = "/v1/sessions", {**selector} if user_id is None else {"user_id": user_id, **selector}
+        path = "/v1/sessions"
     else:
         raise TypeError("status requires a user ID and no other conditions")
     query |= {"limit": PAGE_LIMIT} if cursor is None else {"limit": PAGE_LIMIT, "cursor": cursor}
@@ -110,12 +115,19 @@ def change(session_id: str, changes: Mapping[str, Any]) -> Call:
 
 
 def operation(action: str, body: Mapping[str, Any]) -> Call:
-    """Revokes or changes sessions. A criterion without a value is an error, because a node would select more."""
-    criteria = {name for name in CRITERIA if body.get(name) is not None}
-    if criteria and (missing := body.keys() & set(CRITERIA) - criteria):
-        raise TypeError(f"{min(missing)} is None; to select sessions regardless of it, omit the argument")
-    may_wait = body.get("confirm") == "everywhere" or bool(criteria - {"user_id"})
+    """Revokes or changes sessions."""
+    check_selector(body)
+    may_wait = body.get("confirm") == "everywhere" or "tag" in body or "provider" in body
     return Call("POST", f"/v1/sessions/{action}", body, is_write=True, may_wait=may_wait)
+
+
+def check_selector(fields: Mapping[str, Any]) -> None:
+    """Raises if a criterion has no value, as after a failed lookup. Ignoring it would select more sessions."""
+    for name in filter(fields.__contains__, CRITERIA):
+        if fields[name] is None:
+            raise TypeError(f"{name} is None; pass a value, or omit it to select sessions regardless of it")
+        if fields[name] == "":
+            raise ValueError(f"{name} is empty; pass a value, or omit it to select sessions regardless of it")
 
 
 def _path_segment(text: str) -> str:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 from . import _calls as calls
 from ._batch import Batcher
+from ._calls import OMITTED
 from ._credentials import Credentials
 from ._http import AsyncSender, NodeError, Response, Sender
 from .settings import Settings
@@ -101,7 +102,11 @@ class Client:
         return response
 
     def list(
-        self, user_id: str | None = None, *, status: Literal["active", "all"] = "active", **selector: Unpack[Selector]
+        self,
+        user_id: str | OMITTED = OMITTED,
+        *,
+        status: Literal["active", "all"] = "active",
+        **selector: Unpack[Selector],
     ) -> Iterator[Session]:
         """Yields the sessions of a user, a ``tag``, or a ``provider``, oldest first."""
         cursor = None
@@ -214,7 +219,11 @@ class AsyncClient:
         return response
 
     async def list(
-        self, user_id: str | None = None, *, status: Literal["active", "all"] = "active", **selector: Unpack[Selector]
+        self,
+        user_id: str | OMITTED = OMITTED,
+        *,
+        status: Literal["active", "all"] = "active",
+        **selector: Unpack[Selector],
     ) -> AsyncIterator[Session]:
         """See :meth:`Client.list`."""
         cursor = None

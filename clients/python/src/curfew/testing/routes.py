@@ -11,8 +11,9 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from .._calls import check_id_token, error_from_response
+from .._calls import check_id_token, check_selector, error_from_response
 from .._http import Response
+from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, Unavailable
 from ..types import AuthenticateRequest, ChangeRequest, ChangeSessionsRequest, RevokeRequest, StartRequest
 from ..web.cookie import is_refresh_token
@@ -73,12 +74,14 @@ class Routes:
         if not self.store.feeds.is_available:
             raise Unavailable("no node responded: the fake cluster is unavailable", code="no_answer")
         path, _, query = call.path.partition("?")
-        raw_fields = {**dict(parse_qsl(query)), **json.loads(body or b"{}")}
+        raw_fields = {**dict(parse_qsl(query, keep_blank_values=True)), **json.loads(body or b"{}")}
         fields = {name: value for name, value in raw_fields.items() if value is not None}
         for pattern, route in _ROUTES.items():
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
                 with self.store.lock:
                     name = unquote("".join(match.groups()))
+                    if route in (Routes._revoke, Routes._change_sessions, Routes._list):
+                        _check_selector({"session_id": name} if call.method == "DELETE" else raw_fields)
                     return route(self, Asked(name, fields, call.bearer, audience, body or b""))
         raise _unsupported_error(f"{call.method} {path}")
 
@@ -248,8 +251,8 @@ class Routes:
     def _select(self, selector: dict[str, Any]) -> list[Record]:
         if selector.keys().isdisjoint({"user_id", "tag"}):
             raise _problem(400, "invalid_field", "specify user_id or tag")
-        if "tag" in selector and not (isinstance(selector["tag"], str) and selector["tag"]):
-            raise _problem(400, "invalid_field", "tag must be a string that isn't empty")
+        if not all(isinstance(selector.get(name, ""), str) for name in ("user_id", "tag")):
+            raise _problem(400, "invalid_field", "user_id and tag must be strings")
         exempt = self.store.records.get(selector.get("except_session_id", ""))
         return [each for each in self.store.records.values() if each is not exempt and matches(selector, each.session)]
 
@@ -463,6 +466,16 @@ def _require_active(record: Record) -> Record:
 
 def _has_credential(fields: dict[str, Any]) -> bool:
     return "session_token" in fields or "session_jwt" in fields
+
+
+def _check_selector(fields: dict[str, Any]) -> None:
+    try:
+        check_selector(fields)
+    except (TypeError, ValueError) as error:
+        raise _problem(400, "invalid_field", str(error)) from None
+    for name in fields.keys() & {"session_id", "except_session_id"}:
+        if not SESSION_ID.fullmatch(str(fields[name])):
+            raise _problem(400, "invalid_field", f"{name} is not a session ID")
 
 
 def _check_size(data: bytes) -> bytes:
