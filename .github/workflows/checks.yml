@@ -18,14 +18,14 @@ jobs:
       options: --privileged --init
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the chart is tested against an earlier release
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2 # installs actionlint, Go, .NET, Helm, and Kubernetes
+      - uses: mamba-org/setup-micromamba@v3 # installs actionlint, Go, .NET, Helm, and Kubernetes
         with:
           init-shell: none
-      - uses: actions/setup-java@v5
+      - uses: actions/setup-java@v6
         with: { distribution: temurin, java-version: 25 }
       - uses: dtolnay/rust-toolchain@stable # installs rustup
       - run: |
@@ -33,7 +33,7 @@ jobs:
           micromamba create --quiet --yes --prefix /opt/tools --channel conda-forge python=3.15 pip
           micromamba install --quiet --yes --prefix /opt/tools --channel conda-forge --no-deps maven=3.10
           echo /opt/tools/bin >>"$GITHUB_PATH"
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           # The scripts decide which contents are still valid, so the latest cache is always usable.
           key: checks-${{ github.sha }}
@@ -50,7 +50,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: scripts/test macos

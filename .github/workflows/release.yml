@@ -25,22 +25,22 @@ jobs:
       PLATFORM: ${{ matrix.platform }}
       CURFEW_FORBID_SKIPS: 1
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.15"
-      - uses: astral-sh/setup-uv@v7
+      - uses: astral-sh/setup-uv@v10.4.2
       - run: rustup toolchain install
       - run: |
           program="$(scripts/build binary "$PLATFORM")"
           scripts/build packages "$PLATFORM" "$program"
       - run: scripts/test packages target/packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.platform }}
           path: target/packages
@@ -57,7 +57,7 @@ jobs:
     env:
       PLATFORM: ${{ matrix.platform }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: |
@@ -71,7 +71,7 @@ jobs:
           timeout 60 sh -c 'until podman exec curfew curfew health; do sleep 1; done'
           podman exec curfew curfew session start ada > /dev/null
       - run: podman save --output "curfew-image-${GITHUB_REF_NAME#v}-$PLATFORM.tar" localhost/curfew
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: deployment-${{ matrix.platform }}
           path: curfew-image-*.tar
@@ -81,15 +81,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       # The move fails if the chart's version differs from the tag.
       - run: |
           helm package configs/helm/curfew
           mv "curfew-${GITHUB_REF_NAME#v}.tgz" "curfew-chart-${GITHUB_REF_NAME#v}.tgz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: deployment-chart
           path: curfew-chart-*.tgz
@@ -104,24 +104,24 @@ jobs:
       contents: write
       id-token: write # npm and PyPI trust this workflow
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.15"
-      - uses: astral-sh/setup-uv@v7
+      - uses: astral-sh/setup-uv@v10.4.2
       # One after the other: each has the launcher, and downloads at the same time could damage that file.
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: { name: darwin-arm64, path: target/packages }
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: { name: darwin-x64, path: target/packages }
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: { name: linux-arm64, path: target/packages }
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: { name: linux-x64, path: target/packages }
       - run: python3 scripts/release/publish.py target/packages
         env:
@@ -135,7 +135,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with: { pattern: deployment-*, merge-multiple: true }
       - run: |
           for file in curfew-*; do sha256sum "$file" > "$file.sha256"; done
