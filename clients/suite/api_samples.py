@@ -1,7 +1,5 @@
 """Runs the Node.js and Python samples of /docs in empty directories, with only the commands that each sample lists."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

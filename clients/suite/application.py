@@ -1,7 +1,5 @@
 """An application under test: its entry in `suite.json`, and its process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

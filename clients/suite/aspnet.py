@@ -3,8 +3,6 @@
 It needs `dotnet` and `openssl`. CURFEW_BIN names the node's program. Arguments choose checks by parts of their names.
 """
 
-from __future__ import annotations
-
 import http.client
 import secrets
 import select

@@ -1,7 +1,5 @@
 """Real nodes, and a certificate for the proxies in front of them."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import ssl

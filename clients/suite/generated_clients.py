@@ -1,7 +1,5 @@
 """Generates Go, Python, and TypeScript clients with openapi-generator, and runs a login with each over TLS."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds the service in docs/use/go.md outside the checkout, and tests it with three TLS nodes that fail in turn."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 It needs `mvn`, `java`, and `haproxy`. CURFEW_BIN is the path of the node's binary. Arguments select checks by name.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import signal

@@ -1,7 +1,5 @@
 """Runs the recipes in docs/use/organizations.md with its Node.js front end, its Go service, and three TLS nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

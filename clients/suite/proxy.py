@@ -1,7 +1,5 @@
 """The way from one application to one node: it ends TLS, and fails as a row says."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import enum

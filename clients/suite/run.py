@@ -1,7 +1,5 @@
 """Runs the rows on the applications. README.md says how."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import os

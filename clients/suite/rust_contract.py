@@ -1,7 +1,5 @@
 """Sends the same calls to the Rust SDK's fake and to real nodes, and compares the results."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

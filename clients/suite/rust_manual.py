@@ -2,8 +2,6 @@
 
 # These checks run the "sh" and "rust" blocks under "Create an application".
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests actix-identity and axum-login with the Redis-compatible endpoint, without any field settings."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack
 from pathlib import Path

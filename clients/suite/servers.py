@@ -1,7 +1,5 @@
 """Shared code for the standalone scripts: three TLS nodes, other server processes, and the check runner."""
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import json

@@ -1,7 +1,5 @@
 """What a row works with: the application, the cluster behind it, and a user whom no other row has."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ Requires `mvn`, `java`, `redis-server`, `openssl`, and the Python package `redis
 Arguments select checks by part of their names. To test only one Spring Boot version, set CURFEW_TEST_BOOT to 4 or 3.5.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

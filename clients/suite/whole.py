@@ -5,8 +5,6 @@ It requires `micromamba`, `npm`, `apt-get`, `git`, `php` with phpredis, `ruby`, 
 To run only some rows, pass parts of their names.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -1,7 +1,5 @@
 """HTTP and WebSockets on plain sockets, so that a row decides each header, and sees how a response ends."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

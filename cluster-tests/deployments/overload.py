@@ -1,7 +1,5 @@
 """The driver of scripts/overload."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import base64

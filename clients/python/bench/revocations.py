@@ -3,8 +3,6 @@
 CURFEW_BIN=.../curfew python bench/revocations.py
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -3,17 +3,17 @@
 python bench/verifications.py
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import jwt as pyjwt
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
+
+from collections.abc import Callable
 
 from signer import ISSUER, PUBLIC_KEY, fresh_core, sign
 
@@ -21,9 +21,6 @@ from curfew import Verifier
 from curfew._process import PerProcess
 from curfew._verifier.subscription import Subscription
 from curfew.settings import Settings
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 ROUNDS = 15
 JWTS = 1_000

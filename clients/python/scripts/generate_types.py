@@ -3,8 +3,6 @@
 python scripts/generate_types.py http://127.0.0.1:7400
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import textwrap
@@ -32,8 +30,6 @@ HEADER = '''\
 scripts/generate_types.py has made this file from a node's ``/openapi.json``. In a response, a member that is
 ``NotRequired`` is absent, and not ``None``, unless its description says so.
 """
-
-from __future__ import annotations
 
 from typing import Any, Literal, NotRequired, TypedDict
 '''

@@ -1,14 +1,13 @@
 """Real nodes for the tests."""
 
-from __future__ import annotations
-
 import atexit
 import datetime
 import ipaddress
 import os
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import httpx
 import pytest
@@ -18,9 +17,6 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from curfew.testing.node import start_nodes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 TIMEOUT_SECONDS = 20.0
 http = httpx.Client(timeout=5, trust_env=False)

@@ -1,8 +1,6 @@
-from __future__ import annotations
-
 import inspect
 import os
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 from unittest.mock import patch
 
 import cluster as clusters
@@ -10,9 +8,6 @@ import pytest
 from servers import Server, serve_shop
 
 from curfew.web.state import LoginState
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:

@@ -1,14 +1,10 @@
 """A node with scripted responses, for behavior that a real node can't produce on demand."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-if TYPE_CHECKING:
-    from types import TracebackType
+from types import TracebackType
+from typing import Any, NamedTuple
 
 
 class RecordedRequest(NamedTuple):

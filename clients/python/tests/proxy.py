@@ -1,14 +1,9 @@
 """A TCP proxy that can drop or stall connections."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from types import TracebackType
+from types import TracebackType
 
 
 class Proxy:

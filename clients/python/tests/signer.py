@@ -1,7 +1,5 @@
 """A signing key, and a verifier that is fresh without a node."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How concurrent asyncio calls share connections."""
 
-from __future__ import annotations
-
 import asyncio
 
 from curfew import AsyncClient

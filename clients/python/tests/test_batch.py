@@ -1,19 +1,15 @@
 """Concurrent asyncio calls share one request."""
 
-from __future__ import annotations
-
 import asyncio
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
+from cluster import Cluster
 
 from curfew import AsyncClient, LoginRequired
 from curfew._batch import Batcher
 from curfew._http import NodeError, Request, Response
-
-if TYPE_CHECKING:
-    from cluster import Cluster
 
 DATA = "/v1/sessions/data"
 

@@ -1,7 +1,5 @@
 """Cases that the test vectors can't express: invalid UTF-8 and size limits."""
 
-from __future__ import annotations
-
 import pytest
 
 from curfew._verifier.keys import JWKS_MAX_BYTES, Keys, KeysError

@@ -1,12 +1,12 @@
-from __future__ import annotations
-
 import asyncio
 import os
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 from unittest.mock import patch
 
 import pytest
+from cluster import Cluster
 from fake_node import FakeNode, problem
 
 from curfew import (
@@ -21,11 +21,6 @@ from curfew import (
 )
 from curfew._calls import CRITERIA
 from curfew.testing.node import free_ports
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from cluster import Cluster
 
 OK: tuple[int, Any] = (200, {"session": {}, "next_cursor": None})
 

@@ -1,14 +1,12 @@
 """How both clients handle connections that end, and responses that are not a node's."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
 import socket
 import ssl
 import threading
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 
 import pytest
 from fake_node import FakeNode
@@ -17,10 +15,7 @@ from curfew import AsyncClient, Client
 from curfew._credentials import Reloadable
 from curfew._http import BODY_MAX, AsyncSender, NodeError, Request, Response, Sender
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    Send = Callable[[Request], Response]
+Send = Callable[[Request], Response]
 
 HEAD = b"HTTP/1.1 200 OK\r\nCurfew-Position: a.1\r\nSet-Cookie: a=b\r\n"
 OK = HEAD + b"Content-Length: 2\r\n\r\n{}"

@@ -1,7 +1,5 @@
 """Forking while a verifier thread may hold a library's lock."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -1,15 +1,10 @@
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from cluster import Cluster, create_certificate
 
 from curfew import AsyncClient, Client, SettingsOptions, Unavailable, Verifier
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_private_ca_is_trusted_only_if_configured(tmp_path: Path) -> None:

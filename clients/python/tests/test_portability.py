@@ -1,11 +1,7 @@
-from __future__ import annotations
-
 import subprocess
 import sys
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from cluster import Cluster
+from cluster import Cluster
 
 PROGRAM = """
 import asyncio, os, signal, socket, sys, time

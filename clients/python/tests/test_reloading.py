@@ -1,7 +1,5 @@
 """Key and CA files that change while a process runs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks against real nodes that a verifier rejects revoked sessions within the staleness bound."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes
@@ -12,19 +10,16 @@ import subprocess
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 from cluster import Cluster, wait_until
 from proxy import Proxy
 
 from curfew import ApiKeyRefused, Unavailable, Verifier
+from curfew.testing import StandIn
 from curfew.verify import verdict
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from curfew.testing import StandIn
 
 MAX_STALENESS_SECONDS = 2.0
 

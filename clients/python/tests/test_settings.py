@@ -1,13 +1,9 @@
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from curfew import ApiKeyRefused, Settings, SettingsError
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 BOM = "\ufeff"
 

@@ -1,11 +1,5 @@
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import generate_types
-
-if TYPE_CHECKING:
-    from cluster import Cluster
+from cluster import Cluster
 
 
 def test_generated_types_match_openapi_schema(cluster: Cluster) -> None:

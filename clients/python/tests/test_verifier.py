@@ -1,7 +1,5 @@
 """Deterministic verifier tests, including the test vectors."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from pathlib import Path

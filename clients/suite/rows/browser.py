@@ -1,7 +1,5 @@
 """The rules by which nodes order a browser's requests. See docs/use/browser-sessions.md."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 from rows.data import BROWSER, GET_CART, LOGIN, SCRIPT, SET_CART, Browser, data_request, stored, with_cart

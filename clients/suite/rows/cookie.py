@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from shop import Shop, row
 from wire import Headers, SetCookie, until
 

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from shop import FROM_FRIEND, FROM_STRANGER, Shop, bearer, row
 
 FORM_OF_PROVIDER = {

@@ -1,7 +1,5 @@
 """Session data, before and after login."""
 
-from __future__ import annotations
-
 import base64
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from shop import FRIEND, FROM_FRIEND, Shop, bearer, row
 
 

@@ -1,7 +1,5 @@
 """The idle timeout follows the user's requests, and nothing else."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

@@ -1,7 +1,5 @@
 """Options that apply to one login, and changes to all of a user's logins."""
 
-from __future__ import annotations
-
 from rows import rotation
 from shop import Shop, bearer, row
 from wire import Exchange, SetCookie, until

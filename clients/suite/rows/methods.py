@@ -1,7 +1,5 @@
 """POST routes and CORS preflights."""
 
-from __future__ import annotations
-
 from shop import FRIEND, FROM_FRIEND, FROM_STRANGER, Shop, bearer, row
 
 PREFLIGHT = {"access-control-request-method": "POST", "access-control-request-headers": "authorization,content-type"}

@@ -1,7 +1,5 @@
 """Revocations and changes by user or tag, and the requests that overlap them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """What keeps working while no node is reachable."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from application import START_SECONDS

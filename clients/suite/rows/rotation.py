@@ -1,7 +1,5 @@
 """Refresh token rotation, in cookie mode and body mode."""
 
-from __future__ import annotations
-
 import base64
 
 from cluster import SESSIONS_PER_USER_MAX

@@ -1,7 +1,5 @@
 """Nodes and processes that fail."""
 
-from __future__ import annotations
-
 import signal
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Failover and key withdrawal, which every verifier must handle."""
 
-from __future__ import annotations
-
 import base64
 import json
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Apache's web server with mod_auth_openidc, which keeps sessions, nonces and the provider's keys in one cache."""
 
-from __future__ import annotations
-
 import secrets
 from functools import partial
 from urllib.parse import urlencode

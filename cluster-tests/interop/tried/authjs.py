@@ -1,7 +1,5 @@
 """Auth.js with the unstorage adapter, which keeps users, accounts and passkeys beside the sessions."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tried import defaults, install

@@ -1,7 +1,5 @@
 """Better Auth with @better-auth/redis-storage, and its rate limit in the same store."""
 
-from __future__ import annotations
-
 import secrets
 from contextlib import suppress
 

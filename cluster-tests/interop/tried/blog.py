@@ -1,7 +1,5 @@
 """The Django project of docs/use/keycloak.md, and what it goes through with each real provider."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shlex

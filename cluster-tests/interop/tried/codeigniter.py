@@ -1,7 +1,5 @@
 """CodeIgniter 3 with its Redis driver, which moves a session to a new ID periodically and keeps the old key."""
 
-from __future__ import annotations
-
 import shutil
 
 from tried import defaults, install, php

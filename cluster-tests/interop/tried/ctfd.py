@@ -1,7 +1,5 @@
 """CTFd with SQLite, ported from its own session interface to the Python SDK."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The checks for every application of docs/use/tried.md, which starts with no field or late-save setting."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait

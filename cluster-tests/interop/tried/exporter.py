@@ -1,7 +1,5 @@
 """redis_exporter, at a node and at its Sentinel."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import urlsplit
 

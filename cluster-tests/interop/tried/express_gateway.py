@@ -1,7 +1,5 @@
 """The OAuth 2.0 login of Express Gateway. Its logout route doesn't load the session, so it logs nobody out."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

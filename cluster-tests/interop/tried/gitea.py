@@ -1,7 +1,5 @@
 """Gitea with SQLite, and only its sessions in the store."""
 
-from __future__ import annotations
-
 import getpass
 import re
 import secrets

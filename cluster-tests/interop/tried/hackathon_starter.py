@@ -1,7 +1,5 @@
 """hackathon-starter, ported from express-session and MongoDB's session store to the Node.js SDK."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Checks that the HAProxy configurations in configs/ keep using healthy nodes whose TLS handshakes are slow."""
 
-from __future__ import annotations
-
 import re
 import select
 import socket

@@ -1,7 +1,5 @@
 """Ory Hydra as the provider of the Django project. The row takes the place of Hydra's login pages."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from urllib.parse import urlsplit

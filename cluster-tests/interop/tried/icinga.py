@@ -1,7 +1,5 @@
 """Icinga Web, which rereads its session before saving it. Accounts are stored in SQLite."""
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from contextlib import closing

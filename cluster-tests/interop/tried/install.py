@@ -1,7 +1,5 @@
 """Installs what a row needs into target/whole, once for each list of packages."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What each application with a login goes through."""
 
-from __future__ import annotations
-
 import html
 import re
 import threading

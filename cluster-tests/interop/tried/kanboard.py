@@ -1,7 +1,5 @@
 """Kanboard with SQLite and Predis. It enables strict mode, in which phpredis logs users out when a node fails."""
 
-from __future__ import annotations
-
 from tried import defaults, install, php
 from tried.journey import Application, Browser, find
 from tried.site import Site, Store

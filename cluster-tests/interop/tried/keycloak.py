@@ -1,7 +1,5 @@
 """Follows docs/use/keycloak.md with the real Keycloak. Then it gets each step wrong, one at a time."""
 
-from __future__ import annotations
-
 import html
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The portal of LemonLDAP::NG, with its users for demonstrations, and Apache::Session::Browseable::Redis."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """LemonLDAP::NG as the provider of the Django project."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from servers import Server, run

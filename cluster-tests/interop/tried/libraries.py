@@ -1,7 +1,5 @@
 """The libraries for locks and rate limits get the same answers from Curfew as from Redis."""
 
-from __future__ import annotations
-
 import json
 import sys
 

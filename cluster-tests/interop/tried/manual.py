@@ -1,7 +1,5 @@
 """The code of a page of docs/use, so that a row runs what a user would copy."""
 
-from __future__ import annotations
-
 import re
 
 from servers import ROOT

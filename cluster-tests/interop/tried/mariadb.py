@@ -1,7 +1,5 @@
 """A MariaDB server that accepts every password."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tried import install

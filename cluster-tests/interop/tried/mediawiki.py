@@ -1,7 +1,5 @@
 """MediaWiki with SQLite, and `RedisBagOStuff` as the cache of its sessions."""
 
-from __future__ import annotations
-
 import re
 import secrets
 

@@ -1,7 +1,5 @@
 """NagVis with its built-in demo backend. It keeps the same session ID across logins and logouts."""
 
-from __future__ import annotations
-
 from tried import defaults, install, php
 from tried.journey import Application, Browser, find
 from tried.site import Site, Store

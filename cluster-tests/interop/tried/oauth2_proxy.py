@@ -1,7 +1,5 @@
 """oauth2-proxy. It encrypts each session with a key from the cookie, and takes a lock to refresh its tokens."""
 
-from __future__ import annotations
-
 import secrets
 from functools import partial
 

@@ -1,7 +1,5 @@
 """PHP's own web server, and HAProxy, by which phpredis changes nodes."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Mapping

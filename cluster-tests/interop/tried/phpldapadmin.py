@@ -1,7 +1,5 @@
 """phpLDAPadmin with OpenLDAP. It encrypts the user ID differently in each session."""
 
-from __future__ import annotations
-
 import secrets
 
 from tried import defaults, install, php

@@ -1,7 +1,5 @@
 """phpLiteAdmin, which has a password but no users, and keeps the session ID at login."""
 
-from __future__ import annotations
-
 import secrets
 import sqlite3
 from contextlib import closing

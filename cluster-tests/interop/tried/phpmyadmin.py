@@ -1,7 +1,5 @@
 """phpMyAdmin with the session handler of phpredis, and a MariaDB that takes each password."""
 
-from __future__ import annotations
-
 import re
 import secrets
 

@@ -1,7 +1,5 @@
 """PHP's `rediscluster` session handler over TLS, with the php.ini from docs/use/redis-clients.md."""
 
-from __future__ import annotations
-
 import re
 
 from servers import ROOT, run

@@ -1,7 +1,5 @@
 """PostfixAdmin with SQLite and the phpredis session handler."""
 
-from __future__ import annotations
-
 import secrets
 
 from servers import run

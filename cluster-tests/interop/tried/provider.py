@@ -1,7 +1,5 @@
 """A mock of an OpenID provider that also refreshes tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from urllib.parse import parse_qsl, urlencode, urlsplit
 

@@ -1,7 +1,5 @@
 """Prints what redis-py's Lock and limits answer, as JSON. The row `libraries` runs it with these packages."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import math

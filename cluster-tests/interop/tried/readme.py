@@ -1,7 +1,5 @@
 """The app.js from docs/getting-started.md, with the packages that the page installs."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """Tomcat with Redisson's session manager, which Curfew doesn't support. The row checks that `doctor` says so."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Redmine with SQLite, and redis-actionpack in place of its store in cookies."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

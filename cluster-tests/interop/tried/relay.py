@@ -1,7 +1,5 @@
 """A relay between an application and its store, which records their traffic and can make one request slow."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import select

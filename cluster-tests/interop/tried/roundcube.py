@@ -1,7 +1,5 @@
 """Roundcube with SQLite, and a mock of an IMAP server that takes each password."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """The web application that `sails new` generates. Its logout removes the user but keeps the session."""
 
-from __future__ import annotations
-
 import shutil
 
 from servers import run

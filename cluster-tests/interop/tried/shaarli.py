@@ -1,7 +1,5 @@
 """Shaarli, which sets a remember-me cookie at every login, so a revocation doesn't log the browser out."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import secrets

@@ -1,7 +1,5 @@
 """SimpleSAMLphp, which keeps its session ID after a logout and saves each session over a new connection."""
 
-from __future__ import annotations
-
 import secrets
 
 from tried import defaults, install, php

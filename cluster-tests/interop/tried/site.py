@@ -1,7 +1,5 @@
 """The nodes of a row, a real Redis to compare with, and the commands of an operator."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Spring Boot 4, configured as in docs/use/spring.md. clients/suite/spring.py has the more detailed checks."""
 
-from __future__ import annotations
-
 import spring
 from tried import defaults, journey, relay
 from tried.journey import Application, Browser

@@ -1,7 +1,5 @@
 """Apache Superset with SQLite and server-side sessions. Its logout removes the user but keeps the session."""
 
-from __future__ import annotations
-
 import secrets
 
 from tried import defaults, install, manual

@@ -1,7 +1,5 @@
 """The site that `wagtail start` makes, with SQLite, and Django's own cache for Redis as the store of its sessions."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """Zoph with MariaDB. Its session contains the whole user object, and it keeps the session ID at login."""
 
-from __future__ import annotations
-
 from servers import run
 from tried import defaults, install, mariadb, php
 from tried.journey import Application, Browser, find

@@ -1,22 +1,17 @@
 """Sends the session reads, or the session writes, of one turn of the event loop as one request."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from ._http import NodeError, Request, Response
 from ._process import PerProcess
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    Queue = list[tuple[Request, asyncio.Future[Response | NodeError | None]]]
-    """A result of ``None`` tells the caller to send its request alone."""
+Queue = list[tuple[Request, asyncio.Future[Response | NodeError | None]]]
+"""A result of ``None`` tells the caller to send its request alone."""
 
 PATHS = ("/v1/sessions/authenticate", "/v1/sessions/data")
 CALLS_MAX = 16

@@ -4,31 +4,25 @@ This module performs no I/O. :func:`attempts` yields requests and pauses and rec
 :class:`~curfew.Client` and :class:`~curfew.AsyncClient` differ only in how they send and wait.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random
 import re
 import time
 import uuid
+from collections.abc import Generator, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from . import _process
+from ._credentials import Reloadable
 from ._http import NodeError, Request, Response
 from ._request_scope import RequestScope, current_scope
 from ._tracing import trace_headers
 from .errors import ApiKeyRefused, CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
-from .settings import STAND_IN_KEY, key_is_missing
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping
-
-    from ._credentials import Reloadable
-    from .settings import Settings
+from .settings import STAND_IN_KEY, Settings, key_is_missing
 
 ATTEMPT_SECONDS_MAX = 3.0
 PAGE_LIMIT = "1000"

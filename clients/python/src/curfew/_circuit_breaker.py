@@ -1,20 +1,15 @@
 """Keeps requests from piling up during an outage."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 from ._calls import is_probing
 from .errors import CurfewError, Unavailable
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
-
-    Sleep = Callable[[float], Awaitable[None]]
+Sleep = Callable[[float], Awaitable[None]]
 
 OUTAGE_TTL_SECONDS = 10.0
 """An outage is forgotten if no check has failed for this long."""

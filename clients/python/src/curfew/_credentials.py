@@ -1,21 +1,14 @@
 """The API key and the CA in use. Their files are read again when they are rejected, so a rotation needs no restart."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
-from typing import TYPE_CHECKING
+import ssl
+from collections.abc import Callable
 
 from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
 from .errors import SettingsError
-from .settings import check_api_key, read_file
-
-if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Callable
-
-    from .settings import Settings
+from .settings import Settings, check_api_key, read_file
 
 _log = logging.getLogger("curfew")
 

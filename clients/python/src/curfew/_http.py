@@ -3,8 +3,6 @@
 Neither sender follows redirects, stores cookies, reads proxy environment variables, or logs URLs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import encodings.idna  # noqa: F401 - see Sender
@@ -14,8 +12,9 @@ import socket
 import ssl
 import time
 import weakref
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import aiohttp
 from yarl import URL
@@ -23,9 +22,6 @@ from yarl import URL
 from ._credentials import Reloadable
 from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 
 CONNECT_SECONDS_MAX = 1.0
 BODY_MAX = 64 * 1024 * 1024

@@ -1,16 +1,11 @@
 """Tells the nodes which HTTP request a write belongs to, so that a slow login can't overtake a revocation."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import time
 import uuid
+from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 class RequestScope:

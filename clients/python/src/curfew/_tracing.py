@@ -1,14 +1,9 @@
 """Passes the current request's trace headers on to the nodes, which log them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 request_header: ContextVar[Callable[[str], str | None] | None] = ContextVar("request_header", default=None)
 """Looks up a header of the request that is being served."""

@@ -4,19 +4,20 @@ Wrap the application in :class:`CurfewMiddleware`. A handler then finds the sess
 :class:`~curfew.web.AsyncSession`, in ``request.state.curfew``, which is ``scope["state"]["curfew"]``.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys
-from typing import TYPE_CHECKING, Any, NoReturn, overload
+from annotationlib import Format
+from collections.abc import Awaitable, Callable
+from typing import Any, NoReturn, Unpack, overload
 from urllib.parse import quote
 
 from ._request_scope import within
 from ._tracing import traced
 from .errors import CurfewError, Unavailable
 from .settings import wrong_setting
-from .web import AsyncSession, Web, WebRequest, answer_to, litestar_cache
+from .types import AcrName
+from .web import AsyncSession, Web, WebOptions, WebRequest, answer_to, litestar_cache
 from .web._asgi_session import MAX_AGE_SECONDS, AsgiSession, ForeignSession
 from .web.app import check_seconds
 from .web.asgi_response import Response, Socket, close_socket, send_answer, send_with_cors
@@ -28,18 +29,11 @@ from .web.devices import devices as show_devices
 from .web.guard import Guard, decorate, has_its_name
 from .web.request import WEBSOCKET
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from typing import Unpack
-
-    from .types import AcrName
-    from .web import WebOptions
-
-    # Each framework defines these types differently.
-    type Scope = Any
-    type Receive = Any
-    type Send = Any
-    App = Callable[[Scope, Receive, Send], Awaitable[None]]
+# Each framework defines these types differently.
+type Scope = Any
+type Receive = Any
+type Send = Any
+App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 __all__ = ["AsyncSession", "CurfewMiddleware", "devices", "login_required", "session_of"]
 _STARLETTE_OPTIONS = {
@@ -230,7 +224,7 @@ def _is_view(app: App) -> bool:
     """Detects a view. A route decorator registers the unwrapped view, which would bypass a guard above it."""
     if not inspect.isfunction(app):
         return False
-    parameters = inspect.signature(app).parameters
+    parameters = inspect.signature(app, annotation_format=Format.FORWARDREF).parameters
     names = [name.strip("_") for name in parameters]
     may_be_asgi = len(names) >= 3 and (names[0] == "scope" or names[2] == "send" or has_its_name(app))
     return not may_be_asgi and all(parameter.kind is not parameter.VAR_POSITIONAL for parameter in parameters.values())

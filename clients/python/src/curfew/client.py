@@ -1,35 +1,28 @@
 """The client for sessions: :class:`Client` for threads, :class:`AsyncClient` for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import time
-from typing import TYPE_CHECKING, Any, TypedDict
+from collections.abc import AsyncIterator, Iterator, Mapping
+from types import TracebackType
+from typing import Any, Literal, Self, TypedDict, Unpack
 
 from . import _calls as calls
 from ._batch import Batcher
 from ._calls import OMITTED
 from ._credentials import Credentials
 from ._http import AsyncSender, NodeError, Response, Sender
-from .settings import Settings
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Mapping
-    from types import TracebackType
-    from typing import Literal, Self, Unpack
-
-    from .settings import SettingsOptions
-    from .types import (
-        AuthenticateRequest,
-        ChangeRequest,
-        ChangeSessionsRequest,
-        RevokeRequest,
-        Session,
-        SessionAnswer,
-        SessionsChanged,
-        SessionsEnded,
-        StartRequest,
-    )
+from .settings import Settings, SettingsOptions
+from .types import (
+    AuthenticateRequest,
+    ChangeRequest,
+    ChangeSessionsRequest,
+    RevokeRequest,
+    Session,
+    SessionAnswer,
+    SessionsChanged,
+    SessionsEnded,
+    StartRequest,
+)
 
 
 class Selector(TypedDict, total=False):

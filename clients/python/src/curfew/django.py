@@ -6,13 +6,12 @@ Add ``"curfew.django.CurfewMiddleware"`` to ``MIDDLEWARE``. A view then finds th
 Names outside ``__all__`` are internal.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import logging
 import sys
-from typing import TYPE_CHECKING, Any, NoReturn, cast, overload
+from collections.abc import Awaitable, Callable
+from typing import Any, NoReturn, cast, overload
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.conf import settings
@@ -27,18 +26,24 @@ from ._request_scope import within
 from ._tracing import traced
 from .errors import CurfewError
 from .settings import wrong_setting
-from .web import AsyncSession, LoginState, Session, Web, WebRequest, answer_to, django_cache
+from .types import AcrName
+from .web import (
+    Answer,
+    AsyncSession,
+    AsyncSessionData,
+    LoginState,
+    Session,
+    SessionData,
+    Web,
+    WebRequest,
+    answer_to,
+    django_cache,
+)
 from .web.connection import can_cut_asgi, can_cut_wsgi, reset_asgi, reset_wsgi
 from .web.devices import devices as show_devices
 from .web.django_cache import MayBeCached as MayBeCached
 from .web.guard import Guard, callers, decorate, describe_guard_above_route, has_its_name
 from .web.nodes import run
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from .types import AcrName
-    from .web import Answer, AsyncSessionData, SessionData
 
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
 _SHARED_WITH_NINJA: set[Any] = set()

@@ -1,7 +1,5 @@
 """This package's errors. The class of an error indicates how to handle it."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

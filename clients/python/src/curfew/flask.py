@@ -6,16 +6,15 @@
 Names outside ``__all__`` are internal.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import inspect
 import sys
 import weakref
-from typing import TYPE_CHECKING, Any, NoReturn, cast, overload
+from collections.abc import Callable, Iterator
+from typing import Any, NoReturn, Unpack, cast, overload
 
-from flask import Response, current_app, g, has_request_context, request
+from flask import Flask, Request, Response, current_app, g, has_request_context, request
 from flask import session as flask_session
 from flask.sessions import SecureCookieSessionInterface
 
@@ -23,27 +22,19 @@ from ._request_scope import active_scope
 from ._tracing import request_header, traced
 from .errors import CurfewError
 from .settings import wrong_setting
-from .web import LoginState, Session, Web, WebRequest, answer_to, flask_cache
+from .types import AcrName
+from .web import Answer, LoginState, Session, Web, WebOptions, WebRequest, answer_to, flask_cache
 from .web._flask_config import has_flask_login, read_cookie, read_lifetime
 from .web._flask_interface import FlaskSessions, is_socket_event
 from .web.app import WebSettings
 from .web.connection import can_cut_wsgi, reset_wsgi
+from .web.cookie import SessionCookie
 from .web.data._user_keys import check_session_options, refuse_foreign_login
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
 from .web.guard import Guard, decorate, describe_guard_above_route, has_its_name, is_below_a_guard
 from .web.nodes import run
 from .web.request import WEBSOCKET
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from typing import Unpack
-
-    from flask import Flask, Request
-
-    from .types import AcrName
-    from .web import Answer, WebOptions
-    from .web.cookie import SessionCookie
 
 LOCAL_COOKIE = "curfew_session"
 """The cookie name on ``http://localhost``, chosen to avoid Flask's own ``session`` cookie."""

@@ -3,11 +3,10 @@
 Add ``"curfew.rest_framework.CurfewAuthentication"`` to ``DEFAULT_AUTHENTICATION_CLASSES``.
 """
 
-from __future__ import annotations
-
 import functools
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 from django.contrib.auth import get_user_model
 from django.core.exceptions import ObjectDoesNotExist, ValidationError
@@ -19,14 +18,10 @@ from rest_framework.request import Request
 from .django import DjangoSession, session_of
 from .errors import CurfewError, LoginRequired, StepUpRequired
 from .settings import wrong_setting
+from .types import AcrName
 from .web.answer import challenge_for
 from .web.guard import Guard
 from .web.nodes import run
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .types import AcrName
 
 __all__ = ["CurfewAuthentication", "CurfewUser", "DjangoUserAuthentication", "require"]
 

@@ -3,8 +3,6 @@
 Internal, except for :class:`SettingsOptions`.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import re
@@ -13,14 +11,11 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, Unpack
 from urllib.parse import urlsplit
 
 from . import _process
 from .errors import ApiKeyRefused, SettingsError
-
-if TYPE_CHECKING:
-    from typing import Unpack
 
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10

@@ -4,8 +4,6 @@ scripts/generate_types.py has made this file from a node's ``/openapi.json``. In
 ``NotRequired`` is absent, and not ``None``, unless its description says so.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal, NotRequired, TypedDict
 
 

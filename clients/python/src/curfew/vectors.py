@@ -5,12 +5,11 @@ Each scenario runs twice: once with the stream's chunks intact, and once byte by
 Only the command is public. The names in this module are internal.
 """
 
-from __future__ import annotations
-
 import json
 import sys
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._verifier.clock import Clocks
 from ._verifier.core import Core
@@ -19,9 +18,6 @@ from ._verifier.messages import FeedError
 from ._verifier.tracker import StreamUpdate, Tracker
 from ._verifier.watches import Watches
 from .errors import Refused
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 WHOLE = 1 << 30
 

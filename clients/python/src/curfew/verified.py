@@ -1,7 +1,5 @@
 """The result of a successful verification."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

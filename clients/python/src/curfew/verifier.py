@@ -3,30 +3,23 @@
 Internal, except for :class:`Verifier` and :class:`VerifierStatus`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os
 import time
 import weakref
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from types import TracebackType
+from typing import Self, Unpack
 
 from . import _process
+from ._verifier.core import Core
+from ._verifier.feed import Feed
 from ._verifier.subscription import Subscription
 from .errors import ApiKeyRefused, Refused, Unavailable
-from .settings import Settings
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import TracebackType
-    from typing import Self, Unpack
-
-    from ._verifier.core import Core
-    from ._verifier.feed import Feed
-    from .settings import SettingsOptions
-    from .verified import VerifiedSession
+from .settings import Settings, SettingsOptions
+from .verified import VerifiedSession
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,6 @@ It reads a JWT from each line of the standard input, and prints ``accepted`` or 
 Only the command is public. The names in this module are internal.
 """
 
-from __future__ import annotations
-
 import sys
 
 from .errors import CurfewError, Refused, Unavailable

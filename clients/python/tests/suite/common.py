@@ -1,18 +1,14 @@
 """Code shared by the applications that clients/suite tests."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from typing import Any
 
 from curfew import AsyncClient, Client, SettingsError
 from curfew.testing import install
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 
 TRUSTED_ORIGIN = "https://friend.example"
 OPTIONS: Any = {

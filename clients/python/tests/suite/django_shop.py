@@ -1,7 +1,5 @@
 """Django under WSGI or ASGI. Set `REST_FRAMEWORK` to use Django REST framework views."""
 
-from __future__ import annotations
-
 import os
 import time
 from typing import Any

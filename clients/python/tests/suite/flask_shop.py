@@ -1,7 +1,5 @@
 """The Flask application for clients/suite."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,14 +1,9 @@
 """Reads a node's metrics."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING
 
 import httpx
-
-if TYPE_CHECKING:
-    from cluster import Cluster
+from cluster import Cluster
 
 
 def authentication_count(cluster: Cluster) -> int:

@@ -1,7 +1,5 @@
 """Extracts the examples from the manual and README.md, so that tests run them unchanged."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,24 +1,16 @@
 """Runs web servers in separate processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket
 import subprocess
 import sys
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import httpx
-from cluster import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from contextlib import AbstractContextManager
-
-    from cluster import Cluster
+from cluster import Cluster, wait_until
 
 APPS = Path(__file__).parent / "apps"
 START_SECONDS = 60.0

@@ -1,7 +1,5 @@
 """Startup fails if a framework version bypasses the cache patch."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import runpy

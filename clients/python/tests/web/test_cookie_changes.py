@@ -1,22 +1,16 @@
 """Cookie handling after `domain` changes or a session is extended."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
-from cluster import wait_until
+from cluster import Cluster, wait_until
 from flask import Flask, g
 
 from curfew.flask import Curfew
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from cluster import Cluster
-
-    Post = Callable[..., Any]
+Post = Callable[..., Any]
 
 NAMES = [("shop.example", "__Host-session"), (None, "__Secure-session")]
 

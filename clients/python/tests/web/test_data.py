@@ -1,22 +1,16 @@
 """What is specific to this package's session data. clients/suite tests the behavior that all SDKs share."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
 
 import pytest
+from cluster import Cluster
 from django.core.exceptions import SynchronousOnlyOperation
 
 from curfew import LoginRequired, RequestRefused
 from curfew.django import DjangoSession
+from curfew.testing import StandIn
 from curfew.web import LoginState, Web, WebRequest, return_path
 from curfew.web.nodes import run
-
-if TYPE_CHECKING:
-    from cluster import Cluster
-
-    from curfew.testing import StandIn
 
 
 def open_session(web: Web, **headers: str) -> DjangoSession:

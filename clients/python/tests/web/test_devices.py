@@ -1,18 +1,13 @@
 """The "Your devices" page."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import httpx
 import pytest
 from cluster import wait_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from servers import Server
+from servers import Server
 
 MAC_USER_AGENT = (
     "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/126.0.0.0 "

@@ -1,14 +1,14 @@
 """What an application learns from an error, and what an operator can trace. These tests use a real node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import uuid
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import httpx
 import pytest
+from cluster import Cluster
 from flask import Flask, g
 from flask import request as flask_request
 from starlette.responses import Response
@@ -19,11 +19,6 @@ from curfew._http import AsyncSender, Request, Sender
 from curfew.asgi import CurfewMiddleware
 from curfew.flask import Curfew
 from curfew.testing import StandIn
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from cluster import Cluster
 
 
 @pytest.fixture(params=["fake", "node"])

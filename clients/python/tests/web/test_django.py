@@ -2,11 +2,9 @@
 
 # ruff: noqa: E402 - Django needs its settings before these imports.
 
-from __future__ import annotations
-
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import django
 import pytest
@@ -20,6 +18,8 @@ settings.configure(
     REST_FRAMEWORK={"DEFAULT_AUTHENTICATION_CLASSES": ["curfew.rest_framework.CurfewAuthentication"]},
 )
 django.setup()
+
+from collections.abc import Iterator
 
 from django.contrib.auth.models import User
 from django.core.cache import cache
@@ -45,11 +45,7 @@ from curfew import SettingsError
 from curfew.django import login_required
 from curfew.flask import login_required as flask_login_required
 from curfew.rest_framework import DjangoUserAuthentication, require
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from curfew.testing import StandIn
+from curfew.testing import StandIn
 
 CURFEW = "curfew.django.CurfewMiddleware"
 UPDATE, FETCH = (f"django.middleware.cache.{prefix}CacheMiddleware" for prefix in ("Update", "FetchFrom"))

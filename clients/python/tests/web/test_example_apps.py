@@ -1,23 +1,16 @@
 """The example web applications behave as documented."""
 
-from __future__ import annotations
-
 import functools
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
 import pytest
-from cluster import wait_until
+from cluster import Cluster, wait_until
 from commands import COMMANDS
 from page import write_examples
 from servers import Server, serve
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from cluster import Cluster
 
 
 @pytest.fixture(scope="module")

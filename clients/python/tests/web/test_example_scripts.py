@@ -1,18 +1,12 @@
 """The documented examples that aren't web applications."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
+from cluster import Cluster
 from page import verifier_example, write_examples
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from cluster import Cluster
 
 
 def start(directory: Path, cluster: Cluster, *command: str, **environment: str) -> subprocess.Popen[str]:

@@ -1,11 +1,9 @@
 """`curfew.testing`, with applications that are reused across tests."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from flask import Flask, g
@@ -26,8 +24,7 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
-if TYPE_CHECKING:
-    from cluster import Cluster
+from cluster import Cluster
 
 TRUSTED_ORIGIN = "https://friend.example"
 flask = Flask(__name__)

@@ -1,17 +1,13 @@
 """`g.curfew` is scoped to one request or event, even if a Flask context is reused."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import pytest
 from flask import Flask, Response, g, request, stream_with_context
 
 from curfew import LoginRequired, RequestRefused
 from curfew.flask import Curfew, login_required
-
-if TYPE_CHECKING:
-    from curfew.testing import StandIn
+from curfew.testing import StandIn
 
 
 def test_hook_does_not_see_previous_requests_session(curfew: StandIn) -> None:

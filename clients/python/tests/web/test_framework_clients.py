@@ -1,9 +1,6 @@
 """Each framework's test client works against a real node."""
 
-from __future__ import annotations
-
 import warnings
-from typing import TYPE_CHECKING
 
 import pytest
 from fastapi import FastAPI
@@ -24,9 +21,8 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from fastapi.testclient import TestClient
 
-if TYPE_CHECKING:
-    from cluster import Cluster
-    from starlette.requests import Request
+from cluster import Cluster
+from starlette.requests import Request
 
 
 def test_fastapi_client_stays_logged_in(cluster: Cluster) -> None:

@@ -1,7 +1,5 @@
 """The parts that need neither a node nor a framework."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

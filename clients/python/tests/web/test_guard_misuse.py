@@ -1,12 +1,10 @@
 """Misused guards and session calls fail closed."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from fastapi import APIRouter, Depends, FastAPI
@@ -28,12 +26,11 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator
 
-    from starlette.requests import Request
+from starlette.requests import Request
 
-    from curfew.testing import StandIn
+from curfew.testing import StandIn
 
 
 @pytest.mark.parametrize("guard", [login_required, asgi.login_required])

@@ -1,23 +1,17 @@
 """Credential validation with a stale verifier, a skewed clock, or the wrong audience."""
 
-from __future__ import annotations
-
 import sys
 import time
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import pytest
-from cluster import wait_until
+from cluster import Cluster, wait_until
 
 from curfew import LoginRequired, SettingsError, StepUpRequired
 from curfew._verifier.clock import Clocks
 from curfew.web import AsyncSession, Web, WebRequest
 from curfew.web.nodes import run
 from curfew.web.state import LoginState
-
-if TYPE_CHECKING:
-    from cluster import Cluster
 
 
 def test_stale_verifier_falls_back_to_a_node(

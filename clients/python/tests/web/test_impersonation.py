@@ -1,13 +1,7 @@
 """Impersonation by support staff."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from cluster import wait_until
-
-if TYPE_CHECKING:
-    from servers import Server
+from servers import Server
 
 
 def test_user_can_see_and_revoke_impersonation_session(shop: Server) -> None:

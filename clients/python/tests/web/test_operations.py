@@ -1,13 +1,13 @@
 """Session calls that overlap a revocation or a change, and lowered limits."""
 
-from __future__ import annotations
-
 import time
+from collections.abc import Iterator
 from contextlib import closing, nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from cluster import Cluster
 from flask import Flask, g
 from test_replaced_token import open_session
 
@@ -18,11 +18,6 @@ from curfew.testing import StandIn
 from curfew.testing.store import moment
 from curfew.web import AsyncSession, Web
 from curfew.web.nodes import run
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from cluster import Cluster
 
 
 @pytest.fixture(params=["node", "fake"])

@@ -1,16 +1,16 @@
 """Outages, the accept mode, and serverless functions."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading
 import time
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest import mock
 
 import pytest
+from cluster import Cluster
 from page import write_examples
 from servers import serve
 from signer import NOW, fresh_core, sign
@@ -20,11 +20,6 @@ from curfew._http import AsyncSender, Response
 from curfew._verifier.clock import Reading
 from curfew._verifier.lease import NO_LEASE
 from curfew.web import AsyncSession, Web, WebRequest
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from cluster import Cluster
 
 UNUSED_NODE: Any = {"nodes": "http://127.0.0.1:0", "api_key": "cfk_1"}
 

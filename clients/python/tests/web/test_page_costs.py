@@ -1,12 +1,11 @@
 """A request does only the work that its page needs."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import inspect
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 from unittest.mock import patch
 
 import httpx
@@ -18,11 +17,7 @@ from flask.sessions import session_json_serializer
 
 from curfew import fastapi
 from curfew.flask import Curfew
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from curfew.testing import StandIn
+from curfew.testing import StandIn
 
 STORED = {"cart": {"items": ["tea"]}, "other": {"a": 1}, "list": [1], "count": 1}
 READS: dict[str, Callable[[Any], Any]] = {

@@ -1,30 +1,23 @@
 """Forking servers and reverse proxies."""
 
-from __future__ import annotations
-
 import gc
 import os
 import ssl
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
+from contextlib import AbstractContextManager
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 from asgiref.sync import async_to_sync
 from cluster import Cluster, create_certificate, wait_until
 from page import write_examples
-from servers import APPS, serve
+from servers import APPS, Server, serve
 
 from curfew import AsyncClient
 from curfew._http import Request, Sender, _exchange
 from curfew.testing import StandIn
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from contextlib import AbstractContextManager
-    from pathlib import Path
-
-    from servers import Server
 
 GEVENT = (
     "gunicorn",

@@ -1,13 +1,12 @@
 """A logout at the identity provider revokes the session linked to its ID token."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import threading
 import time
+from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import jwt as pyjwt
 import pytest
@@ -18,11 +17,7 @@ from jwt.algorithms import ECAlgorithm
 
 from curfew import Client, RequestRefused
 from curfew.flask import LOCAL_COOKIE, Curfew, login_required
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from curfew.testing import StandIn
+from curfew.testing import StandIn
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 SIGNING_KEY = pyjwt.PyJWK(ECAlgorithm.to_jwk(KEY, as_dict=True))

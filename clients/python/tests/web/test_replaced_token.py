@@ -1,7 +1,5 @@
 """A token that ``add_factor`` has replaced can only log out."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 

@@ -1,11 +1,9 @@
 """The parts of refresh token rotation that clients/suite can't observe."""
 
-from __future__ import annotations
-
 import runpy
 import time
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest import mock
 
 import pytest
@@ -19,12 +17,11 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
-if TYPE_CHECKING:
-    from pathlib import Path
+from pathlib import Path
 
-    from flask.testing import FlaskClient
+from flask.testing import FlaskClient
 
-    from curfew.testing import StandIn
+from curfew.testing import StandIn
 
 
 def make_client(**options: Any) -> FlaskClient:

@@ -1,7 +1,5 @@
 """``flask.session`` and ``request.session``, when Curfew stores them."""
 
-from __future__ import annotations
-
 import gc
 import json
 import warnings
@@ -9,7 +7,7 @@ import weakref
 from contextlib import ExitStack
 from functools import partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import flask_login  # type: ignore[import-untyped]
 import pytest
@@ -36,15 +34,14 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from collections.abc import Iterator
 
-    from cluster import Cluster
-    from starlette.requests import Request
-    from starlette.websockets import WebSocket
+from cluster import Cluster
+from starlette.requests import Request
+from starlette.websockets import WebSocket
 
-    from curfew._calls import Call
-    from curfew.testing import StandIn
+from curfew._calls import Call
+from curfew.testing import StandIn
 
 WRITE = "/v1/sessions/data"
 

@@ -1,20 +1,14 @@
 """JWT caching and renewal in a FastAPI application."""
 
-from __future__ import annotations
-
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
 
 import httpx
 import pytest
+from cluster import Cluster
 from metrics import authentication_count
 from servers import Server
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from cluster import Cluster
 
 
 @pytest.fixture

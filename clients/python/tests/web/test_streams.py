@@ -1,23 +1,16 @@
 """WebSockets and streaming responses close when their session ends."""
 
-from __future__ import annotations
-
 import socket as sockets
 import tempfile
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import httpx
 import pytest
+from cluster import Cluster
 from servers import APPS, Server, serve
 from websockets.exceptions import ConnectionClosed
-from websockets.sync.client import connect
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from cluster import Cluster
-    from websockets.sync.client import ClientConnection
+from websockets.sync.client import ClientConnection, connect
 
 CLOSE_TIMEOUT_SECONDS = 2.0
 TRUNCATION_WARNING = "looks complete"

@@ -1,13 +1,9 @@
 """Per-process state, and the hook for the fake cluster in tests."""
 
-from __future__ import annotations
-
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
+from typing import Any, Protocol
 
 
 class FakeCluster(Protocol):

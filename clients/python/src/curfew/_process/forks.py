@@ -4,8 +4,6 @@ OpenSSL holds process-wide locks while it creates a context or performs a handsh
 in the meantime. If one of them forks, the child inherits a held lock and hangs on its first connection.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

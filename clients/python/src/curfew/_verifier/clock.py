@@ -1,14 +1,10 @@
 """The clocks of a verifier. No other module of the verifier reads a clock."""
 
-from __future__ import annotations
-
 import threading
 import time
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from typing import NamedTuple
 
 JUMP_US = 95_000
 """The wall clock has jumped if it gains more than this on the boot clock between two readings.

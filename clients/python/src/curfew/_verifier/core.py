@@ -7,19 +7,15 @@ sees at least the revocations that were known when it read the clocks.
 Verifying threads take no lock. The caller must serialize updates.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ..errors import Refused
 from ..verified import VerifiedSession
+from .clock import Clocks, Reading
 from .jwt import Claims, InvalidJwtError, IssuerError, parse, read_claims
 from .keys import Keys
 from .lease import NO_LEASE, Lease
 from .revocations import RETENTION_MARGIN_US, Revocations
-
-if TYPE_CHECKING:
-    from .clock import Clocks, Reading
 
 JWT_CACHE_MAX = 8_192
 """Each cached JWT uses about 3 KiB."""

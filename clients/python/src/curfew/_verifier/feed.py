@@ -1,26 +1,21 @@
 """State shared by a verifier's threads: the core, the tracker, and the requests that they send."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os
 import secrets
 import threading
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 from urllib.parse import urlencode
 
 from .._credentials import Credentials
 from .._http import NodeError, Request, Response, Sender
+from ..settings import Settings
 from .clock import Clocks
 from .core import Core
 from .tracker import Tracker
 from .watches import Watches
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from ..settings import Settings
 
 SCOPES = "session, user, all, key, change, application"
 """The revocation scopes that this release supports."""

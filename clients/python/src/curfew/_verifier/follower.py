@@ -1,7 +1,5 @@
 """The thread that follows the feed, one node at a time."""
 
-from __future__ import annotations
-
 import time
 
 from .._http import NodeError, Stream

@@ -1,7 +1,5 @@
 """Parses a JWT and checks its claims. ``keys`` checks the signature."""
 
-from __future__ import annotations
-
 import binascii
 import re
 from typing import Any, NamedTuple

@@ -1,10 +1,9 @@
 """The public keys of the cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
@@ -14,11 +13,8 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from .jwt import BASE64URL, KID, InvalidJwtError, ParsedJwt, decode, is_canonical, read_header
 from .strict_json import NotStrictError, read_object
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    VerifySignature = Callable[[bytes, bytes], object]
-    """Takes a signature and a message, and raises if they don't match."""
+VerifySignature = Callable[[bytes, bytes], object]
+"""Takes a signature and a message, and raises if they don't match."""
 
 JWKS_MAX_BYTES = 256 * 1024
 JWKS_DEPTH_MAX = 6

@@ -4,8 +4,6 @@ The node's boot clock and this machine's run at the same rate but have unrelated
 request's nonce relates them, because the node wrote it after the request was sent. Arrival times are never used.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .clock import Reading

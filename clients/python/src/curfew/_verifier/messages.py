@@ -1,7 +1,5 @@
 """Parses messages from a node. Unknown fields are ignored, but an unreadable revocation is an error."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

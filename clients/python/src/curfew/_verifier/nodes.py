@@ -1,12 +1,7 @@
 """Decides which node a verifier follows, and how long it waits before the next one."""
 
-from __future__ import annotations
-
 import random
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
 
 IDLE_TIMEOUT_MIN_SECONDS = 1.0
 IDLE_TIMEOUT_MAX_SECONDS = 60.0

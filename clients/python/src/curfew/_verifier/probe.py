@@ -4,19 +4,14 @@ The stream stays open during the search, because the node or this process may ju
 stream would not help in that case, and every closed stream makes confirmed revocations wait for a full lease.
 """
 
-from __future__ import annotations
-
 import json
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from .._http import NodeError
 from .feed import Feed, StatusError, log, require_ok
 from .nodes import idle_timeout_seconds, with_jitter
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 PAUSE_MIN_SECONDS = 0.05
 """The delay before probing. It doubles after each round that finds no better node."""

@@ -1,21 +1,15 @@
 """The thread that sends acknowledgements and fetches the keys and the issuer while the stream is open."""
 
-from __future__ import annotations
-
 import json
 import random
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from .._http import NodeError
+from .clock import Reading
 from .feed import Feed, StatusError, log, require_ok
 from .keys import KeysError
 from .messages import FeedError
 from .nodes import idle_timeout_seconds, with_jitter
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .clock import Reading
 
 ANCHOR_SECONDS = 30.0
 """The maximum interval between acknowledgements, each of which provides a new anchor."""

@@ -4,13 +4,10 @@ The memory is bounded. When it is full, the caller must stop renewing the lease,
 needed is never deleted. Verifying threads read it without a lock, because every step of an update leaves it complete.
 """
 
-from __future__ import annotations
+from typing import NamedTuple
 
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from .jwt import Claims
-    from .messages import Revocation
+from .jwt import Claims
+from .messages import Revocation
 
 REVOCATIONS_MAX = 8_000_000
 """A cluster retains about 2,000,000, but a verifier retains them longer and can hold three times as many."""

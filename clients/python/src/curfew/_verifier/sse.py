@@ -1,14 +1,10 @@
 """Splits a stream of Server-Sent Events into its events."""
 
-from __future__ import annotations
-
 import codecs
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from .messages import FeedError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 EVENT_MAX_BYTES = 1024 * 1024
 """The maximum event size, excluding line endings. Nodes never send larger events."""

@@ -1,7 +1,5 @@
 """Parses the JSON in JWTs, key sets, and messages, and rejects input that parsers could interpret differently."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,23 +1,17 @@
 """Starts and stops the threads that follow the feed in one process."""
 
-from __future__ import annotations
-
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING
 
 from .. import _process
-from ..settings import STAND_IN_KEY
+from ..settings import STAND_IN_KEY, Settings
 from .clock import Clocks
 from .feed import NO_RESPONSE_YET, Feed, log
 from .follower import Follower
 from .keys import preload_key_parsers
 from .nodes import Nodes
 from .requester import Requester
-
-if TYPE_CHECKING:
-    from ..settings import Settings
 
 STARTUP_WAIT_SECONDS = 2.0
 """How long the first requests wait for a lazily started verifier."""

@@ -1,20 +1,14 @@
 """Processes what the nodes send: the stream, the list and the other responses. It does no I/O."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
+from .clock import Reading
+from .core import Core
 from .lease import Anchor, Anchors
-from .messages import FeedError, Message, Position
+from .messages import FeedError, FreshnessFields, Message, Position, Revocation
 from .revocations import FullError
 from .sse import Event, EventParser
-
-if TYPE_CHECKING:
-    from .clock import Reading
-    from .core import Core
-    from .messages import FreshnessFields, Revocation
-    from .watches import Watches
+from .watches import Watches
 
 EVENTS = frozenset({"hello", "heartbeat", "revocation", "confirm", "resync"})
 """The events whose data is parsed."""

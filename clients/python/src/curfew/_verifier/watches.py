@@ -1,19 +1,14 @@
 """Notifies a service when an accepted JWT's session is revoked, for example to close a WebSocket."""
 
-from __future__ import annotations
-
 import threading
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
+from ..verified import VerifiedSession
+from .clock import Reading
+from .core import Core
 from .jwt import Claims, change_index
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from ..verified import VerifiedSession
-    from .clock import Reading
-    from .core import Core
-    from .messages import Revocation
+from .messages import Revocation
 
 
 class Watch(NamedTuple):

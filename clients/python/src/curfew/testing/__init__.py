@@ -6,26 +6,20 @@ Guards, cookies, and streams run as in production. With pytest, use the ``curfew
 :func:`start_node` starts a real node instead.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal
+from http.cookiejar import CookieJar
+from typing import Any, Literal, Self
 
 from .. import _process
 from ..client import Client
+from ..types import Session
 from ..web.cookie import STAND_IN_COOKIE, is_refresh_token, is_session_token
 from ..web.cookie_ends import lifetime_attributes
 from ..web.refresh_tokens import DELIVERY_ATTRIBUTE
 from .node import RunningNode, start_node
 from .routes import Routes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-    from http.cookiejar import CookieJar
-    from typing import Self
-
-    from ..types import Session
-    from .store import Record
+from .store import Record
 
 __all__ = ["Login", "RunningNode", "StandIn", "install", "start_node"]
 

@@ -1,16 +1,11 @@
 """The fake cluster's rules for browser IDs, which are the same as a real node's."""
 
-from __future__ import annotations
-
 import math
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..errors import RequestRefused
-from .store import seconds_of
-
-if TYPE_CHECKING:
-    from .store import Record, Store
+from .store import Record, Store, seconds_of
 
 TRANSIT_SECONDS = 60
 

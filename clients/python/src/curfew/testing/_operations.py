@@ -1,15 +1,11 @@
 """The fake cluster's revocations and changes by selector, which a request that is in flight can't overtake."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 from .._request_scope import current_scope
 from ..errors import RequestRefused
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 class Operations:

@@ -1,24 +1,20 @@
 """Internal. Keeps real verifiers up to date without a stream. A revocation reaches them before its call returns."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from .._verifier.clock import Clocks, Reading
 from .._verifier.feed import Feed
 from .._verifier.lease import NO_LEASE, Lease
-
-if TYPE_CHECKING:
-    from .._verifier.messages import Revocation
-    from ..settings import Settings
+from .._verifier.messages import Revocation
+from ..settings import Settings
 
 ISSUER = "https://curfew.test"
 KID = "stand-in"

@@ -3,8 +3,6 @@
 Internal, except for :class:`RunningNode` and :func:`start_node`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import importlib.metadata
@@ -15,14 +13,11 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Self
 
 from .. import _process
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Self
 
 _START_SECONDS_MAX = 60
 _START_ATTEMPTS = 3

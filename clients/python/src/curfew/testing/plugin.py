@@ -1,15 +1,10 @@
 """The pytest fixture. It has no effect on tests that don't request it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
 
 from . import StandIn
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """Internal. The fake cluster's refresh tokens, which have the same format and rules as a real node's."""
 
-from __future__ import annotations
-
 import base64
 import secrets
 import struct

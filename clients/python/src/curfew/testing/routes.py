@@ -1,20 +1,21 @@
 """Internal. The HTTP API routes that the fake cluster implements."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json
 import re
 import secrets
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterable
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from .._calls import check_id_token, check_selector, error_from_response
+from .._calls import Call, check_id_token, check_selector, error_from_response
 from .._http import Response
+from .._verifier.feed import Feed
 from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, Unavailable
+from ..settings import Settings
 from ..types import AuthenticateRequest, ChangeRequest, ChangeSessionsRequest, RevokeRequest, StartRequest
 from ..web.cookie import is_refresh_token
 from ..web.data._entries import encode_value
@@ -25,13 +26,6 @@ from ._operations import Operations, matches
 from .feeds import ISSUER, encode
 from .rotation import TokenReused
 from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from .._calls import Call
-    from .._verifier.feed import Feed
-    from ..settings import Settings
 
 RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|events|exp|iat|iss|jti|may_act|nbf|"

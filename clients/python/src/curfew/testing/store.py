@@ -1,7 +1,5 @@
 """Internal. The fake cluster's sessions, under the default policy."""
 
-from __future__ import annotations
-
 import copy
 import math
 import os

@@ -1,8 +1,7 @@
 """Implements ``request.session`` for ASGI applications."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from collections.abc import MutableMapping
+from typing import Any
 
 from ..settings import wrong_setting
 from ._remember_cookie import read_remember_cookie
@@ -10,13 +9,9 @@ from .data._lifetime import REMEMBER_COOKIE, Lifetime, Remember
 from .data._session_object import SessionObject
 from .data._user_keys import refuse_foreign_login
 from .data._values import SessionValues
+from .session import AsyncSession
 
-if TYPE_CHECKING:
-    from collections.abc import MutableMapping
-
-    from .session import AsyncSession
-
-    Message = MutableMapping[str, Any]
+Message = MutableMapping[str, Any]
 
 MAX_AGE_SECONDS = 14 * 86400
 """The default of Starlette's ``SessionMiddleware``."""

@@ -1,22 +1,16 @@
 """Runs calls to the nodes that no request waits for."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Coroutine
+from typing import Any
 
 from .. import _process
 from .._tracing import trace_headers, traced
-from .nodes import run
+from .nodes import BlockingNodes, Nodes, run
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from .nodes import BlockingNodes, Nodes
-
-    Call = Callable[[Nodes], Coroutine[Any, Any, None]]
+Call = Callable[[Nodes], Coroutine[Any, Any, None]]
 
 THREADS_MAX = 8
 QUEUE_MAX = 10_000

@@ -1,17 +1,12 @@
 """The random ID by which nodes order a browser's logins, logouts, and writes. It never authenticates a user."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import secrets
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from .cookie import SessionCookie
-    from .request import WebRequest
+from .cookie import SessionCookie
+from .request import WebRequest
 
 MAX_AGE_SECONDS = 365 * 86400
 

@@ -1,17 +1,13 @@
 """Translates the cookie settings of Flask and Flask-Login. Their defaults never weaken Curfew's."""
 
-from __future__ import annotations
-
 import dataclasses
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+from flask import Flask
 
 from ..settings import wrong_setting
+from .cookie import SessionCookie
 from .data._lifetime import Lifetime
-
-if TYPE_CHECKING:
-    from flask import Flask
-
-    from .cookie import SessionCookie
 
 DEFAULT_LIFETIME_SECONDS = 31 * 86400
 _SAME_SITE = ("strict", "lax", "none")

@@ -1,25 +1,19 @@
 """Opens and saves ``flask.session``."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-from flask.sessions import SecureCookieSessionInterface
+from flask import Flask, Request, Response
+from flask.sessions import SecureCookieSessionInterface, SessionMixin
 
 from ..errors import CurfewError
 from . import caching
 from ._flask_config import DEFAULT_LIFETIME_SECONDS, read_lifetime
 from ._flask_login import hide_remember_cookies, take_remember_cookies
 from ._flask_session import FlaskSession
+from .blocking import Session
+from .data._lifetime import Lifetime
 from .nodes import run
-
-if TYPE_CHECKING:
-    from flask import Flask, Request, Response
-    from flask.sessions import SessionMixin
-
-    from .blocking import Session
-    from .data._lifetime import Lifetime
 
 
 class Extension(Protocol):

@@ -1,24 +1,19 @@
 """Replaces the remember-me cookies of a Flask application with Curfew's own cookie."""
 
-from __future__ import annotations
-
 import functools
 import importlib
+from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import flask
+from flask import Flask, Request, Response
 from werkzeug.datastructures import ImmutableMultiDict
 
 from ._flask_config import has_flask_login
 from ._flask_session import FlaskSession
 from ._remember_cookie import read_remember_cookie
 from .data._lifetime import REMEMBER_COOKIE, Remember
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from flask import Flask, Request, Response
 
 
 class _Cookies(ImmutableMultiDict[str, str]):

@@ -1,22 +1,17 @@
 """Implements ``flask.session``."""
 
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from flask.sessions import SessionMixin, session_json_serializer
 
 from ..errors import CurfewError
+from .blocking import Session
+from .data._lifetime import Lifetime
 from .data._session_object import SessionObject
 from .data._values import SessionValues
 from .nodes import run
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from .blocking import Session
-    from .data._lifetime import Lifetime
 
 
 class FlaskSession(SessionValues, SessionMixin):

@@ -1,18 +1,13 @@
 """Keeps the JWTs of slow handlers current, with one thread for all requests."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from .identity import Identity
-    from .state import LoginState
+from .identity import Identity
+from .state import LoginState
 
 SWEEP_INTERVAL_SECONDS = 0.5
 IDLE_SECONDS = 10.0

@@ -1,15 +1,9 @@
 """Lets the verifier decide after a call to a node has failed. Only then does the ``accept`` mode apply to a request."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from ..errors import CurfewError, Refused, Unavailable
+from ..verified import VerifiedSession
+from ..verifier import Verifier
 from .memory import JwtMemory, key_of
-
-if TYPE_CHECKING:
-    from ..verified import VerifiedSession
-    from ..verifier import Verifier
 
 REJECTIONS_MAX = 100_000
 

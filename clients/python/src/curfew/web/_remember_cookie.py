@@ -1,7 +1,5 @@
 """Takes remember-me cookies out of a response, because they would log a user in again after a revocation."""
 
-from __future__ import annotations
-
 import math
 import time
 from http.cookiejar import parse_ns_headers  # type: ignore[attr-defined]

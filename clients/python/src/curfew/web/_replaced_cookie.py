@@ -1,13 +1,7 @@
 """Explains a rejected cookie whose browser is still logged in. Otherwise, a failed logout would look successful."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from ..errors import LoginRequired
-
-if TYPE_CHECKING:
-    from .request import WebRequest
+from .request import WebRequest
 
 STEP_UP_MESSAGE = (
     "This request failed, and you are not logged out. Your session is active, but its cookie was replaced. "

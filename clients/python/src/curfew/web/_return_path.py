@@ -1,7 +1,5 @@
 """Validates the target of the redirect after a login."""
 
-from __future__ import annotations
-
 import re
 import string
 from urllib.parse import quote

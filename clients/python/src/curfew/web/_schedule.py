@@ -3,15 +3,12 @@
 All times are Unix seconds.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import OrderedDict
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from ..types import Session
+from ..types import Session
 
 DEFAULT_TOUCH_INTERVAL_SECONDS = 600.0
 """How often nodes record the use of a session that has no idle timeout."""

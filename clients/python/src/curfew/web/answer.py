@@ -1,19 +1,14 @@
 """Internal. Responses that this package generates."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from ..errors import CurfewError, LoginRequired, Refused, RequestRefused, StepUpRequired, Unavailable
 from ._replaced_cookie import CookieReplaced
+from .request import WebRequest
 from .state import StepUpNeeded
-
-if TYPE_CHECKING:
-    from .request import WebRequest
 
 LOGIN_PAGE_DELAY_SECONDS = 10
 TITLES = {401: "Log in first", 403: "Not allowed here", 500: "The session cannot be stored", 503: "Try again soon"}

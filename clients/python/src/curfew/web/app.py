@@ -3,8 +3,6 @@
 Internal, except for :class:`WebOptions`.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import logging
@@ -12,7 +10,7 @@ import re
 import sys
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Literal, cast
+from typing import Any, Literal, Unpack, cast
 
 from .. import _process
 from .._process import PerProcess, is_lambda, is_serverless
@@ -24,18 +22,11 @@ from ._in_flight import InFlightRequests
 from ._replaced_cookie import explain_rejection
 from .connection import CutWarning
 from .cookie import SessionCookie, is_session_token
-from .identity import Identifier, TokenRefused, session_id_in
+from .identity import Identifier, Identity, TokenRefused, session_id_in
 from .memory import key_of
-from .nodes import AsyncNodes, BlockingNodes, Flights
+from .nodes import AsyncNodes, BlockingNodes, Flights, Nodes
+from .request import WebRequest
 from .state import LoginState
-
-if TYPE_CHECKING:
-    from typing import Unpack
-
-    from .identity import Identity
-    from .nodes import Nodes
-    from .request import WebRequest
-
 
 TIMEOUT_SECONDS = 5.0
 """Shorter than the client's default timeout, because a user is waiting."""

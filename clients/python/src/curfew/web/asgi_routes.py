@@ -1,15 +1,11 @@
 """Internal. Checks an ASGI application for unreachable guards and competing session middleware."""
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING, Any, get_args
+from collections.abc import Iterator
+from typing import Any, get_args
 
 from ..settings import wrong_setting
 from .guard import describe_guard_above_route, is_below_a_guard
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 LAYERS_MAX = 64
 

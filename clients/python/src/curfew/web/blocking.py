@@ -3,26 +3,17 @@
 Internal, except for :class:`Session`.
 """
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Literal, NoReturn, Protocol, runtime_checkable
+from collections.abc import Iterable, Iterator
+from typing import Literal, NoReturn, Protocol, Unpack, runtime_checkable
 
+from ..types import AcrName, ChangeRequest
+from .app import Web
 from .cut import GRACE_SECONDS, end_response
 from .data import SessionData
 from .nodes import run
-from .session import AsyncSession
-from .state import Visitor
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from typing import Unpack
-
-    from ..types import AcrName, ChangeRequest
-    from .app import Web
-    from .session import LoginOptions
-    from .state import LoginState
-
+from .session import AsyncSession, LoginOptions
+from .state import LoginState, Visitor
 
 LOOK_SECONDS = 0.5
 """How often a streaming response checks its session."""

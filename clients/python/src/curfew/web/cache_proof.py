@@ -3,20 +3,13 @@
 The frameworks have no hook for this rule, so the package patches their internals, which a new version may change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from ..settings import wrong_setting
 from .request import WebRequest
-from .state import LoginState
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .state import Visitor
+from .state import LoginState, Visitor
 
 
 class Trial:

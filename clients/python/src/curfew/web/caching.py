@@ -1,11 +1,6 @@
 """Internal. Headers that prevent caches from serving one user's page to another."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 NEVER_STORED: dict[str, str | None] = {
     "Cache-Control": "no-store",

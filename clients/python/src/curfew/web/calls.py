@@ -1,17 +1,12 @@
 """Internal. Tracks calls on a session, so that the response can report an error or a missing ``await``."""
 
-from __future__ import annotations
-
 import functools
-from typing import TYPE_CHECKING, Any, Concatenate, Protocol, cast
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Concatenate, Protocol, cast
 
 from .._request_scope import within
 from ..errors import CurfewError
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
-
-    from .state import LoginState
+from .state import LoginState
 
 
 class _HasState(Protocol):

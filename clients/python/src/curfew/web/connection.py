@@ -5,8 +5,6 @@ by default, and always under uWSGI. In that case, only a reset tells the client 
 WSGI nor ASGI has an API for resets, so this module knows where the common servers keep their sockets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -14,15 +12,11 @@ import os
 import socket
 import struct
 import sys
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator, Mapping
+from types import FrameType
+from typing import Any
 
-from .request import HTTP_1_0
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from types import FrameType
-
-    from .request import WebRequest
+from .request import HTTP_1_0, WebRequest
 
 _NO_LINGER = struct.pack("ii", 1, 0)
 _INTROSPECTION_ERRORS = (AttributeError, KeyError, OSError, ValueError)

@@ -1,16 +1,12 @@
 """Internal. The cookies that contain the session token, the refresh token, and the browser ID."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeGuard
+from typing import TypeGuard
 
 from .. import _process
 from ..settings import wrong_setting
-
-if TYPE_CHECKING:
-    from .request import WebRequest
+from .request import WebRequest
 
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _DOMAIN = re.compile(r"\.?[0-9A-Za-z-]+(\.[0-9A-Za-z-]+)*")

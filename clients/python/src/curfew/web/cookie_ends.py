@@ -1,16 +1,12 @@
 """Internal. Finds the cookies that would expire before their session, because the session was extended."""
 
-from __future__ import annotations
-
 import threading
 from collections import OrderedDict
 from datetime import datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from ..types import Session
 from .memory import SESSIONS_MAX
-
-if TYPE_CHECKING:
-    from ..types import Session
 
 
 class _Expiry(NamedTuple):

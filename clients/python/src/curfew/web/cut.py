@@ -1,15 +1,10 @@
 """Internal. Terminates a streaming response when its session ends."""
 
-from __future__ import annotations
-
 import errno
 import logging
-from typing import TYPE_CHECKING
 
 from ..errors import LoginRequired
-
-if TYPE_CHECKING:
-    from .state import LoginState
+from .state import LoginState
 
 GRACE_SECONDS = 1.0
 """How long a download may continue after its session has ended."""

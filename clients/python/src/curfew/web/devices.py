@@ -1,17 +1,13 @@
 """Internal. The "Your devices" page, where users list and revoke their sessions."""
 
-from __future__ import annotations
-
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import parse_qs
 
 from ..errors import LoginRequired, RequestRefused
 from .answer import Answer
 from .devices_page import POLICY, page
-
-if TYPE_CHECKING:
-    from .session import AsyncSession
+from .session import AsyncSession
 
 BODY_MAX = 4096
 """The maximum size of a request body for this page."""

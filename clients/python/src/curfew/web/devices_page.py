@@ -1,7 +1,5 @@
 """Internal. The HTML for the "Your devices" page, which needs no JavaScript."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Internal. Keeps pages that depend on the session out of Django's caches."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.core.cache.backends.locmem import LocMemCache

@@ -3,8 +3,6 @@
 Flask-Caching keys views by path, ignores headers, and has no hook for other extensions.
 """
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from flask import Flask, g, has_request_context, request

@@ -1,22 +1,16 @@
 """Internal. The requirements that a guard places on a login."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import math
 import weakref
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import FrameType
+from typing import Any, NamedTuple
 
 from ..errors import SettingsError
 from ..settings import wrong_setting
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-    from types import FrameType
-
-    from ..types import AcrName
+from ..types import AcrName
 
 LEVELS = ("aal1", "aal2", "aal3")
 DECORATORS_MAX = 6

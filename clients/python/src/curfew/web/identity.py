@@ -1,36 +1,30 @@
 """Internal. Resolves a credential to a user. No other module makes this decision."""
 
-from __future__ import annotations
-
 import base64
 import functools
 import json
 import logging
 import math
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .._circuit_breaker import CircuitBreaker
 from .._verifier.jwt import InvalidJwtError, change_index, parse, read_claims
+from .._verifier.keys import Keys
 from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, LoginRequired, Refused, Unavailable
+from ..settings import Settings
+from ..types import SessionAnswer
 from ..verified import VerifiedSession, peek_claims
+from ..verifier import LazyVerifier
 from ._background import BackgroundCalls
 from ._outage_fallback import OutageFallback
 from ._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS, Schedule, is_usable, next_touch, renewal_time
 from .cookie_ends import CookieEnds
 from .memory import Held, JwtMemory, Refusal, key_of
-from .nodes import run
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from .._verifier.keys import Keys
-    from ..settings import Settings
-    from ..types import SessionAnswer
-    from ..verifier import LazyVerifier
-    from .nodes import BlockingNodes, Nodes
+from .nodes import BlockingNodes, Nodes, run
 
 REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""

@@ -4,8 +4,6 @@ The cache keys pages by path and ignores headers. Its filter runs before a strea
 intercepts the store lookup instead.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 from typing import Any, cast

@@ -1,15 +1,12 @@
 """Internal. Caches the current JWT of each session token that this process has seen recently."""
 
-from __future__ import annotations
-
 import hashlib
 import threading
 import time
 from collections import OrderedDict
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from ..errors import EndReason
+from ..errors import EndReason
 
 SESSIONS_MAX = 10_000
 REFUSAL_SECONDS = 60.0

@@ -4,22 +4,17 @@ The logic is written once, as coroutines. Under asyncio, they await an :class:`~
 :func:`run` drives the same coroutines, and each call blocks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
+from .._calls import Call
 from .._process import PerProcess
 from ..client import AsyncClient, Client
 from ..errors import Unavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
-
-    from .._calls import Call
-    from ..settings import SettingsOptions
+from ..settings import SettingsOptions
 
 
 class Nodes(Protocol):

@@ -1,20 +1,13 @@
 """Internal. The refresh cookies in a request, and the refresh token that its response delivers."""
 
-from __future__ import annotations
-
 import dataclasses
-from typing import TYPE_CHECKING
+from collections.abc import Container
 
 from ..errors import LoginRequired
-from .cookie import is_refresh_token
+from ..types import Session
+from .cookie import SessionCookie, is_refresh_token
 from .cookie_ends import cookie_max_age
-
-if TYPE_CHECKING:
-    from collections.abc import Container
-
-    from ..types import Session
-    from .cookie import SessionCookie
-    from .state import LoginState
+from .state import LoginState
 
 DELIVERY_ATTRIBUTE = "refresh_token_delivery"
 """The session attribute that records a login's ``rotation`` option."""

@@ -1,17 +1,12 @@
 """Internal. A framework-independent view of a request."""
 
-from __future__ import annotations
-
 import functools
 import re
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 from .._request_scope import RequestScope
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
 
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1", "testserver", "testserver.local"})

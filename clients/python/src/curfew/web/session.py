@@ -3,22 +3,21 @@
 Internal, except for :class:`AsyncSession` and :class:`LoginOptions`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
 import functools
 import re
 import time
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypedDict
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+from typing import Any, Literal, NoReturn, TypedDict, Unpack
 
 from .._request_scope import RequestScope, within
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
-from ..types import ChangeRequest, StartRequest
+from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer, StartRequest
 from ._browser_cookie import new_browser_id
-from .app import cross_site_error
+from .app import Web, cross_site_error
 from .calls import Noted
 from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
@@ -26,19 +25,11 @@ from .cut import GRACE_SECONDS, end_response
 from .data import AsyncSessionData, DataStore
 from .data._errors import report_large_claims
 from .guard import Guard, reject_unknown
-from .identity import REPLACED, belongs_to_other_user
+from .identity import REPLACED, Identity, belongs_to_other_user
 from .memory import Refusal, key_of
+from .nodes import Nodes
 from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_token
 from .state import LoginState, StepUpNeeded, Visitor
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
-    from typing import Unpack
-
-    from ..types import AcrName, FactorRequest, SessionAnswer
-    from .app import Web
-    from .identity import Identity
-    from .nodes import Nodes
 
 USER_AGENT_MAX = 512
 """The maximum number of ``User-Agent`` characters stored in a session."""

@@ -1,25 +1,20 @@
 """Internal. The login state of a request."""
 
-from __future__ import annotations
-
 import inspect
 import threading
 import time
 import warnings
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 from ..errors import CurfewError, EndReason, LoginRequired, StepUpRequired
+from ..types import Session
 from . import caching
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from ..types import Session
-    from ._browser_cookie import BrowserCookie
-    from .identity import Identity
-    from .memory import JwtMemory
-    from .request import WebRequest
+from ._browser_cookie import BrowserCookie
+from .identity import Identity
+from .memory import JwtMemory
+from .request import WebRequest
 
 HANDLER_PROMPT_SECONDS = 0.1
 NODE_PROMPT_SECONDS = 1.0

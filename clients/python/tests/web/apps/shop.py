@@ -1,7 +1,5 @@
 """The FastAPI application that the web tests share."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

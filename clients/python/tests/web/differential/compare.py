@@ -1,10 +1,9 @@
 """Turns a scenario, which yields what it observes, into a test."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
@@ -13,10 +12,7 @@ from curfew.testing import StandIn
 
 from .sites import Site
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    Scenario = Callable[..., Iterator[object]]
+Scenario = Callable[..., Iterator[object]]
 
 
 def same(scenario: Scenario) -> Any:

@@ -1,14 +1,12 @@
 """Applications whose only route runs a function of the scenario, and a browser for them."""
 
-from __future__ import annotations
-
 import contextlib
 import email.utils
 import time
 import warnings
 from dataclasses import dataclass, field
 from http.cookies import Morsel, SimpleCookie
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest.mock import patch
 
 import flask
@@ -29,13 +27,12 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
     from starlette.testclient import TestClient
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
-    from starlette.requests import Request
-    from starlette.websockets import WebSocket
+from starlette.requests import Request
+from starlette.websockets import WebSocket
 
-    Step = Callable[[Any], object]
+Step = Callable[[Any], object]
 
 ORIGIN = "https://shop.example"
 DAY = 86400

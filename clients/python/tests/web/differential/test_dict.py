@@ -1,19 +1,14 @@
 """What the session objects of Flask and Starlette have in common."""
 
-from __future__ import annotations
-
 import copy
 import json
 import operator
 import pickle
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 from .compare import cases, same, stricter
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .sites import Site, Step
+from .sites import Site, Step
 
 in_both = cases("flask", "starlette")
 STORED = {"a": 1, "b": [1, {"c": None}], "d": {"e": {"f": "é😀"}}, "g": 2**70}

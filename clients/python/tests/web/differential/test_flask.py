@@ -1,22 +1,16 @@
 """``flask.session`` and its settings."""
 
-from __future__ import annotations
-
 import datetime
 import uuid
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import flask
 from flask.sessions import SessionMixin
 from markupsafe import Markup
 
 from .compare import cases, refused, same, stricter
-from .sites import DAY
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .sites import Site
+from .sites import DAY, Site
 
 
 def log_in(session: Any, *, is_permanent: bool = True, key: str = "user") -> None:

@@ -1,20 +1,14 @@
 """Flask-Login, with a plain ``Curfew(app)``."""
 
-from __future__ import annotations
-
 import datetime
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import flask
 import flask_login as library  # type: ignore[import-untyped]
 
 from .compare import cases, refused, same, stricter
-from .sites import DAY, User, seconds_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .sites import Site
+from .sites import DAY, Site, User, seconds_of
 
 
 def status(_session: Any) -> object:

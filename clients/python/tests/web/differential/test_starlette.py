@@ -1,19 +1,13 @@
 """Starlette's ``SessionMiddleware``."""
 
-from __future__ import annotations
-
 import inspect
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 from starlette.middleware.sessions import SessionMiddleware
 
 from .compare import cases, refused, same, stricter
-from .sites import DAY
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from .sites import Site
+from .sites import DAY, Site
 
 
 def test_every_setting_is_compared() -> None:

@@ -1,27 +1,22 @@
 """Closes an ASGI application's HTTP responses when their session ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
 import logging
 import sys
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import Any, NoReturn
 
 from ...errors import CurfewError
+from .._asgi_session import AsgiSession, ForeignSession
 from ..answer import Answer, answer_to
 from ..asgi_routes import LAYERS_MAX as LAYERS_MAX
 from ..cut import SessionHasEnded, end_response
+from ..session import AsyncSession
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, MutableMapping
-
-    from .._asgi_session import AsgiSession, ForeignSession
-    from ..session import AsyncSession
-
-    Message = MutableMapping[str, Any]
-    Send = Callable[[Message], Awaitable[None]]
+Message = MutableMapping[str, Any]
+Send = Callable[[Message], Awaitable[None]]
 
 WATCH_AFTER_SECONDS = 0.1
 """Most responses finish sooner and never need a watch."""

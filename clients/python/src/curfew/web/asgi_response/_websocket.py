@@ -1,18 +1,12 @@
 """Closes an ASGI application's WebSockets when their session ends."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
 
 from ...errors import LoginRequired
 from ..cut import SessionHasEnded
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from ..session import AsyncSession
-    from ._http import Message, Send
+from ..session import AsyncSession
+from ._http import Message, Send
 
 
 async def close_socket(send: Send, code: int, reason: str = "") -> None:

@@ -1,16 +1,12 @@
 """Session data: JSON values that are stored with the session, even before login."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar, overload
 
 from ..calls import Noted
 from ..nodes import run
 from ._entries import check_key, decode_value, encode_value
 from ._store import DataStore as DataStore
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
 
 T = TypeVar("T")
 

@@ -3,16 +3,12 @@
 An SDK therefore never alters a value that it didn't write, for example by rounding a large integer.
 """
 
-from __future__ import annotations
-
 import base64
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ...errors import CurfewError
-
-if TYPE_CHECKING:
-    from ...types import SessionAnswer
+from ...types import SessionAnswer
 
 _LEGACY_KEYS = ("curfew:changes", "curfew:sealed")
 """Version 0.5.0 kept its own records under these keys."""

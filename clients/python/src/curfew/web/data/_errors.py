@@ -1,17 +1,12 @@
 """The ways in which a data call can fail."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
 
 from ...errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from .._replaced_cookie import CookieReplaced
 from ._entries import invalid_data_error
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
 
 _OVERTAKEN_CODES = ("browser_logged_in", "browser_logged_out")
 

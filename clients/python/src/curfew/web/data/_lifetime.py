@@ -1,17 +1,13 @@
 """Applies a framework's session lifetime. Its deadlines are stored with the data, so they also cover anonymous data."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
 
 from ._entries import decode_value, encode_value
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 RESERVED_PREFIX = "curfew:"
 DEADLINE_KEY = "curfew:cookie"

@@ -1,26 +1,19 @@
 """Keeps a framework's session object in step with the session's data. A change of its user is a login or a logout."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from ...errors import CurfewError, LoginRequired
 from ..calls import Noted
+from ..session import AsyncSession
 from ._entries import decode_value, encode_entries, encode_value, invalid_data_error
 from ._errors import report_data_errors
-from ._lifetime import DEADLINE_KEY, RESERVED_PREFIX, Deadlines
-from ._user_keys import FLASK_LOGIN_KEY, find_logins, may_hold_user, parent_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from ..session import AsyncSession
-    from ._lifetime import Lifetime, Remember
-    from ._user_keys import Login
-    from ._values import SessionValues
+from ._lifetime import DEADLINE_KEY, RESERVED_PREFIX, Deadlines, Lifetime, Remember
+from ._user_keys import FLASK_LOGIN_KEY, Login, find_logins, may_hold_user, parent_of
+from ._values import SessionValues
 
 
 class SessionObject:

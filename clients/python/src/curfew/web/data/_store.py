@@ -1,26 +1,20 @@
 """Reads and writes one request's session data, which belongs to its login or otherwise to its browser."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import Any
 
 from ...errors import CurfewError, LoginRequired, Unavailable
-from ..app import cross_site_error
+from ...types import SessionAnswer
+from ..app import Web, cross_site_error
+from ..identity import Identity
 from ..memory import key_of
+from ..nodes import Nodes
+from ..state import LoginState
 from ._entries import decode_entries, encode_entries
 from ._errors import conflict_error, report_data_errors
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Mapping
-
-    from ...types import SessionAnswer
-    from ..app import Web
-    from ..identity import Identity
-    from ..nodes import Nodes
-    from ..state import LoginState
 
 BACKOFF_MIN_SECONDS = 0.005
 BACKOFF_MAX_SECONDS = 0.25

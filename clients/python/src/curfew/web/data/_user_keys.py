@@ -1,16 +1,12 @@
 """Finds the login in a session object."""
 
-from __future__ import annotations
-
 import functools
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterator, Mapping, MutableMapping
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from ...settings import wrong_setting
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, MutableMapping
 
 FLASK_LOGIN_KEY = "_user_id"
 _GUESSES = re.compile("_?user_?(id)?", re.IGNORECASE)

@@ -1,14 +1,9 @@
 """Dicts that record what a comparison can't show, such as the assignment of an equal value."""
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-    from typing import Self
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Self
 
 
 class TrackedDict(dict[str, Any]):
