@@ -68,7 +68,7 @@ class Instances:
 
 
 def start(site: Site, store: Store, issuer: str, ports: Sequence[int], more_settings: str = "") -> Instances:
-    programs = install.python_application("mozilla-django-oidc==5.0.2", "django==5.2.*", "redis==8.2.1")
+    programs = install.python_application("mozilla-django-oidc==5.0.2", "django==6.1.*", "redis==8.2.1")
     folder = site.folder / "blog"
     variables = {**store, "BLOG_ISSUER": issuer, "BLOG_CLIENT_SECRET": CLIENT_SECRET}
     manage: list[str | Path] = [programs / "python", folder / "manage.py"]

@@ -34,7 +34,7 @@ class Wagtail(Application):
     other_accounts = ("bea",)
 
     def __init__(self, site: Site, store: Store, engine: str) -> None:
-        programs, port = install.python_application("wagtail==8.0.1", "redis==8.2.1"), next(site.ports)
+        programs, port = install.python_application("wagtail==8.1.1", "redis==8.2.1"), next(site.ports)
         folder = shutil.copytree(make_project(programs), site.folder / f"wagtail-{port}")
         local, manage = folder / "shop/settings/local.py", [programs / "python", folder / "manage.py"]
         sessions = manual.block_with("tls | retries")

@@ -16,7 +16,7 @@ from .settings import Settings, SettingsOptions
 from .verified import VerifiedSession
 from .verifier import Verifier, VerifierStatus
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 __all__ = [
     "ApiKeyRefused",
     "AsyncClient",

@@ -16,10 +16,10 @@ pub(super) const ALL: &[Application] = &[
     DJANGO,
     DJANGO.via(super::DJANGO),
     DJANGO
-        .with_redis_py("Django with redis-py 4", "django==5.2.* redis==4.*")
+        .with_redis_py("Django with redis-py 4", "django==6.1.* redis==4.*")
         .via(super::DJANGO),
     DJANGO
-        .with_redis_py("Django with redis-py 7", "django==5.2.* redis==7.*")
+        .with_redis_py("Django with redis-py 7", "django==6.1.* redis==7.*")
         .via(super::DJANGO),
     DJANGO_REDIS,
     DJANGO_REDIS.via(super::DJANGO_REDIS),
@@ -106,7 +106,7 @@ const KOA: Application = Application {
 const DJANGO_REDIS: Application = Application {
     name: "Django with django-redis",
     packages_dir: "django-redis-app.py",
-    runtime: Runtime::Python("django==5.2.* redis==8.* django-redis==7.*"),
+    runtime: Runtime::Python("django==6.1.* redis==8.* django-redis==7.*"),
     replacement: Some((
         "django.core.cache.backends.redis.RedisCache",
         "django_redis.cache.RedisCache",
