@@ -1,7 +1,9 @@
 import asyncio
+import itertools
 import os
 import time
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from typing import Any
 from unittest.mock import patch
 
@@ -20,6 +22,7 @@ from curfew import (
     Unavailable,
 )
 from curfew._calls import CRITERIA
+from curfew._request_scope import RequestScope, within
 from curfew.testing.node import free_ports
 
 OK: tuple[int, Any] = (200, {"session": {}, "next_cursor": None})
@@ -261,3 +264,40 @@ def test_criterion_without_a_value_is_never_sent(name: str, value: str | None, e
                 call()
         asyncio.run(use_async_client(AsyncClient(nodes=node.url, api_key="k")))
         assert node.requests == []
+
+
+def superseded(kind: str, age_ms: int) -> tuple[int, Any]:
+    operation = {"position": "c.7", "age_ms": age_ms, "at_ms": 5000, "kind": kind}
+    return 409, {"code": "request_superseded", "superseded_by": operation}
+
+
+@pytest.mark.parametrize(
+    ("responses", "after", "started", "succeeds"),
+    [
+        ([superseded("revocation", 300), problem(503, "no_leader"), OK], "c.7", None, True),
+        ([superseded("revocation", 50)], None, None, False),
+        ([superseded("revocation", 150)] * 5, None, None, False),
+        ([*[superseded("revocation", 150)] * 4, superseded("revocation", 300), OK], "c.7", None, True),
+        ([superseded("revocation", 300)] * 6, "c.7", None, False),
+        ([superseded("change", 50), problem(503, "no_leader"), OK], None, "4849", True),
+        ([*[superseded("change", 150)] * 5, OK], None, "4949", True),
+        ([superseded("change", 50), superseded("revocation", 50)], None, "4849", False),
+        ([superseded("change", 50)] * 2, None, "4849", False),
+    ],
+)
+def test_write_is_ordered_with_an_overlapping_operation(
+    responses: list[Any], after: str | None, started: str | None, *, succeeds: bool
+) -> None:
+    """The request is always 100 ms old when an attempt is sent, and 200.5 ms old when its response arrives."""
+    ages = itertools.chain.from_iterable([100, 200.5] if response[0] == 409 else [100] for response in responses)
+    with (
+        FakeNode(*responses) as node,
+        Client(nodes=node.url, api_key="k") as client,
+        patch.object(RequestScope, "age_ms", side_effect=ages),
+        within(RequestScope()),
+        nullcontext() if succeeds else pytest.raises(RequestRefused),
+    ):
+        client.start("ada")
+    assert len(node.requests) == len(responses)
+    headers = node.requests[-1].headers
+    assert (headers.get("Curfew-After"), headers.get("Curfew-Started")) == (after, started)

@@ -119,6 +119,25 @@ def test_watch_on_revoked_session_fires_immediately(curfew: StandIn) -> None:
         assert notifications == ["session_revoked"]
 
 
+@pytest.mark.parametrize("options", [{}, {"stale": "accept", "accept_seconds": 2}])
+def test_watch_ends_when_the_verifier_stops_accepting_jwts(cluster: Cluster, options: Any) -> None:
+    with Proxy(cluster.urls[0]) as proxy, Verifier(nodes=proxy.url, api_key=cluster.key, **options) as verifier:
+        verifier.ready()
+        jwt = cluster.start_session("ada")["session_jwt"]
+        notifications: list[tuple[str, str]] = []
+        verifier.watch(verifier.verify(jwt), lambda code: notifications.append((code, verdict(verifier, jwt))))
+        proxy.stall()
+        assert wait_until("the watch has ended", lambda: notifications) == [("verifier_stale", "verifier_stale")]
+
+
+def test_fake_outage_ends_watches(curfew: StandIn) -> None:
+    notifications: list[str] = []
+    with Verifier() as verifier:
+        verifier.watch(verifier.verify(curfew.login("ada").jwt), notifications.append)
+        curfew.is_available = False
+        assert notifications == ["verifier_stale"]
+
+
 def test_revocation_arrives_despite_broken_connection(cluster: Cluster) -> None:
     with Proxy(cluster.urls[0]) as one, Proxy(cluster.urls[0]) as other:
         proxies = {one.url: one, other.url: other}

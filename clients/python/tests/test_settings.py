@@ -73,3 +73,15 @@ def test_invalid_setting_is_reported_without_leaking_secrets(options: dict[str, 
 
 def test_repr_omits_api_key() -> None:
     assert "cfk_1" not in repr(Settings.load(api_key="cfk_1"))
+
+
+def test_environment_must_not_specify_two_keys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("cfk_1\n")
+    monkeypatch.setenv("CURFEW_KEY_FILE", str(tmp_path / "key"))
+    monkeypatch.setenv("CURFEW_API_KEY", "cfk_1")
+    assert Settings.load().api_key == "cfk_1"
+    monkeypatch.setenv("CURFEW_API_KEY", "cfk_2")
+    with pytest.raises(SettingsError, match="CURFEW_API_KEY and CURFEW_KEY_FILE") as error:
+        Settings.load()
+    assert "cfk_" not in str(error.value)
+    assert Settings.load(api_key="cfk_3").api_key == "cfk_3"

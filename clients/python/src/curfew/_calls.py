@@ -6,6 +6,7 @@ This module performs no I/O. :func:`attempts` yields requests and pauses and rec
 
 import contextlib
 import json
+import math
 import random
 import re
 import time
@@ -38,6 +39,8 @@ OMITTED = sentinel("OMITTED")
 """The default for a criterion, which must not be ``None``."""
 is_probing = ContextVar("is_probing", default=False)
 """While this is set, a call tries each node only once."""
+timeout_max = ContextVar("timeout_max", default=math.inf)
+"""Lowers the timeout of calls, in seconds."""
 
 
 @dataclass(frozen=True)
@@ -173,7 +176,8 @@ def attempts(
         return _process.fake_cluster.answer(call, body, settings.audience)
     if settings.api_key == STAND_IN_KEY:
         raise key_is_missing()
-    deadline = time.monotonic() + settings.timeout
+    seconds = min(settings.timeout, timeout_max.get())
+    deadline = time.monotonic() + seconds
     rounds, progress = 0, -1
     first_reason = ""
     while True:
@@ -186,8 +190,8 @@ def attempts(
             untried = len(order) - index
             timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
             position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
-            request = Request(call.method, node, call.path, {**headers, **position}, body, timeout)
-            response = yield from _send_in_order(request, call.bearer, api_key, scope)
+            request = Request(call.method, node, call.path, position, body, timeout)
+            response = yield from _send_in_order(request, headers, call.bearer, api_key, scope)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
                 # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
@@ -200,7 +204,7 @@ def attempts(
                 nodes.record_position(response)
                 return result
             if (handled := _problem_field(response, "in_progress").get("sessions", -1)) > progress:
-                progress, deadline = handled, time.monotonic() + settings.timeout
+                progress, deadline = handled, time.monotonic() + seconds
                 errors = [Unavailable(str(result), code=result.code, status=result.status)]
                 rounds = 0
                 break
@@ -217,25 +221,34 @@ def attempts(
         if retry_delays and len(retry_delays) == len(errors):
             pause = max(pause, min(retry_delays))
         if not errors or is_probing.get() or time.monotonic() + pause >= deadline:
-            raise errors[-1] if errors else _no_response_error(f"the timeout of {settings.timeout:g} s expired")
+            raise errors[-1] if errors else _no_response_error(f"the timeout of {seconds:g} s expired")
         yield Pause(pause)
         rounds += 1
 
 
 def _send_in_order(
-    request: Request, bearer: str | None, api_key: Reloadable[str], scope: RequestScope | None
+    request: Request, headers: dict[str, str], bearer: str | None, api_key: Reloadable[str], scope: RequestScope | None
 ) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
-    """Resends a write that a node rejected because of an operation, unless that followed the request's start."""
-    for _ in range(1 + OVERLAP_RETRIES_MAX):
+    """Resends a write that overlapped an operation, unless a revocation followed the start of the request.
+
+    What it adds to ``headers`` also applies to later attempts.
+    """
+    retries = 0
+    while True:
         sent_ms = scope.age_ms() if scope else 0
-        response = yield from _authorize(request, bearer, api_key)
-        operation = _problem_field(response, "superseded_by")
-        # The node measured the age at some time between the two readings. If they disagree, only ask again.
-        if scope is None or operation.get("age_ms", 0) <= sent_ms:
-            break
-        if operation["age_ms"] > scope.age_ms():
-            request = replace(request, headers={**request.headers, "Curfew-After": operation["position"]})
-    return response
+        response = yield from _authorize(replace(request, headers={**headers, **request.headers}), bearer, api_key)
+        if scope is None or not (operation := _problem_field(response, "superseded_by")):
+            return response
+        # The node measured the operation's age at some time between the two readings.
+        age_ms, received_ms = operation["age_ms"], scope.age_ms()
+        if age_ms > received_ms and headers.get("Curfew-After") != operation["position"]:
+            headers["Curfew-After"] = operation["position"]
+        elif age_ms > sent_ms and retries < OVERLAP_RETRIES_MAX:
+            retries += 1
+        elif operation.get("kind") == "change" and "Curfew-Started" not in headers:
+            headers["Curfew-Started"] = str(math.floor(operation["at_ms"] + age_ms - received_ms))
+        else:
+            return response
 
 
 def _problem_field(response: Response | NodeError | None, name: str) -> dict[str, Any]:

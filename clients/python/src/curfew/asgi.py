@@ -150,10 +150,10 @@ class CurfewMiddleware:
                 self._web.end_handler(state)
                 session_object.close()
             return
-        socket = Socket(session, send, session_object.save_logout)
+        socket = Socket(session, receive, send, session_object.save_logout)
         try:
             try:
-                await self._app(scope, receive, socket.send)
+                await self._app(scope, socket.receive, socket.send)
             finally:
                 await session_object.save_logout()
         except Exception as error:

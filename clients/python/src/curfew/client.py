@@ -113,7 +113,7 @@ class Client:
     def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
         """Changes ``attributes``, ``claims``, and ``tags``, or adds a factor.
 
-        If you change or remove a claim, verifiers reject the session's earlier JWTs with the code ``session_changed``,
+        If the claims change, verifiers reject the session's earlier JWTs with the code ``session_changed``,
         unless you pass ``apply="next_jwt"``. After ``add_factor``, the response contains a new ``session_token``, which
         you must store in the cookie.
         """

@@ -64,6 +64,7 @@ class DjangoSession(Session):
         self.aextend = session.extend
         self.aadd_factor = session.add_factor
         self.achange = session.change
+        self.aswitch_to = session.switch_to
         self.aended = session.ended
         self.refusal: CurfewError | None = None
         """The error that prevents the request from reaching its view."""
@@ -82,7 +83,7 @@ class DjangoSession(Session):
     @property
     @async_unsafe
     def ended(self) -> bool:
-        """Whether the session has ended. Check this before each chunk of a streaming response."""
+        """Whether the session has ended or can't be confirmed. Check this before each chunk of a streaming response."""
         return super().ended
 
     login = sensitive_variables()(async_unsafe(Session.login))  # Error reports must not show the ID token.
@@ -93,6 +94,7 @@ class DjangoSession(Session):
     extend = async_unsafe(Session.extend)
     add_factor = async_unsafe(Session.add_factor)
     change = async_unsafe(Session.change)
+    switch_to = async_unsafe(Session.switch_to)
 
 
 class Request(HttpRequest):

@@ -55,7 +55,6 @@ class _EagerGuard(functools.partial[Any]):
 
 login_required = _EagerGuard(_user_id)
 """The dependency behind :data:`UserId`. Use it for a whole router: ``dependencies=[Depends(login_required)]``."""
-vars(login_required)["__call__"] = _user_id  # Older versions of FastAPI inspect this instead of the partial's function.
 
 
 def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> Any:

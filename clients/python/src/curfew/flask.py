@@ -27,6 +27,7 @@ from .web import Answer, LoginState, Session, Web, WebOptions, WebRequest, answe
 from .web._flask_config import has_flask_login, read_cookie, read_lifetime
 from .web._flask_interface import FlaskSessions, is_socket_event
 from .web.app import WebSettings
+from .web.blocking import LOOK_SECONDS
 from .web.connection import can_cut_wsgi, reset_wsgi
 from .web.cookie import SessionCookie
 from .web.data._user_keys import check_session_options, refuse_foreign_login
@@ -193,6 +194,8 @@ class Curfew:
             state.has_begun = state.ends_cleanly = True
             event.curfew = Session(web, state)
             self._begin_handler(state)
+            if state.has_login and "socketio" in current_app.extensions:
+                _watch_socket(current_app.extensions["socketio"].server, event)
         return cast("Session", event.curfew)
 
     def _after_request(self, response: Response) -> Response:
@@ -265,6 +268,20 @@ def _end_handlers(_error: BaseException | None) -> None:
 
 def _is_socket_event() -> bool:
     return has_request_context() and is_socket_event(request)
+
+
+def _watch_socket(server: Any, event: Any) -> None:
+    """Closes a Socket.IO connection when its session ends. The client then reconnects, and passes the guards again."""
+    socket = server.eio.sockets.get(server.manager.eio_sid_from_sid(event.sid, event.namespace))
+    session: Session = event.curfew
+
+    def close_when_session_ends() -> None:
+        while not socket.closed and not session.ended:
+            server.sleep(LOOK_SECONDS)
+        socket.close(wait=False)
+
+    if socket is not None and event.environ.setdefault("curfew.watched_session", session) is session:
+        server.start_background_task(close_when_session_ends)
 
 
 def _disconnect_rejected_socket(_error: BaseException | None) -> None:

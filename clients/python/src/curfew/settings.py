@@ -87,11 +87,14 @@ class Settings:
         is_real = _process.fake_cluster is None
         issuers = _parse_issuers(options.get("issuer")) or _parse_issuers(os.environ.get("CURFEW_ISSUER"))
         api_key = _clean(options.get("api_key")) or _clean(os.environ.get("CURFEW_API_KEY"))
-        key_file = _path_from_env("CURFEW_KEY_FILE") if is_real and not api_key else ""
+        key_file = _path_from_env("CURFEW_KEY_FILE") if is_real and not _clean(options.get("api_key")) else ""
+        file_key = read_file("CURFEW_KEY_FILE", key_file)
+        if api_key and file_key and api_key != file_key:
+            raise wrong_setting("CURFEW_API_KEY and CURFEW_KEY_FILE specify different keys; unset one of them")
         ca_file = _path_from_env("CURFEW_CA_FILE") if is_real and not options.get("ca") else ""
         settings = cls(
             nodes=_parse_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
-            api_key=check_api_key(api_key or (read_file("CURFEW_KEY_FILE", key_file) if is_real else STAND_IN_KEY)),
+            api_key=check_api_key(api_key or (file_key if is_real else STAND_IN_KEY)),
             issuer=issuers[0] if issuers else None,
             other_issuers=issuers[1:],
             audience=_clean(options.get("audience")) or _clean(os.environ.get("CURFEW_AUDIENCE")) or "curfew",

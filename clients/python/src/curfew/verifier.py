@@ -96,8 +96,9 @@ class Verifier:
     def watch(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
         """Calls ``callback`` once when the session is revoked, for example to close a WebSocket.
 
-        The callback receives the code: ``session_revoked``, or ``token_invalid`` if the JWT's key was withdrawn and the
-        session can continue with a new JWT. It runs on one of the verifier's threads, so it must return quickly. Use
+        The callback receives the code: ``session_revoked``, ``token_invalid`` if the JWT's key was withdrawn and the
+        session can continue with a new JWT, or ``verifier_stale`` if the client should reconnect because the verifier
+        may miss a revocation. It runs on one of the verifier's threads, so it must return quickly. Use
         ``loop.call_soon_threadsafe`` to reach an event loop. The callback is not called when the session expires.
 
         Returns:
@@ -207,6 +208,11 @@ class LazyVerifier(Verifier):
     def core(self) -> Core:
         """The verifier's state, which is available even while it is stale."""
         return self._feed.core
+
+    def lease_seconds(self) -> float:
+        """Returns how long the verifier stays fresh without another heartbeat."""
+        feed = self._feed
+        return feed.core.lease_seconds(feed.clocks.read())
 
     def now(self) -> float:
         """Returns the later of the wall clock and cluster time in Unix seconds, so a slow clock can't delay expiry."""

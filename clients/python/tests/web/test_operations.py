@@ -11,12 +11,12 @@ from cluster import Cluster
 from flask import Flask, g
 from test_replaced_token import open_session
 
-from curfew import Client, CurfewError, LoginRequired
+from curfew import Client, CurfewError, LoginRequired, RequestRefused, StepUpRequired
 from curfew._request_scope import within
 from curfew.flask import Curfew
 from curfew.testing import StandIn
 from curfew.testing.store import moment
-from curfew.web import AsyncSession, Web
+from curfew.web import AsyncSession, Web, answer_to
 from curfew.web.nodes import run
 
 
@@ -49,7 +49,12 @@ def test_keep_this_follows_an_operation_that_the_session_has_survived(web: Web, 
 
 @pytest.mark.parametrize(
     ("interruption", "code", "remaining"),
-    [("own change", None, 1), ("change", "request_superseded", 2), ("logout", "session_revoked", 1)],
+    [
+        ("own change", None, 1),
+        ("change", None, 1),
+        ("revocation", "request_superseded", 2),
+        ("logout", "session_revoked", 1),
+    ],
 )
 def test_keep_this_is_interrupted_after_its_check(
     web: Web, monkeypatch: pytest.MonkeyPatch, interruption: str, code: str | None, remaining: int
@@ -65,6 +70,9 @@ def test_keep_this_is_interrupted_after_its_check(
         with within(session.state.request.scope if interruption == "own change" else None):
             if interruption == "logout":
                 await client.revoke(session_token=own["session_token"])
+            elif interruption == "revocation":
+                await client.revoke(user_id="interrupted", except_session_id=own["session"]["session_id"])
+                await client.start("interrupted")
             else:
                 demote(web, "interrupted")
         return response
@@ -107,3 +115,87 @@ def test_fake_allows_for_unreported_use_when_it_lowers_an_idle_timeout(
         client.start("ada", idle_timeout_seconds=previous)
         monkeypatch.setattr("curfew.testing.store.time", Mock(time=lambda: time.time() + seconds))
         assert client.change_sessions(user_id="ada", idle_timeout_seconds=6)["revoked"] == revoked
+
+
+def claims_of(session: AsyncSession, *names: str) -> list[Any]:
+    return [(session.claims or {}).get(name) for name in names]
+
+
+@pytest.mark.parametrize("selector", [{"user_id": None}, {"user_id": ""}, {"except_session_id": "ses_1"}])
+def test_raw_request_with_an_invalid_criterion_is_rejected(web: Web, selector: dict[str, Any]) -> None:
+    for action, fields in (("revoke", {}), ("change", {"claims": {"role": "admin"}})):
+        with pytest.raises(RequestRefused) as rejection:
+            run(web.nodes.client.request("POST", f"/v1/sessions/{action}", {"tag": "org:raw", **selector, **fields}))
+        assert rejection.value.code == "invalid_field"
+
+
+@pytest.mark.parametrize("credential", ["session_token", "session_jwt"])
+def test_switch_replaces_claims_and_a_change_merges_them(web: Web, credential: str) -> None:
+    started: Any = run(web.nodes.client.start("mover", tags=["org:a"], claims={"owner": True, "may": {"pay": True}}))
+    session = open_with(web, started[credential])
+    [first_tags] = claims_of(session, "curfew_tags")
+    run(session.change(claims={"plan": "pro"}))
+    assert claims_of(session, "owner", "plan", "curfew_tags") == [True, "pro", first_tags]
+    assert claims_of(open_with(web, session.jwt or ""), "plan") == ["pro"]
+    run(session.switch_to(tags=["org:b"], claims={"may": {"read": True}}, max_age_seconds=600))
+    assert claims_of(session, "owner", "plan", "may") == [None, None, {"read": True}]
+    assert claims_of(session, "curfew_tags")[0] not in (None, first_tags)
+    stored = run(web.nodes.client.get(started["session"]["session_id"]))["session"]
+    assert (stored["tags"], stored["max_age_seconds"]) == (["org:b"], 600)
+
+
+def test_login_and_switch_include_the_changes_that_they_overlap(web: Web) -> None:
+    client = web.nodes.client
+    run(client.change_sessions(tag="org:c", claims={"earlier": True}))
+    session = open_session(web)
+    run(client.change_sessions(tag="org:c", claims={"plan": "max"}))
+    run(client.change_sessions(tag="org:d", claims={"plan": "free"}))
+    run(session.login("late", tags=["org:c"], claims={"plan": "pro", "role": "admin"}))
+    assert claims_of(session, "earlier", "plan", "role") == [None, "max", "admin"]
+    run(session.switch_to(tags=["org:d"], claims={"plan": "pro"}))
+    assert claims_of(session, "plan", "role") == ["free", None]
+
+
+def test_login_is_refused_after_a_revocation_or_a_change_that_does_not_fit(web: Web) -> None:
+    session = open_session(web)
+    run(web.nodes.client.change_sessions(tag="org:large", claims={"a": "x" * 3000}))
+    with pytest.raises(RequestRefused) as rejection:
+        run(session.login("refused", tags=["org:large"], claims={"b": "x" * 3000}))
+    assert rejection.value.code == "claims_too_large"
+    run(web.nodes.client.revoke(user_id="refused"))
+    with pytest.raises(RequestRefused) as rejection:
+        run(session.login("refused"))
+    response = answer_to(rejection.value, session.state.request)
+    assert response
+    assert (response.status, b"Your account was signed out" in response.body) == (409, True)
+
+
+def test_change_that_does_not_fit_one_session_changes_none(web: Web) -> None:
+    client = web.nodes.client
+    started = [run(client.start("crowded", claims=claims))["session"] for claims in ({}, {"a": "x" * 3000})]
+    with pytest.raises(RequestRefused) as rejection:
+        run(client.change_claims("crowded", {"b": "x" * 3000}))
+    assert rejection.value.code == "claims_too_large"
+    for before in started:
+        after = run(client.get(before["session_id"]))["session"]
+        assert (after["status"], after["claims"]) == ("active", before["claims"])
+
+
+def test_login_confines_its_limit_to_a_tag(web: Web) -> None:
+    client = web.nodes.client
+    ids = [run(client.start("limited", tags=[tag]))["session"]["session_id"] for tag in ("org:a", "org:b")]
+    run(open_session(web).login("limited", tags=["org:b"], sessions_per_user_max=1, sessions_per_user_tag="org:b"))
+    assert [run(client.get(each))["session"]["status"] for each in ids] == ["active", "revoked"]
+    with pytest.raises(RequestRefused, match="sessions_per_user_tag"):
+        run(client.start("limited", tags=["org:b"], sessions_per_user_max=1, sessions_per_user_tag="org:a"))
+
+
+@pytest.mark.parametrize("method", ["totp", "hotp"])
+def test_one_time_passwords_reach_aal2_and_a_missing_level_is_explained(web: Web, method: str) -> None:
+    session = open_session(web)
+    run(session.login(method, factors=["pwd", "face"]))
+    with pytest.raises(StepUpRequired, match=r"level aal1 \(methods: pwd, face\), but aal2 is required"):
+        run(session.require(acr="aal2"))
+    run(session.add_factor(method))
+    run(session.require(acr="aal2"))
+    assert claims_of(session, "amr") == [["pwd", "face", method]]

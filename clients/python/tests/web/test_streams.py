@@ -1,16 +1,30 @@
 """WebSockets and streaming responses close when their session ends."""
 
+import asyncio
+import json
 import socket as sockets
 import tempfile
 import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Any
 
 import httpx
 import pytest
 from cluster import Cluster
+from flask import Flask
+from flask_socketio import SocketIO  # type: ignore[import-untyped]
+from proxy import Proxy
 from servers import APPS, Server, serve
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import ClientConnection, connect
+
+from curfew import Unavailable
+from curfew.asgi import CurfewMiddleware
+from curfew.flask import Curfew, login_required
+from curfew.testing import StandIn
+from curfew.web.identity import Identifier
 
 CLOSE_TIMEOUT_SECONDS = 2.0
 TRUNCATION_WARNING = "looks complete"
@@ -115,3 +129,86 @@ def test_websocket_outlives_its_jwt(shop: Server) -> None:
             time.sleep(max(expiry - time.time(), 0) + 1)
             socket.send("still here")
             assert socket.recv(10) == "still here"
+
+
+def serve_shop_through(directory: Path, nodes: list[str], key: str) -> AbstractContextManager[Server]:
+    return serve(directory, nodes, key, "uvicorn", "--port={port}", f"--app-dir={APPS}", "shop:app")
+
+
+@pytest.mark.parametrize("fail", [Proxy.disconnect, Proxy.stall])
+def test_websocket_without_a_lease_invites_a_retry(
+    cluster: Cluster, tmp_path: Path, fail: Callable[[Proxy], None]
+) -> None:
+    cookie = f"session={cluster.start_session('partitioned')['session_token']}"
+    with (
+        Proxy(cluster.urls[0]) as proxy,
+        serve_shop_through(tmp_path, [proxy.url], cluster.key) as shop,
+        open_socket(shop, cookie) as socket,
+    ):
+        assert socket.recv(10) == "partitioned"
+        fail(proxy)
+        with pytest.raises(ConnectionClosed) as closed:
+            list(iter(lambda: socket.recv(20), None))
+        assert closed.value.rcvd is not None
+        assert closed.value.rcvd.code == 1013
+    assert "Traceback" not in shop.log()
+
+
+def test_messages_wait_while_a_node_is_asked(curfew: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: list[dict[str, Any]] = []
+
+    async def scenario() -> None:
+        is_asking = asyncio.Event()
+
+        async def fail_slowly(*_: object) -> None:
+            is_asking.set()
+            for _ in range(100):
+                await asyncio.sleep(0)
+            raise Unavailable
+
+        async def app(_scope: Any, _receive: Any, send: Any) -> None:
+            await send({"type": "websocket.accept"})
+            await is_asking.wait()
+            await send({"type": "websocket.send", "text": "too late"})
+
+        async def send(message: dict[str, Any]) -> None:
+            sent.append(message)
+
+        monkeypatch.setattr(Identifier, "again", fail_slowly)
+        headers = [(b"authorization", f"Bearer {curfew.login('ada').session_token}".encode())]
+        await CurfewMiddleware(app)({"type": "websocket", "path": "/", "headers": headers}, None, send)
+
+    asyncio.run(scenario())
+    assert [message.get("code") for message in sent] == [None, 1013]
+
+
+def test_websocket_survives_the_loss_of_each_node(tmp_path: Path) -> None:
+    with Cluster(3) as cluster, serve_shop_through(tmp_path, cluster.urls, cluster.key) as shop:
+        token = cluster.start_session("ada")["session_token"]
+        with open_socket(shop, f"session={token}") as socket:
+            assert socket.recv(10) == "ada"
+            for node in cluster.nodes:
+                node.kill()
+                cluster.revoke(user_id="eve")  # Waits for a leader, and for the end of the killed node's leases.
+                node.restart()
+                socket.send("still here")
+                assert socket.recv(20) == "still here"
+
+
+@pytest.mark.parametrize("cause", ["revocation", "outage"])
+def test_socket_io_connection_closes_with_its_session(curfew: StandIn, cause: str) -> None:
+    app = Flask(__name__)
+    socket_io = SocketIO(app, async_mode="threading", manage_session=False)
+    socket_io.server.eio.start_service_task = False
+    Curfew(app)
+    socket_io.on("connect")(login_required(lambda *_: None))
+    ada, browser = curfew.login("ada"), app.test_client()
+    url = "/socket.io/?EIO=4&transport=polling"
+    url += "&sid=" + json.loads(browser.get(url, headers=ada.headers).text[1:])["sid"]
+    browser.post(url, data="40")
+    assert browser.get(url).text.startswith("40")
+    if cause == "outage":
+        curfew.is_available = False
+    else:
+        ada.revoke()
+    assert browser.get(url).text == "1"  # The Engine.IO packet that closes the connection.

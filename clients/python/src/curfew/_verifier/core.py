@@ -87,6 +87,13 @@ class Core:
         lease = self.lease
         return now.boot_us < lease.until_us and now.jumps == lease.jumps
 
+    def lease_seconds(self, now: Reading) -> float:
+        """Returns the remaining time of the lease, which is 0 if the verifier is stale."""
+        return (self.lease.until_us - now.boot_us) / 1_000_000 if self.is_fresh(now) else 0.0
+
+    def accepts_jwts(self, now: Reading) -> bool:
+        return self.is_fresh(now) or self._accepts_while_stale(self.lease, now)
+
     def now_ms(self, now: Reading) -> int:
         """Returns the time used to validate JWTs: the later of the wall clock and cluster time."""
         return max(now.wall_ms, self._time.lower_bound_ms(now.boot_us))

@@ -5,6 +5,7 @@ import logging
 import os
 import secrets
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlencode
@@ -21,6 +22,7 @@ SCOPES = "session, user, all, key, change, application"
 """The revocation scopes that this release supports."""
 PAGE_LIMIT = "1000"
 PAGES_MAX = 10_000
+LEASE_POLL_SECONDS = 0.25
 NO_RESPONSE_YET = "no node has finished sending the revocation list yet"
 log = logging.getLogger("curfew")
 
@@ -112,6 +114,18 @@ class Feed:
                 callback(code)
             except Exception:
                 log.exception("a watch callback failed")
+
+    def end_watches_if_stale(self) -> None:
+        """Ends the watches if the verifier could miss their revocations, and runs the callbacks of ended watches."""
+        if not self.core.accepts_jwts(self.clocks.read()):
+            self.watches.end_all("verifier_stale")
+        self.run_watch_callbacks()
+
+    def monitor_lease(self) -> None:
+        """Runs in a dedicated thread, because the others may be waiting for a node when the lease ends."""
+        while not self.is_closed:
+            self.end_watches_if_stale()
+            time.sleep(min(self.core.lease_seconds(self.clocks.read()) or LEASE_POLL_SECONDS, LEASE_POLL_SECONDS))
 
     def new_nonce(self) -> str:
         """Creates and registers a nonce for a request that is about to be sent."""

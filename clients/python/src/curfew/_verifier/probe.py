@@ -136,6 +136,4 @@ class NodeProbe:
         return is_fresh and (lease.until_us == 0 or sent_us - lease.as_of_us > age_us + MARGIN_SECONDS * 1_000_000)
 
     def _lease_seconds_left(self) -> float | None:
-        core = self._feed.core
-        now = self._feed.clocks.read()
-        return (core.lease.until_us - now.boot_us) / 1_000_000 if core.is_fresh(now) else None
+        return self._feed.core.lease_seconds(self._feed.clocks.read()) or None

@@ -46,8 +46,9 @@ class Subscription:
         preload_key_parsers()
         self._follower = Follower(self.feed, Nodes(self._settings.nodes))
         requester = Requester(self.feed, self._settings.nodes)
-        for name, run in (("curfew-feed", self._follower.run), ("curfew-calls", requester.run)):
-            self.feed.start_thread(name, run)
+        self.feed.start_thread("curfew-feed", self._follower.run)
+        self.feed.start_thread("curfew-calls", requester.run)
+        self.feed.start_thread("curfew-lease", self.feed.monitor_lease)
 
     def wait_for_start(self) -> None:
         """After a late start, waits until the verifier is fresh or a node has failed."""

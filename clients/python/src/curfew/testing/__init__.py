@@ -8,7 +8,6 @@ Guards, cookies, and streams run as in production. With pytest, use the ``curfew
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from http.cookiejar import CookieJar
 from typing import Any, Literal, Self
 
 from .. import _process
@@ -147,16 +146,13 @@ def _set_cookie(client: Any, token: str) -> None:
     """Sets the session cookie, removing any previous one regardless of its name."""
     if hasattr(client, "base_url"):  # httpx. Its jar adds .local to a host without a dot.
         host = client.base_url.host
-        _drop_tokens_from_jar(client.cookies.jar)
+        for cookie in [cookie for cookie in client.cookies.jar if _is_token(cookie.value or "")]:
+            client.cookies.jar.clear(cookie.domain, cookie.path, cookie.name)
         client.cookies.set(STAND_IN_COOKIE, token, domain=host if "." in host or not host else f"{host}.local")
     elif hasattr(client, "application"):  # Flask
         host = (client.application.config.get("SERVER_NAME") or "localhost").partition(":")[0]
-        if hasattr(client, "get_cookie"):
-            _drop_tokens(client._cookies or {})
-            client.set_cookie(STAND_IN_COOKIE, token, domain=host)
-        else:  # Werkzeug before 2.3
-            _drop_tokens_from_jar(client.cookie_jar)
-            client.set_cookie(host, STAND_IN_COOKIE, token)
+        _drop_tokens(client._cookies or {})
+        client.set_cookie(STAND_IN_COOKIE, token, domain=host)
     elif isinstance(getattr(client, "cookies", None), dict):  # Django
         _drop_tokens(client.cookies)
         client.cookies[STAND_IN_COOKIE] = token
@@ -171,8 +167,3 @@ def _is_token(text: str) -> bool:
 def _drop_tokens(cookies: dict[Any, Any]) -> None:
     for key in [key for key, cookie in cookies.items() if _is_token(cookie.value)]:
         del cookies[key]
-
-
-def _drop_tokens_from_jar(jar: CookieJar) -> None:
-    for cookie in [cookie for cookie in jar if _is_token(cookie.value or "")]:
-        jar.clear(cookie.domain, cookie.path, cookie.name)

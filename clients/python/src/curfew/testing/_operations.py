@@ -2,27 +2,40 @@
 
 import time
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._request_scope import current_scope
 from ..errors import RequestRefused
 
 
+class Operation(NamedTuple):
+    fields: dict[str, Any]
+    is_revocation: bool
+    request_id: str | None
+    started_at: float
+
+
 class Operations:
     def __init__(self) -> None:
-        self._all: list[tuple[Mapping[str, Any], str | None, float]] = []
+        self._all: list[Operation] = []
 
-    def record(self, selector: Mapping[str, Any]) -> None:
+    def record(self, fields: dict[str, Any], *, is_revocation: bool) -> None:
         scope = current_scope()
-        self._all.append((selector, scope.id if scope else None, time.monotonic()))
+        self._all.append(Operation(fields, is_revocation, scope.id if scope else None, time.monotonic()))
 
-    def check(self, session: Mapping[str, Any]) -> None:
-        """Raises if another request's operation has selected such a session since this request began."""
-        own = current_scope()
-        for selector, request_id, at in self._all:
-            if own is not None and request_id != own.id and at > own.started_at and matches(selector, session):
-                detail = "the sessions were revoked or changed after this request began; try again"
-                raise RequestRefused(detail, code="request_superseded", status=409)
+    def overlapping_changes(self, session: Mapping[str, Any]) -> list[dict[str, Any]]:
+        """Returns the changes that other requests have made to such a session since this request began.
+
+        Raises if one of them has revoked it.
+        """
+        if (own := current_scope()) is None:
+            return []
+        later = [each for each in self._all if each.request_id != own.id and each.started_at > own.started_at]
+        overlapping = [each for each in later if matches(each.fields, session)]
+        if any(each.is_revocation for each in overlapping):
+            detail = "the sessions were revoked after this request began"
+            raise RequestRefused(detail, code="request_superseded", status=409)
+        return [each.fields for each in overlapping]
 
 
 def matches(selector: Mapping[str, Any], session: Mapping[str, Any]) -> bool:

@@ -85,7 +85,7 @@ class Feeds:
             feed.core.revocations.add(revocation, feed.clocks.read().boot_us)
         feed.core.lease = ENDLESS if self.is_available and not feed.is_closed else NO_LEASE
         feed.watches.end_revoked(revocations)
-        feed.run_watch_callbacks()
+        feed.end_watches_if_stale()
         feed.notify()
 
 

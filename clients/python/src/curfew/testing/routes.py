@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import json
+import math
 import re
 import secrets
 import time
@@ -21,6 +22,7 @@ from ..web.cookie import is_refresh_token
 from ..web.data._entries import encode_value
 from ..web.guard import Guard
 from ..web.identity import REPLACED
+from ..web.state import StepUpNeeded
 from ._browsers import Browsers
 from ._operations import Operations, matches
 from .feeds import ISSUER, encode
@@ -28,8 +30,8 @@ from .rotation import TokenReused
 from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
 
 RESERVED_CLAIMS = re.compile(
-    "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|events|exp|iat|iss|jti|may_act|nbf|"
-    "rev|sid|status|sub|sub_id"
+    "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|curfew_tags|events|exp|iat|iss|jti|"
+    "may_act|nbf|rev|sid|status|sub|sub_id"
 )
 LACKING_MEMBERS = frozenset({"application", "issued_before", "provider"})
 ACTING_SECONDS = 3600
@@ -116,6 +118,9 @@ class Routes:
             type(limit) is not int or limit < 1 or "user_id" not in members or "actor" in members
         ):
             raise _problem(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor")
+        limit_tag = members.get("sessions_per_user_tag")
+        if limit_tag is not None and (limit is None or limit_tag not in members.get("tags", ())):
+            raise _problem(400, "invalid_field", "sessions_per_user_tag must be in tags, with sessions_per_user_max")
         data = base64.b64decode(members.get("data", "") + "==")  # Nodes don't require padding.
         if len(data) > DATA_MAX_BYTES:
             raise _problem(400, "session_data_too_large", "data exceeds session_data_max_bytes")
@@ -148,7 +153,8 @@ class Routes:
             raise _problem(400, "invalid_field", "tags and max_age_seconds require user_id")
         _set_tags(session, members)
         if "user_id" in members:
-            self._operations.check(session)
+            members = self._include_changes(session, members)
+            session["claims"] = members["claims"]
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
         record.browser_id = browser_id
         source = self._replace_sessions(members, session)
@@ -163,10 +169,19 @@ class Routes:
         record.apply_limits(members)
         self.store.records[session["session_id"]] = record
         if limit is not None:
-            active = [other for other in self.store.of_user(members["user_id"]) if other.is_active]
+            selector = {"user_id": members["user_id"], **({"tag": limit_tag} if limit_tag else {})}
+            active = [other for other in self._select(selector) if other.is_active]
             counted = [other for other in active if other.is_provisional == record.is_provisional]
             self.store.end([other for other in counted if "actor" not in other.session][:-limit], EVICTED)
         return record
+
+    def _include_changes(self, session: dict[str, Any], fields: dict[str, Any]) -> dict[str, Any]:
+        """Returns a write's fields with the session's resulting claims and limits, after any overlapping changes."""
+        fields = {**fields, "claims": session["claims"]}
+        for change in self._operations.overlapping_changes(session):
+            fields["claims"] = _merge_patch(fields["claims"], change.get("claims", {}))
+            fields |= {name: min(change[name], fields.get(name, math.inf)) for name in change.keys() & _LIMITS}
+        return _check_objects(fields)
 
     def _replace_sessions(self, members: dict[str, Any], session: dict[str, Any]) -> Record | None:
         """Ends the sessions that a new one replaces, and returns the one whose data it takes."""
@@ -212,10 +227,9 @@ class Routes:
         record = anonymous or self._find_active_session(fields)
         if record.rotation:
             self._require_current(record, fields["session_jwt"])
-        if not Guard(fields.get("required_acr"), fields.get("max_factor_age_seconds")).is_met_by(
-            record.login_claims(), time.time
-        ):
-            raise _problem(401, "reauthentication_required", "the user must verify a factor")
+        guard = Guard(fields.get("required_acr"), fields.get("max_factor_age_seconds"))
+        if not guard.is_met_by(record.login_claims(), time.time):
+            raise StepUpNeeded(*guard, record.login_claims())
         if fields.get("touch") is not False:
             record.touch()
         record.ttl_ends_at = max(record.ttl_ends_at, moment(fields.get("extend_seconds", 0)))
@@ -254,8 +268,13 @@ class Routes:
         fields = _validate_fields(request.members, ChangeRequest.__annotations__)
         record = self._find_updatable_session(request.name)
         self._require_current_token(record, fields.get("replaces_jwt"))
-        if fields.keys() & {"claims", "tags", "add_factor"}:
-            self._operations.check({**record.session, **fields})
+        if fields.get("replace_claims") and not fields.keys() >= {"tags", "claims"}:
+            raise _problem(400, "invalid_field", "replace_claims requires tags and claims")
+        if fields.keys() & {"claims", "tags"}:
+            updated = {**record.session, **fields, "claims": _updated_claims(record, fields)}
+            fields = {**self._include_changes(updated, fields), "replace_claims": True}
+        elif "add_factor" in fields:
+            self._operations.overlapping_changes(record.session)
         token = self._update(record, fields)
         self._find_updatable_session(request.name)
         return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.shown(), **token}
@@ -267,7 +286,9 @@ class Routes:
         records = [record for record in self._select(fields) if record.is_active]
         if fields.get("dry_run"):
             return {**self.store.end([], None), "changed": len(records), "dry_run": True}
-        self._operations.record(fields)
+        for record in records:
+            _check_objects({"claims": _updated_claims(record, fields)})
+        self._operations.record(fields, is_revocation=False)
         for record in records:
             self._update(record, {**fields, "apply": "now"})
         changed = sum(record.is_active for record in records)
@@ -280,14 +301,14 @@ class Routes:
             raise _problem(400, "invalid_field", "tags and limits always apply now")
         session = record.session
         previous_claims = session["claims"]
-        session |= _check_objects({name: _merge_patch(session[name], fields.get(name, {})) for name in _OBJECTS})
+        attributes = _merge_patch(session["attributes"], fields.get("attributes", {}))
+        session |= _check_objects({"claims": _updated_claims(record, fields), "attributes": attributes})
         session["version"] += 1
         _set_tags(session, fields)
         if "add_factor" in fields:
             session["factors"].append(_factor(fields["add_factor"]))
         record.apply_limits(fields)
-        alters_claim = not previous_claims.items() <= session["claims"].items()
-        is_now = must_apply_now or alters_claim or fields.get("confirm") == "everywhere"
+        is_now = must_apply_now or previous_claims != session["claims"] or fields.get("confirm") == "everywhere"
         if not record.is_active:
             self.store.revoke(record, "past the new limit")
         elif "add_factor" in fields:
@@ -346,10 +367,10 @@ class Routes:
             kept = self._find_updatable_session(fields.get("except_session_id", ""))
             if kept.session["user_id"] != fields.get("user_id"):
                 raise _problem(400, "invalid_field", "replace_token requires the user_id of the kept session")
-            self._operations.check(kept.session)
+            self._operations.overlapping_changes(kept.session)
             token = self.store.replace_token(kept)
         if is_operation:
-            self._operations.record(fields)
+            self._operations.record(fields, is_revocation=True)
         return {**self.store.end(records, fields.get("reason")), **token}
 
     def _release_token(self, custom_token: str | None) -> None:
@@ -483,6 +504,11 @@ def _check_objects(fields: dict[str, Any]) -> dict[str, Any]:
         if len(encode_value(fields.get(name)).encode()) > OBJECT_MAX_BYTES:
             raise _problem(400, f"{name}_too_large", f"{name} may have at most {OBJECT_MAX_BYTES} bytes as JSON")
     return fields
+
+
+def _updated_claims(record: Record, fields: dict[str, Any]) -> Any:
+    claims = fields.get("claims", {})
+    return claims if fields.get("replace_claims") else _merge_patch(record.session["claims"], claims)
 
 
 def _set_tags(session: dict[str, Any], fields: dict[str, Any]) -> None:

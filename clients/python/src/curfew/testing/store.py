@@ -1,6 +1,7 @@
 """Internal. The fake cluster's sessions, under the default policy."""
 
 import copy
+import hashlib
 import math
 import os
 import secrets
@@ -122,7 +123,8 @@ class Record:
         """Returns the claims that describe the login's strength and age."""
         newest: dict[str, int] = {}
         for factor in self.session["factors"]:
-            newest[factor["method"]] = max(newest.get(factor["method"], 0), int(seconds_of(factor["at"])))
+            method = "otp" if factor["method"] in ("totp", "hotp") else factor["method"]
+            newest[method] = max(newest.get(method, 0), int(seconds_of(factor["at"])))
         times: dict[str, int] = {}
         for level, combinations in LEVELS.items():
             sets = [methods for text in combinations if (methods := set(text.split())) <= newest.keys()]
@@ -131,7 +133,8 @@ class Record:
         times["aal1"] = max(newest.values(), default=int(seconds_of(self.session["started_at"])))
         acr, auth_time = next(iter(times.items()))
         newer = {level: at for level, at in times.items() if at > auth_time}
-        return {"acr": acr, "amr": [*newest], "auth_time": auth_time, **({"curfew_acr_times": newer} if newer else {})}
+        amr = list(dict.fromkeys(factor["method"] for factor in self.session["factors"]))
+        return {"acr": acr, "amr": amr, "auth_time": auth_time, **({"curfew_acr_times": newer} if newer else {})}
 
 
 class Store:
@@ -171,6 +174,7 @@ class Store:
             **record.login_claims(),
             **({"act": {"sub": session["actor"]["user_id"]}} if "actor" in session else {}),
             **({"curfew_change": record.change} if record.change else {}),
+            **({"curfew_tags": _digest(session["tags"])} if "tags" in session else {}),
             "iss": ISSUER,
             "sub": session["user_id"],
             "aud": audiences[0] if len(audiences) == 1 else audiences,
@@ -220,6 +224,10 @@ class Store:
         session_id = staff.session["session_id"]
         records = self.records.values()
         self.end([each for each in records if each.session.get("actor", {}).get("session_id") == session_id], None)
+
+
+def _digest(tags: list[str]) -> str:
+    return encode(hashlib.sha256("\n".join(tags).encode()).digest()[:12])
 
 
 def default_audience() -> str:

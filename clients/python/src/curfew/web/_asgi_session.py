@@ -87,4 +87,4 @@ class AsgiSession:
 def _without_remember(header: bytes) -> bytes:
     cookies = header.decode("latin-1").split(";")
     kept = (cookie for cookie in cookies if not REMEMBER_COOKIE.fullmatch(cookie.partition("=")[0].strip()))
-    return ";".join(kept).strip().encode("latin-1")
+    return ";".join(kept).strip(" ").encode("latin-1")

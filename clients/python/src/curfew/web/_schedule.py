@@ -54,9 +54,9 @@ def next_touch(session: Session) -> float | None:
     return last_seen + (_parse_time(deadline) - last_seen) / 10
 
 
-def renewal_time(claims: dict[str, Any]) -> float:
+def renewal_time(claims: dict[str, Any], lifetime_fraction: float = 0.6) -> float:
     """Returns when to renew a JWT. Nodes return the same JWT for the first half of its lifetime."""
-    return _time_at(claims, 0.6)
+    return _time_at(claims, lifetime_fraction)
 
 
 def is_usable(claims: dict[str, Any], now: float) -> bool:

@@ -16,8 +16,9 @@ CONFLICT_TITLES = {
     "session_limit_reached": "End another session first",
     "logged_out_at_provider": "Log in again",
     "browser_logged_out": "Log in again",
-    "request_superseded": "Try again",
+    "request_superseded": "Log in again",
 }
+SUPERSEDED_DETAIL = "Your account was signed out while this request was in progress. Sign in again."
 USER_DATA_CODES = frozenset(
     {
         "attributes_too_large",
@@ -69,7 +70,8 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
     title = CONFLICT_TITLES.get(error.code) or TITLES[status]
     if isinstance(error, StepUpRequired):
         title = "Verify another factor"
-    problem = {"status": status, "code": error.code, "title": title, "detail": str(error)}
+    detail = SUPERSEDED_DETAIL if error.code == "request_superseded" else str(error)
+    problem = {"status": status, "code": error.code, "title": title, "detail": detail}
     return Answer(status, json.dumps(problem).encode(), headers)
 
 

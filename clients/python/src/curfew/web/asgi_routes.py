@@ -48,8 +48,8 @@ def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
     if isinstance(views := getattr(app, "view_functions", None), dict):
         yield from ((view, None) for view in views.values())
     if isinstance(routes := getattr(app, "routes", None), list):
-        # New versions of FastAPI keep an included router as one route.
-        for route in getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", iter)(routes):
+        fastapi = sys.modules.get("fastapi.routing")  # It keeps an included router as one route.
+        for route in fastapi.iter_route_contexts(routes) if fastapi else routes:
             yield getattr(route, "endpoint", None), getattr(route, "dependant", None)
             if hasattr(route, "routes"):
                 yield from _routes(route.app, seen)

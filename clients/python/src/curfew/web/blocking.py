@@ -4,15 +4,15 @@ Internal, except for :class:`Session`.
 """
 
 import time
-from collections.abc import Iterable, Iterator
-from typing import Literal, NoReturn, Protocol, Unpack, runtime_checkable
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Literal, NoReturn, Protocol, Unpack, runtime_checkable
 
 from ..types import AcrName, ChangeRequest
 from .app import Web
-from .cut import GRACE_SECONDS, end_response
+from .cut import end_response, grace_seconds
 from .data import SessionData
 from .nodes import run
-from .session import AsyncSession, LoginOptions
+from .session import AsyncSession, Limits, LoginOptions
 from .state import LoginState, Visitor
 
 LOOK_SECONDS = 0.5
@@ -89,13 +89,17 @@ class Session(Visitor):
     def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Merges changes into ``claims`` or ``attributes``. To remove a key at any depth, set it to ``None``.
 
-        ``apply="now"`` invalidates earlier JWTs immediately.
+        Any change of claims invalidates the session's earlier JWTs, unless you pass ``apply="next_jwt"``.
         """
         run(self.steps.change(**changes))
 
+    def switch_to(self, *, tags: list[str], claims: Mapping[str, Any], **limits: Unpack[Limits]) -> None:
+        """Replaces all of the session's tags and claims, as when the user switches organizations."""
+        run(self.steps.switch_to(tags=tags, claims=claims, **limits))
+
     @property
     def ended(self) -> bool:
-        """Whether the session has ended. Check this before each chunk of a streaming response."""
+        """Whether the session has ended or can't be confirmed. Check this before each chunk of a streaming response."""
         return not run(self.steps.goes_on())
 
     def until_ended[T](self, parts: Iterable[T]) -> Iterator[T]:
@@ -107,7 +111,7 @@ class Session(Visitor):
                 if elapsed >= LOOK_SECONDS:
                     if not self.ended:
                         active_at = time.monotonic()
-                    elif self.state.ends_cleanly or elapsed >= LOOK_SECONDS + GRACE_SECONDS:
+                    elif elapsed >= LOOK_SECONDS + grace_seconds(self.state):
                         end_response(self.state)
                         return
                 yield chunk

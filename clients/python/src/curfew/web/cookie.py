@@ -167,6 +167,7 @@ class SessionCookie:
         if not any(map(header.__contains__, names)):
             return {}
         parts = [part.partition("=") for part in header.split(";")]
-        cookies = [(key.strip(), value.strip().strip('"')) for key, _, value in parts]
+        # Stripping other whitespace would accept a name that a browser doesn't treat as starting with `__Host-`.
+        cookies = [(key.strip(" \t"), value.strip().strip('"')) for key, _, value in parts]
         tokens = {token: name for name in names for key, token in cookies if key == name and is_token(token)}
         return dict(list(tokens.items())[:TOKENS_MAX])

@@ -3,7 +3,7 @@
 import errno
 import logging
 
-from ..errors import LoginRequired
+from ..errors import LoginRequired, Unavailable
 from .state import LoginState
 
 GRACE_SECONDS = 1.0
@@ -19,6 +19,11 @@ class SessionHasEnded(ConnectionResetError):
 
     def __init__(self) -> None:
         super().__init__(errno.ECONNRESET, "the session has ended")
+
+
+def grace_seconds(state: LoginState) -> float:
+    """Returns how long a response may continue. An unconfirmed one has already waited for a node."""
+    return 0.0 if state.ends_cleanly or isinstance(state.end, Unavailable) else GRACE_SECONDS
 
 
 def end_response(state: LoginState) -> None:

@@ -30,6 +30,8 @@ REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""
 ISSUER_SECONDS = 300.0
 """How long to cache the issuer from a node while the verifier has none."""
+STREAM_RENEWAL_FRACTION = 0.75
+"""The fraction of a JWT's lifetime after which an open stream renews it."""
 _log = logging.getLogger("curfew")
 
 
@@ -176,14 +178,22 @@ class Identifier:
             raise _credential_error("session_changed")
         return Identity(self._check_while_stale(jwt), jwt, None)
 
-    async def again(self, nodes: Nodes, identity: Identity, *, renew: bool = False) -> Identity:
-        """Revalidates an open connection's credential. With ``renew``, obtains a newer JWT if possible."""
-        if identity.token is None:
-            return await self.by_jwt(nodes, identity.jwt, touch=False)
-        cached = self.memory.find(key_of(identity.token))
-        if renew and cached is not None and cached.jwt == identity.jwt:
-            return await self._renew_shared(nodes, identity.token, is_revoked=False, touch=False)
-        return await self.by_token(nodes, identity.token, touch=False)
+    async def again(self, nodes: Nodes, identity: Identity) -> Identity:
+        """Revalidates an open connection's credential, and renews its JWT before it expires."""
+        try:
+            if identity.token is None:
+                return await self.by_jwt(nodes, identity.jwt, touch=False)
+            cached = self.memory.find(key_of(identity.token))
+            is_due = self._verifier.now() >= renewal_time(peek_claims(identity.session), STREAM_RENEWAL_FRACTION)
+            if is_due and cached is not None and cached.jwt == identity.jwt:
+                return await self._renew_shared(nodes, identity.token, is_revoked=False, touch=False)
+            return await self.by_token(nodes, identity.token, touch=False)
+        except LoginRequired:
+            raise
+        except CurfewError as error:  # The verifier decides, whatever kept the nodes from doing so.
+            message = f"cannot confirm the session: {error}"
+            self.fallback.accept(identity.jwt, Unavailable(message, code="verifier_stale", status=503))
+            return identity
 
     def renew_if_due(self, nodes: BlockingNodes, identity: Identity) -> None:
         """Keeps the cached JWT of a running handler current."""

@@ -1,6 +1,6 @@
 """The session of a request: what a handler reads, and what it can do.
 
-Internal, except for :class:`AsyncSession` and :class:`LoginOptions`.
+Internal, except for :class:`AsyncSession`, :class:`LoginOptions`, and :class:`Limits`.
 """
 
 import asyncio
@@ -12,6 +12,7 @@ import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import Any, Literal, NoReturn, TypedDict, Unpack
 
+from .._calls import timeout_max
 from .._request_scope import RequestScope, within
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import wrong_setting
@@ -21,7 +22,7 @@ from .app import Web, cross_site_error
 from .calls import Noted
 from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
-from .cut import GRACE_SECONDS, end_response
+from .cut import end_response, grace_seconds
 from .data import AsyncSessionData, DataStore
 from .data._errors import report_large_claims
 from .guard import Guard, reject_unknown
@@ -33,10 +34,10 @@ from .state import LoginState, StepUpNeeded, Visitor
 
 USER_AGENT_MAX = 512
 """The maximum number of ``User-Agent`` characters stored in a session."""
-RENEW_AFTER = 0.75
-"""The fraction of a JWT's lifetime after which an open stream renews it. The rest allows for outages."""
 LOOK_SECONDS = 1.0
 """How often an open connection checks for changed claims."""
+CONFIRM_SECONDS = 1.5
+"""How long after the end of the verifier's lease an open connection waits for a node to confirm its session."""
 _LIFETIME_OPTIONS = frozenset({"remember", "ttl_seconds", "idle_timeout_seconds", "rotation"})
 """With any of these, a login's cookie doesn't get the framework's lifetime."""
 
@@ -70,6 +71,15 @@ class LoginOptions(TypedDict, total=False):
     max_age_seconds: int
     sessions_per_user_max: int
     """Lowers the policy's limit on the user's concurrent sessions for this login."""
+    sessions_per_user_tag: str
+    """One of ``tags``. That limit then counts only the sessions with this tag in this application."""
+
+
+class Limits(TypedDict, total=False):
+    """Lowers a session's limits."""
+
+    idle_timeout_seconds: int
+    max_age_seconds: int
 
 
 _LOGIN_OPTIONS = frozenset({*LoginOptions.__annotations__, *StartRequest.__annotations__})
@@ -358,13 +368,13 @@ class AsyncSession(Visitor):
             return
         acr, max_age_seconds = guard
         if identity.token is None:
-            raise StepUpNeeded(acr, max_age_seconds)
+            raise StepUpNeeded(acr, max_age_seconds, identity.session.claims)
         try:  # The session may have a newer factor than its JWT.
             response = await self._nodes.client.authenticate(
                 session_token=identity.token, required_acr=acr, max_factor_age_seconds=max_age_seconds
             )
         except StepUpRequired:
-            raise StepUpNeeded(acr, max_age_seconds) from None
+            raise StepUpNeeded(acr, max_age_seconds, identity.session.claims) from None
         self.state.identity = self.web.identifier.fresh(identity.token, response)
 
     @Noted
@@ -388,7 +398,7 @@ class AsyncSession(Visitor):
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Merges changes into ``claims`` or ``attributes``, or replaces ``tags``. To remove a key, set it to ``None``.
 
-        Changing or removing a claim invalidates the session's earlier JWTs, unless you pass ``apply="next_jwt"``.
+        Any change of claims invalidates the session's earlier JWTs, unless you pass ``apply="next_jwt"``.
         """
         reject_unknown("change", changes, ChangeRequest.__annotations__)
         identity = self.state.logged_in()
@@ -405,6 +415,12 @@ class AsyncSession(Visitor):
             await self._raise_if_ended(identity, error)
             raise
         await self._adopt(identity, response, needs_jwt=alters_jwt)
+
+    @Noted
+    async def switch_to(self, *, tags: list[str], claims: Mapping[str, Any], **limits: Unpack[Limits]) -> None:
+        """Replaces all of the session's tags and claims, as when the user switches organizations."""
+        reject_unknown("switch_to", limits, Limits.__annotations__)
+        await self.change(tags=tags, claims=dict(claims), replace_claims=True, **limits)
 
     async def _raise_if_ended(self, identity: Identity, error: RequestRefused) -> None:
         """A write to an ended session fails with 409. Checking the credential again yields the usual 401."""
@@ -445,16 +461,26 @@ class AsyncSession(Visitor):
             self._set_rotating_identity(identity)
 
     async def ended(self) -> None:
-        """Waits until the session ends, keeping its JWT and claims up to date in the meantime."""
-        while self.state.provisional_token is not None and await self.goes_on():  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_SECONDS)
-        while (identity := self.state.identity) is not None:
-            if await self._wait_for_revocation(identity) and self.state.identity is identity:
+        """Waits until the session ends or can't be confirmed, keeping its JWT and claims up to date in the meantime."""
+        while self.state.has_login and self.state.end is None:
+            if (identity := self.state.identity) is None:
+                await asyncio.sleep(LOOK_SECONDS)
+            elif await self._wait_for_revocation(identity) and self.state.identity is identity:
                 self.state.end = LoginRequired(
                     "the session has ended; log in again", code="session_revoked", status=401
                 )
-            if not await self.goes_on():
-                return
+            async with self._check_lock:
+                await self.goes_on()
+
+    @functools.cached_property
+    def _check_lock(self) -> asyncio.Lock:
+        return asyncio.Lock()
+
+    async def wait_for_check(self) -> None:
+        """Internal. Holds back a connection's next message while :meth:`ended` is waiting for a node."""
+        if self.state.has_begun and self._check_lock.locked():
+            async with self._check_lock:
+                pass
 
     async def until_ended[T](self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
         """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
@@ -464,6 +490,7 @@ class AsyncSession(Visitor):
         try:
             while True:
                 await asyncio.wait({chunk, session_end}, return_when=asyncio.FIRST_COMPLETED)
+                await self.wait_for_check()
                 if session_end.done():
                     session_end.result()
                     end_response(self.state)
@@ -479,36 +506,31 @@ class AsyncSession(Visitor):
     async def time_to_cut(self) -> None:
         """Internal. Waits until the session ends, plus a grace period for downloads."""
         await self.ended()
-        if not self.state.ends_cleanly:
-            await asyncio.sleep(GRACE_SECONDS)
+        if seconds := grace_seconds(self.state):
+            await asyncio.sleep(seconds)
 
-    async def goes_on(self, *, renew: bool = False) -> bool:
-        """Internal. Whether the session is active. During an outage, it stays active until its JWT expires."""
-        state = self.state
-        identity = self.state.identity
-        if state.provisional_token is not None and state.end is None:
-            try:
-                await self.web.identifier.check_provisional(self._nodes, state.provisional_token)
-            except CurfewError as error:
-                state.end = error
-            return state.end is None
-        if identity is None or state.end is not None:
+    async def goes_on(self) -> bool:
+        """Internal. Whether the verifier or a node confirms that the session is active."""
+        state, identity = self.state, self.state.identity
+        if state.end is not None:
             return False
-        now = self.web.request_verifier.now
-        renew = renew or now() >= _renewal_time(identity.session.claims)
+        previous = timeout_max.set(self.web.request_verifier.lease_seconds() + CONFIRM_SECONDS)
         try:
-            renewed = await self.web.identifier.again(self._nodes, identity, renew=renew)
+            if identity is not None:
+                renewed = await self.web.identifier.again(self._nodes, identity)
+                if state.identity is identity and renewed.jwt != identity.jwt:
+                    state.identity = renewed
+            elif state.provisional_token is not None:
+                await self.web.identifier.check_provisional(self._nodes, state.provisional_token)
         except CurfewError as error:
-            has_ended = isinstance(error, LoginRequired) or now() >= identity.session.expires_at.timestamp()
-            if has_ended and state.identity is identity:
+            if state.identity is identity:
                 state.end = error
-        else:
-            if state.identity is identity and renewed.jwt != identity.jwt:
-                state.identity = renewed
-        return state.identity is not None and state.end is None
+        finally:
+            timeout_max.reset(previous)
+        return state.has_login and state.end is None
 
     async def _wait_for_revocation(self, identity: Identity) -> bool:
-        """Waits for up to ``LOOK_SECONDS``, and returns whether the session was revoked."""
+        """Waits for up to ``LOOK_SECONDS`` or until the lease ends, and returns whether the session was revoked."""
         loop = asyncio.get_running_loop()
         wakeup = asyncio.Event()
         codes: list[str] = []
@@ -520,7 +542,8 @@ class AsyncSession(Visitor):
                     loop.call_soon_threadsafe(wakeup.set)
 
         unwatch = self.web.request_verifier.watch(identity.session, on_revocation)
-        timer = loop.call_later(LOOK_SECONDS, wakeup.set)
+        lease_seconds = self.web.request_verifier.lease_seconds()
+        timer = loop.call_later(min(LOOK_SECONDS, lease_seconds or LOOK_SECONDS), wakeup.set)
         try:
             await wakeup.wait()
         finally:
@@ -641,9 +664,3 @@ async def _next_chunk[T](parts: AsyncIterator[T]) -> list[T]:
     async for chunk in parts:
         return [chunk]
     return []
-
-
-def _renewal_time(claims: dict[str, Any]) -> float:
-    issued_at = int(claims["iat"])
-    expires_at = int(claims["exp"])
-    return issued_at + (expires_at - issued_at) * RENEW_AFTER

@@ -24,8 +24,11 @@ NODE_PROMPT_SECONDS = 1.0
 class StepUpNeeded(StepUpRequired):
     """The user must verify a factor. The response states the requirement (RFC 9470)."""
 
-    def __init__(self, acr: str | None, max_age_seconds: int | None) -> None:
-        super().__init__("verify another factor first", code="reauthentication_required", status=401)
+    def __init__(self, acr: str | None, max_age_seconds: int | None, claims: dict[str, Any]) -> None:
+        current = f"the session has level {claims.get('acr')} (methods: {', '.join(claims.get('amr', ())) or 'none'})"
+        age = "" if max_age_seconds is None else f" within the last {max_age_seconds} seconds"
+        message = f"{current}, but {acr or 'a factor'} is required{age}; verify another factor first"
+        super().__init__(message, code="reauthentication_required", status=401)
         self.acr = acr
         self.max_age_seconds = max_age_seconds
 
@@ -85,7 +88,7 @@ class LoginState:
     """Whether the response depends on the session."""
     was_read_for_user: bool = False
     end: CurfewError | None = None
-    """Why the session ended while the connection was open."""
+    """Why the open connection must close: the session has ended, or nothing confirms it."""
     ends_cleanly: bool = False
     """True for event streams and WebSockets, whose clients don't mistake a close for a complete body."""
     is_cut: bool = False

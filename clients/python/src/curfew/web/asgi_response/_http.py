@@ -116,6 +116,7 @@ class Response:
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
     async def _forward(self, message: Message) -> None:
+        await self._session.wait_for_check()
         if self._has_cancelled or self._state.is_cut:
             raise SessionHasEnded
         if self._is_replaced:

@@ -22,15 +22,29 @@ async def close_socket(send: Send, code: int, reason: str = "") -> None:
 class Socket:
     """Forwards an application's messages, and closes the WebSocket when the session ends."""
 
-    def __init__(self, session: AsyncSession, send: Send, save_logout: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        session: AsyncSession,
+        receive: Callable[[], Awaitable[Message]],
+        send: Send,
+        save_logout: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._receive = receive
         self._save_logout = save_logout
         self._session = session
         self._send = send
         self._watcher: asyncio.Task[None] | None = None
         self.is_cut = False
+        self._close_code = 1008
         session.state.ends_cleanly = True
 
+    async def receive(self) -> Message:
+        message = await self._receive()
+        await self._session.wait_for_check()
+        return {"type": "websocket.disconnect", "code": self._close_code} if self.is_cut else message
+
     async def send(self, message: Message) -> None:
+        await self._session.wait_for_check()
         if self.is_cut:
             raise SessionHasEnded
         await self._save_logout()
@@ -52,4 +66,5 @@ class Socket:
         if isinstance(self._session.state.end, (LoginRequired, type(None))):
             await close_socket(self._send, 1008, "the session has ended")
         else:
+            self._close_code = 1013
             await close_socket(self._send, 1013, "try again later")
