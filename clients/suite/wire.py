@@ -84,7 +84,7 @@ class Exchange:
             lines["content-length"] = str(len(content))
         head = "".join(f"{name}: {value}\r\n" for name, value in lines.items())
         self._socket = socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS)
-        self._socket.sendall(f"{request} HTTP/{version}\r\n{head}\r\n".encode() + content)
+        self._socket.sendall(f"{request} HTTP/{version}\r\n{head}\r\n".encode(errors="surrogateescape") + content)
         self.stream = http.client.HTTPResponse(self._socket)
 
     def __enter__(self) -> Exchange:

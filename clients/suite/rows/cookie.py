@@ -1,3 +1,5 @@
+from urllib.parse import quote
+
 from shop import Shop, row
 from wire import Headers, SetCookie, until
 
@@ -108,3 +110,13 @@ def login_in_another_process_keeps_its_cookie(shop: Shop) -> None:
     for _ in range(3):
         refusal = until("401", lambda: it if (it := shop.ask("GET /me", earlier.cookie)).status == 401 else None)
         assert refusal.session_cookie is None
+
+
+@row("sessions")
+def other_cookies_never_choose_the_user(shop: Shop) -> None:
+    own, planted = shop.start().cookie["cookie"], shop.start(f"{shop.user}-other").cookie["cookie"]
+    encoded = f"theme={quote(f'dark; {planted}')}"
+    assert shop.me({"cookie": f"{encoded}; {own}"})["user_id"] == shop.user
+    # A browser lets a sibling host set the last two names. They begin with the bytes 0xA0 and 0x85.
+    for cookie in (encoded, planted.replace("_", "%5F", 1), f"a=b; \udca0{planted}", f"a=b; \udc85{planted}"):
+        assert shop.ask("GET /me", {"cookie": cookie}).status in (400, 401), cookie

@@ -1,7 +1,7 @@
 """Revocations and changes by user or tag, and the requests that overlap them."""
 
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 
 from rows.data import Step, data_request
 from rows.rotation import Device, cookie, refresh_cookie
@@ -24,19 +24,50 @@ def revoke_tag(shop: Shop, tag: str) -> int:
 
 
 @row("sessions")
-def login_cannot_overtake_a_revocation_or_a_change(shop: Shop) -> None:
+def login_cannot_overtake_a_revocation(shop: Shop) -> None:
     tag = f"org:{shop.user}"
     login = ("login-with-tag", shop.user, tag)
-    demotion = {"tag": tag, "claims": {"role": "guest"}}
-    for operation in (
-        shop.revoke,
-        lambda: revoke_tag(shop, tag),
-        lambda: shop.call("POST", "/v1/sessions/change", demotion),
-    ):
+    for operation in (shop.revoke, lambda: revoke_tag(shop, tag)):
         assert overlap(shop, operation, login).expect(409).session_cookie is None
     assert revoke_tag(shop, tag) == 0
     overlap(shop, lambda: revoke_tag(shop, f"{tag}-other"), login).expect(200)
     overlap(shop, shop.revoke, ("login-ignoring-overlap", shop.user)).expect(200)
+
+
+@row("sessions", "network", alone=True)
+def login_cannot_overtake_a_revocation_of_everyone(shared: Shop) -> None:
+    with shared.application.cluster.dedicated() as cluster, shared.application.second_instance(cluster) as application:
+        shop = Shop(application)
+
+        def revoke_everyone() -> None:
+            shop.call("POST", "/v1/sessions/revoke", {"issued_before": datetime.now(UTC).isoformat()})
+
+        assert overlap(shop, revoke_everyone, ("login", shop.user)).expect(409).session_cookie is None
+        shop.me(shop.login())
+
+
+def set_role(shop: Shop, tag: str, role: str) -> None:
+    shop.call("POST", "/v1/sessions/change", {"tag": tag, "claims": {"role": role}})
+
+
+@row("sessions")
+def login_includes_only_a_change_that_it_overlaps(shop: Shop) -> None:
+    tag = f"org:{shop.user}"
+    login = ("login-with-tag", shop.user, tag)
+    cookie = overlap(shop, lambda: set_role(shop, tag, "guest"), login).expect(200).session_cookie
+    assert cookie and shop.me(cookie.header)["role"] == "guest"
+    cookie = shop.ask(data_request(login)).expect(200).session_cookie
+    assert cookie and shop.me(cookie.header)["role"] is None
+
+
+@row("sessions")
+def update_and_step_up_keep_a_change_that_they_overlap(shop: Shop) -> None:
+    tag = f"org:{shop.user}"
+    session = shop.start()
+    overlap(shop, lambda: set_role(shop, tag, "guest"), ("set-tag", tag), session.cookie).expect(200)
+    assert shop.me(session.cookie)["role"] == "guest"
+    cookie = overlap(shop, lambda: set_role(shop, tag, "buyer"), ("factor",), session.cookie).expect(200).session_cookie
+    assert cookie and shop.me(cookie.header)["role"] == "buyer"
 
 
 @row("sessions")

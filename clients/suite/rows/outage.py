@@ -4,6 +4,7 @@ from typing import Any
 
 from application import START_SECONDS
 from proxy import Fault
+from rows.streams import SOON_SECONDS, open_events
 from rows.trouble import fail
 from rows.verifiers import verdict
 from shop import Session, Shop, bearer, row
@@ -34,6 +35,27 @@ def public_route_keeps_working_for_logged_in_users(shop: Shop) -> None:
     until("GET /me returns 503", lambda: shop.ask("GET /me", bearer(session.jwt)).status == 503)
     for headers in ({}, bearer(session.jwt), session.cookie):
         assert shop.ask("GET /public", headers).expect(200).text == "public"
+
+
+@row("network", "streams", alone=True)
+def jwt_stream_ends_with_the_lease(shop: Shop) -> None:
+    session = shop.start()
+    with open_events(shop, session) as events:
+        fail(shop, Fault.HANGS, Fault.HANGS)
+        events.ends_properly(SOON_SECONDS)
+    fail(shop, Fault.NONE, Fault.NONE)
+    verdict(shop, session).expect(200)
+
+
+@row("network", "sessions", alone=True)
+def cookie_streams_end_with_the_lease(shop: Shop) -> None:
+    cookie = shop.start().cookie
+    with shop.send("GET /events", cookie) as events, shop.send("GET /download?rows=3000", cookie) as download:
+        for stream in (events, download):
+            stream.head().expect(200)
+        fail(shop, Fault.DOWN, Fault.DOWN)
+        events.ends_properly(SOON_SECONDS)
+        assert not download.ends_properly(SOON_SECONDS)
 
 
 @row("network", "accept", alone=True)
