@@ -14,9 +14,12 @@ function decode(text) {
   }
 }
 
-/** The address of a view. `id` identifies what the view shows. Empty `query` parameters are omitted. */
+/**
+ * The address of a view. `id` identifies what the view shows. Empty `query` parameters are omitted, except for those
+ * of a dialog, which might affect more without them.
+ */
 export function href(view, id = '', query = {}) {
-  const search = String(new URLSearchParams(Object.entries(query).filter(([, value]) => value)));
+  const search = String(new URLSearchParams(Object.entries(query).filter(([name, value]) => value || isOfDialog(name))));
   return `#/${view}${id === '' ? '' : `/${encodeURIComponent(id)}`}${search && `?${search}`}`;
 }
 
@@ -47,7 +50,7 @@ export function go(to, state = {}) {
 
 /** The address of the current page with a dialog open. */
 export function withDialog(name, parameters = {}) {
-  const named = Object.entries(parameters).map(([key, value]) => [`dialog.${key}`, value]);
+  const named = Object.entries(parameters).map(([key, value]) => [`dialog.${key}`, value ?? '']);
   return withQuery({ ...here().query, dialog: name, ...Object.fromEntries(named) });
 }
 

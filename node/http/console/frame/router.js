@@ -146,6 +146,7 @@ async function showDialog(parameters, key) {
   const opened = page;
   let wanted;
   try {
+    if (Object.values(parameters).includes('')) throw new Failure(400, 'invalid_field', 'This link is incomplete.');
     wanted = await prepare(parameters);
   } catch (failure) {
     if (!(failure instanceof Failure)) throw failure;

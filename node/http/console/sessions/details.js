@@ -24,13 +24,15 @@ export const session = {
   draw({ device, whole, explained, kept }) {
     const { session_id: id, user_id: user, status } = whole;
     const may = can('sessions:revoke');
+    // The same user ID can be someone else in another application. Console sessions belong to no application.
+    const others = { user, except: id, ...(!user?.startsWith('console:') && { application: device.application }) };
     // The search stores the node's explanation of the token or JWT here. Its status may differ from the session's.
     const credential = history.state?.credential;
     return [
       heading(
         named(deviceName(device)),
         dotted(['Session for ', userLink(user)], ...deviceFacts(device, { hasLink: true }), ago(whole.last_seen_at)),
-        may && user !== null && opens('Revoke all other sessions …', 'end', { user, except: id }),
+        may && user !== null && opens('Revoke all other sessions …', 'end', others),
         may && status === 'active' && opens('Revoke this session …', 'end', { session: id }, { class: 'danger' }),
       ),
       credential &&

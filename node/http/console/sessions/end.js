@@ -14,31 +14,44 @@ import { storedSessions } from './stored.js';
 
 const PATH = '/v1/sessions/revoke';
 
+/** The field of the request for each parameter of a dialog. */
+const FIELDS = new Map([
+  ['session', 'session_id'],
+  ['user', 'user_id'],
+  ['tag', 'tag'],
+  ['provider', 'provider'],
+  ['except', 'except_session_id'],
+  ['before', 'issued_before'],
+  ['application', 'application'],
+]);
+
+/** Converts every parameter, because the selector would match more sessions without one of them. */
+function selector(parameters) {
+  const convert = ([name, value]) => {
+    if (name === 'all' && value === 'yes') return ['all_applications', true];
+    if (!FIELDS.has(name)) throw new Failure(400, 'invalid_field', 'This link contains an invalid parameter.');
+    return [FIELDS.get(name), value];
+  };
+  const criteria = Object.entries(parameters).filter(([name]) => name !== 'name');
+  return Object.fromEntries(criteria.map(convert));
+}
+
+/** Counts the selected sessions. Returns `null` if the operator must first choose an application. */
+const count = (selected) =>
+  ask(PATH, { ...selected, dry_run: true }).catch((failure) =>
+    failure.code === 'user_ambiguous' ? null : Promise.reject(failure),
+  );
+
 /**
  * Revokes one `session`, the sessions of a `user` (optionally `except` one), `tag`, or `provider`, or those created
  * `before` a time. The selection is limited to one `application`, or means `all` of them.
  */
 export async function end(parameters) {
   const { session, user, tag, provider, except, before, application, all } = parameters;
-  const selected = session
-    ? { session_id: session }
-    : {
-        user_id: user,
-        tag,
-        provider,
-        except_session_id: except,
-        issued_before: before,
-        application,
-        all_applications: Boolean(all),
-      };
+  const selected = selector(parameters);
   if (before && Number.isNaN(Date.parse(before)))
     throw new Failure(400, 'invalid_field', 'This link contains an invalid time.');
-  const [counted, device] = await Promise.all([
-    ask(PATH, { ...selected, dry_run: true }).catch((failure) =>
-      failure.code === 'user_ambiguous' ? null : Promise.reject(failure),
-    ),
-    session && showDevice(session),
-  ]);
+  const [counted, device] = await Promise.all([count(selected), session && showDevice(session)]);
   if (!counted) return chooseApplication(parameters, selected);
   const { revoked: total, applications, stored_sessions: unseen } = counted;
   const subject = {
@@ -57,6 +70,7 @@ export async function end(parameters) {
           (user || subject.scope === 'all') && [' for ', named(user ?? 'all users')],
           narrowing(tag, provider),
           application && [' in ', named(application)],
+          all && ' in all applications',
         ],
     '?',
   ];
@@ -156,14 +170,14 @@ async function revoke(selected, subject, reason, draw) {
 }
 
 /** Asks for a time, and then offers to revoke the older sessions of `user` or of all users. */
-export function endOlder({ user }) {
+export function endOlder(parameters) {
   const setNow = () => {
     const now = new Date();
     const local = new Date(now - now.getTimezoneOffset() * 60000);
     document.querySelector('#field-before').value = local.toISOString().slice(0, 19);
   };
   return {
-    title: ['Revoke older sessions for ', named(user ?? 'all users')],
+    title: ['Revoke older sessions for ', named(parameters.user ?? 'all users')],
     content: [
       field(
         'Created before',
@@ -174,13 +188,13 @@ export function endOlder({ user }) {
     ],
     button: 'Count sessions',
     async act(form) {
-      const before = new Date(form.get('before')).toISOString();
+      const older = { ...parameters, name: 'end', before: new Date(form.get('before')).toISOString() };
       // The node rejects a time in the future. Checking now lets the operator correct it in this dialog.
-      await ask(PATH, { user_id: user, issued_before: before, all_applications: Boolean(user), dry_run: true }).catch((failure) =>
+      await count(selector(older)).catch((failure) =>
         Promise.reject(Object.assign(failure, failure.status === 400 && { field: 'before' })),
       );
       document.querySelector('dialog')?.classList.remove('waits');
-      goToDialog('end', { user, before });
+      goToDialog('end', older);
     },
   };
 }
