@@ -9,7 +9,7 @@ import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
 import { ambient, RequestScope } from "./client/request-scope.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
-import type { Cookie } from "./web/cookies/cookies.js";
+import { type Cookie, withChanges } from "./web/cookies/cookies.js";
 import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type GuardOptions, makeGuard, warnBeforeRedirect } from "./web/guard.js";
 import type { WebRequest } from "./web/request.js";
@@ -46,6 +46,8 @@ interface SharedState {
   /** Each request has its own cookie store, and so does the render that follows a server action. */
   requests?: WeakMap<CookieStore, { readonly cookie: string; readonly session: Promise<RequestSession> }>;
   scopes?: WeakMap<CookieStore, RequestScope>;
+  /** The cookies that this package has set, by the request's headers, which an action shares with its render. */
+  changes?: WeakMap<object, Map<string, string>>;
 }
 
 /** Next.js loads this module several times into one process. All copies share one verifier. */
@@ -98,19 +100,21 @@ export function curfew(): Promise<RequestSession> {
 /** Calls during one request share a session, and therefore one check, until a cookie changes. */
 async function currentSession(): Promise<RequestSession> {
   const [requestHeaders, store] = await Promise.all([headers(), cookies()]);
-  // After a login in a server action, only the cookie store contains the new cookie.
-  const currentCookies = store.getAll().map(({ name, value }) => `${name}=${value}`);
-  // After a logout, the header still contains the deleted cookies.
-  const sentCookies = (requestHeaders.get("cookie") ?? "")
-    .split(/; */)
-    .filter((pair) => !currentCookies.includes(pair.replace(/=.*/, "=")));
-  const cookie = [...currentCookies, ...sentCookies].join("; ");
+  // Never read credentials from the cookie store, which decodes values and keeps only one cookie of each name.
+  const cookie = withChanges(requestHeaders.get("cookie"), changedCookies(requestHeaders));
   const requests = ((shared[SHARED] ??= {}).requests ??= new WeakMap());
   const opened = requests.get(store);
   if (opened?.cookie === cookie) return opened.session;
   const session = openSession(requestHeaders, store, cookie);
   requests.set(store, { cookie, session });
   return session;
+}
+
+function changedCookies(requestHeaders: object): Map<string, string> {
+  const changes = ((shared[SHARED] ??= {}).changes ??= new WeakMap());
+  const changed = changes.get(requestHeaders) ?? new Map<string, string>();
+  changes.set(requestHeaders, changed);
+  return changed;
 }
 
 async function openSession(
@@ -130,6 +134,7 @@ async function openSession(
       hasBegun: () => false,
       setCookie: (cookie) => {
         setNextCookie(store, cookie);
+        changedCookies(requestHeaders).set(cookie.name, cookie.value);
       },
     },
     scopeOf(store),

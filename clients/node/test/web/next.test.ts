@@ -170,6 +170,18 @@ describe("Next.js", { skip: missingBinary, timeout: SUITE_TIMEOUT_MS }, () => {
     assert.match((await browser.get("/cart")).text, /cart:undefined</);
   });
 
+  test("another cookie's value never chooses the user", async () => {
+    const cookieOf = async (user_id: string): Promise<string> =>
+      `sid=${(await cluster.client.start({ user_id })).session_token}`;
+    const [own, planted] = [await cookieOf("bob"), `lang=${encodeURIComponent(`en; ${await cookieOf("mallory")}`)}`];
+    const userOf = async (cookie: string): Promise<string> =>
+      (await fetch(`${browser.origin}/plain`, { headers: { cookie } })).text();
+    assert.deepEqual(
+      [await userOf(`${planted}; ${own}`), await userOf(`${own}; ${planted}`), await userOf(planted)],
+      ["bob", "bob", ""],
+    );
+  });
+
   test("after a revocation, a server action sends the router to the login page", async () => {
     await submitForm("/");
     const action = /name="\$ACTION_ID_(\w+)"/.exec((await browser.get("/account")).text)?.[1] ?? "";

@@ -25,15 +25,22 @@ export interface WebResponse {
 
 /** Returns the unquoted values of all cookies with this name, in header order. */
 export function cookieValues(header: string | null, name: string): string[] {
-  const values: string[] = [];
-  for (const pair of (header ?? "").split(";")) {
-    const equals = pair.indexOf("=");
-    if (equals === -1 || pair.slice(0, equals).trim() !== name) continue;
-    const value = pair.slice(equals + 1).trim();
-    const isQuoted = value.length > 1 && value.startsWith('"') && value.endsWith('"');
-    values.push(isQuoted ? value.slice(1, -1) : value);
-  }
-  return values;
+  return (header ?? "")
+    .split(";")
+    .filter((pair) => nameOf(pair) === name)
+    .map((pair) => pair.slice(pair.indexOf("=") + 1).trim())
+    .map((value) => /^"(.*)"$/.exec(value)?.[1] ?? value);
+}
+
+/** Returns the `Cookie` header with some values replaced. An empty value removes its cookie. */
+export function withChanges(header: string | null, changes: ReadonlyMap<string, string>): string {
+  const kept = (header?.split(";") ?? []).filter((pair) => !changes.has(nameOf(pair) ?? ""));
+  return [...kept, ...[...changes].flatMap(([name, value]) => (value === "" ? [] : `${name}=${value}`))].join(";");
+}
+
+/** Skips only the whitespace that browsers do. With any other character before it, `__Host-` protects nothing. */
+function nameOf(pair: string): string | undefined {
+  return /^[ \t]*([^ \t=]+)[ \t]*=/.exec(pair)?.[1];
 }
 
 /** Returns the `Set-Cookie` header value. */
