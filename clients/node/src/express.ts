@@ -91,20 +91,15 @@ preventUseAsNestGuard(requireLogin);
 export function devices(options?: DevicesOptions): Middleware {
   checkDevicesOptions(options);
   return (request, response, next) => {
-    devicesPage(sessionOf(request), request, options).then(
-      (page) => {
+    devicesPage(sessionOf(request), request, options)
+      .then((page) => {
         send(response, page);
-      },
-      (error: unknown) => {
-        handleError(error, response, next);
-      },
-    );
+      })
+      .catch((error: unknown) => {
+        if (error instanceof CurfewError && !response.headersSent) send(response, reportProblem(error));
+        else next(error);
+      });
   };
-}
-
-function handleError(error: unknown, response: ServerResponse, next: Next): void {
-  if (error instanceof CurfewError && !response.headersSent) send(response, reportProblem(error));
-  else next(error);
 }
 
 function sessionOf(request: IncomingMessage & { curfew?: RequestSession }): RequestSession {

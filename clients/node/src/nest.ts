@@ -8,7 +8,7 @@
  *
  * @module
  */
-import type { IncomingMessage } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import {
   type ArgumentsHost,
   type CanActivate,
@@ -47,10 +47,8 @@ export interface AsyncSettings extends Pick<DynamicModule, "imports">, Pick<Fact
 
 /** The request properties that Express and Fastify have in common. */
 type NestRequest = Pick<IncomingMessage, "headers"> & { curfew?: RequestSession | null };
-interface NestResponse {
-  readonly raw?: { readonly headersSent: boolean; destroy(): void };
-  readonly headersSent: boolean;
-  destroy(): void;
+interface NestResponse extends Pick<ServerResponse, "headersSent" | "writableEnded" | "destroy"> {
+  readonly raw?: ServerResponse;
   header(name: string, value: string): unknown;
   status(status: number): { send(body: string): unknown };
 }
@@ -206,7 +204,7 @@ export class CurfewFilter implements ExceptionFilter {
     const response = host.switchToHttp().getResponse<NestResponse>();
     const raw = response.raw ?? response;
     if (raw.headersSent) {
-      raw.destroy();
+      if (!raw.writableEnded) raw.destroy();
       return;
     }
     const answer = error instanceof GuardRejection ? error.answer : reportProblem(error);

@@ -194,12 +194,12 @@ test("a save encodes only the keys that the handler used", async (t) => {
   );
 });
 
-test("an assigned value is encoded once for the save, and once to detect a later change", async (t) => {
+test("an assigned value is encoded only once", async (t) => {
   cluster.reset();
   const visitor = await Visitor.of(t, [curfew({ session: true })]);
   const toJSON = t.mock.fn(() => "tea");
   await visitor.store({ cart: { toJSON } });
-  assert.deepEqual([toJSON.mock.callCount(), await visitor.values()], [2, { cart: "tea" }]);
+  assert.deepEqual([toJSON.mock.callCount(), await visitor.values()], [1, { cart: "tea" }]);
 });
 
 test("a stored key named __proto__ is an ordinary value", async (t) => {

@@ -5,6 +5,9 @@ import { BODY_HEADERS } from "../response-head.js";
 
 type Method = (...args: unknown[]) => unknown;
 
+const OUTPUT_METHODS = ["writeHead", "write", "end", "flushHeaders"] as const;
+const HEADER_METHODS = ["setHeader", "appendHeader", "removeHeader"] as const;
+
 const heldResponses = new WeakSet<ServerResponse>();
 
 /** Whether it is too late to set a cookie. A held response looks started to everyone else. */
@@ -14,21 +17,27 @@ export function hasBegun(response: ServerResponse): boolean {
 
 /**
  * Calls `prepare` before the response starts and before it ends. If that returns a promise, the output waits for it. If
- * it fails, an error replaces the response.
+ * it fails, an error replaces the response. A second response can't alter the one that waits.
  */
 export function holdResponse(response: ServerResponse, prepare: (status: number) => Promise<unknown> | null): void {
   // During a handshake, Socket.IO passes a stub.
   if (!("once" in response)) return;
-  const methods = response as unknown as Record<"writeHead" | "write" | "end" | "flushHeaders", Method>;
+  const methods = response as unknown as Record<(typeof OUTPUT_METHODS | typeof HEADER_METHODS)[number], Method>;
   const { writeHead, end } = methods;
   let state: "open" | "sending" | "held" | "failed" = "open";
+  let isEnded = false;
+  let awaited: Promise<unknown> | null = null;
+  let head: Partial<ServerResponse> = {};
   const queue: (() => unknown)[] = [];
 
   const release = (next: "open" | "failed"): void => {
     state = next;
-    if (heldResponses.delete(response)) Reflect.deleteProperty(response, "headersSent");
+    if (!heldResponses.delete(response)) return;
+    Reflect.deleteProperty(response, "headersSent");
+    Object.assign(response, head);
   };
   const fail = (error: unknown): void => {
+    if (state === "failed") return;
     release("failed");
     const isKnown = error instanceof CurfewError;
     const { status, headers, body } = reportProblem(
@@ -47,7 +56,7 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
   const resume = (): void => {
     release("open");
     for (const call of queue.splice(0)) call();
-    if (state === "open" && !response.writableEnded && !response.writableNeedDrain) response.emit("drain");
+    if (!isEnded && !response.writableNeedDrain) response.emit("drain");
   };
   const holdIfNeeded = (status: number): void => {
     let pending;
@@ -58,32 +67,50 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
     }
     if (pending === null) return;
     state = "held";
-    pending.then(resume).catch(fail);
+    const all = (awaited = Promise.all([awaited, pending]));
+    all
+      .then(() => {
+        if (awaited === all) resume();
+      })
+      .catch(fail);
     if (response.headersSent) return;
+    // HTTP/2 has no status messages, and warns if one is read.
+    head = { statusCode: status, ...(!("stream" in response) && { statusMessage: response.statusMessage }) };
     heldResponses.add(response);
     Object.defineProperty(response, "headersSent", { value: true, configurable: true });
   };
+  const send = (method: Method | undefined, args: unknown[]): unknown => {
+    state = "sending";
+    try {
+      return method?.apply(response, args);
+    } finally {
+      state = "open";
+    }
+  };
 
-  for (const name of ["writeHead", "write", "end", "flushHeaders"] as const) {
+  for (const name of HEADER_METHODS) {
+    const original = methods[name];
+    methods[name] = (...args) => (heldResponses.has(response) ? response : original.apply(response, args));
+  }
+  for (const name of OUTPUT_METHODS) {
     const original = methods[name] as Method | undefined;
-    const patched: Method = (...args) => {
+    methods[name] = (...args) => {
+      if (state === "sending") return original?.apply(response, args);
       // Later middleware, such as compression, must see the headers before the first chunk.
       if (name === "flushHeaders" && state === "open" && !response.headersSent) response.writeHead(response.statusCode);
-      if (state === "open" && (name === "end" || !response.headersSent))
-        holdIfNeeded(name === "writeHead" ? Number(args[0]) : response.statusCode);
-      if (state === "sending") return original?.apply(response, args);
-      if (state === "open") {
-        state = "sending";
-        try {
-          return original?.apply(response, args);
-        } finally {
-          state = "open";
-        }
-      }
+      if (state !== "failed" && !isEnded && (name === "end" || !response.headersSent))
+        holdIfNeeded(name === "writeHead" ? Number(args[0]) : (head.statusCode ?? response.statusCode));
+      // Without a listener, the error for output after the end would stop the process.
+      if (isEnded && response.listenerCount("error", warn) === 0) response.on("error", warn);
+      isEnded ||= name === "end";
+      if (state === "open") return send(original, args);
       // Compression middleware calls `writeHead` again before each chunk.
-      if (state === "held" && (name !== "writeHead" || queue.length === 0)) queue.push(() => patched(...args));
+      if (state === "held" && (name !== "writeHead" || queue.length === 0)) queue.push(() => send(original, args));
       return name === "write" ? false : response;
     };
-    methods[name] = patched;
   }
+}
+
+function warn(error: Error): void {
+  process.emitWarning(error);
 }

@@ -62,7 +62,7 @@ export class SessionObject {
   /** Whether this request has logged out and stored nothing since. */
   #isLoggedOut = false;
   #queue: Promise<unknown> = Promise.resolve();
-  #runningSaves = 0;
+  #queuedCount = 0;
   #saveError: Error | null = null;
 
   /** `newValues` creates an empty object with the framework's methods. */
@@ -168,7 +168,6 @@ export class SessionObject {
   }
 
   save(): Promise<void> {
-    this.#runningSaves++;
     return this.#enqueue(async () => {
       try {
         await this.#save();
@@ -177,7 +176,6 @@ export class SessionObject {
       } finally {
         // The values that were lost may restrict the login, as `needsCode` does.
         if (this.#saveError !== null) await this.#session.abandonLogin();
-        this.#runningSaves--;
       }
     });
   }
@@ -186,15 +184,18 @@ export class SessionObject {
    * Saves what is left, or returns `null` if there is nothing to wait for. It rejects if any save has failed, unless the
    * response already reports an error, because many applications ignore the error of `destroy` or `logout`.
    */
-  finish(status: number, isCookieDeleted: boolean): Promise<void> | null {
-    const { lastAction } = this.#session;
-    const isFailed = this.#saveError !== null && (status < 400 || lastAction === "login");
-    if (this.#runningSaves > 0 || isFailed || this.#isModified()) {
-      return this.save().then(() => {
-        if (this.#saveError !== null && status < 400) throw this.#saveError;
-      });
-    }
-    if (isCookieDeleted && this.#isStored && lastAction === null && this.#saveError === null) {
+  finish(status: number, isCookieDeleted: boolean): Promise<unknown> | null {
+    const isFailed = this.#saveError !== null && (status < 400 || this.#session.lastAction === "login");
+    const saving = isFailed || this.#isModified() ? this.save() : this.#queuedCount > 0 ? this.#queue : null;
+    if (saving === null) return this.#finishUnmodified(isCookieDeleted);
+    return saving.then(() => {
+      if (this.#saveError !== null && status < 400) throw this.#saveError;
+      return this.#finishUnmodified(isCookieDeleted);
+    });
+  }
+
+  #finishUnmodified(isCookieDeleted: boolean): Promise<void> | null {
+    if (isCookieDeleted && this.#isStored && this.#session.lastAction === null && this.#saveError === null) {
       this.reset("destroy");
       return this.save();
     }
@@ -211,8 +212,9 @@ export class SessionObject {
     });
   }
 
+  /** Starts at once if it can, so that a save omits what the handler assigns after its response. */
   #enqueue(action: () => Promise<void>): Promise<void> {
-    const result = this.#queue.then(action);
+    const result = (this.#queuedCount++ === 0 ? action() : this.#queue.then(action)).finally(() => this.#queuedCount--);
     this.#queue = result.catch(() => undefined);
     return result;
   }
