@@ -20,6 +20,7 @@ import { checkOptions } from "../options.js";
 import { resolveSettings, type Settings } from "../settings.js";
 
 const CALL_OPTIONS = ["signal", "timeoutMs", "idempotencyKey", "ignoreOverlap", "isProbe", "scope"];
+const SELECTOR_PATHS = ["/v1/sessions/revoke", "/v1/sessions/change"];
 
 export interface CallOptions {
   /** Aborts the call. */
@@ -142,11 +143,12 @@ export class Client {
     sessions: string | Omit<Selector, "all_applications">,
     { status = "active", ...options }: ListOptions = {},
   ): AsyncGenerator<SessionShape, void, undefined> {
+    const selector = toSelector("list", sessions);
     const isUser = typeof sessions === "string";
     if (!isUser && status !== "active") throw new TypeError("list: status requires a user ID instead of a selector");
     const path = isUser ? `/v1/users/${encodePathSegment(sessions)}/sessions` : "/v1/sessions";
     const query = new URLSearchParams({ limit: "1000" });
-    for (const [name, value] of Object.entries<unknown>(isUser ? { status } : toSelector("list", sessions)))
+    for (const [name, value] of Object.entries<unknown>(isUser ? { status } : selector))
       if (value != null) query.set(name, value as string);
     for (;;) {
       const page: SessionPage = await this.#read(`${path}?${query.toString()}`, options);
@@ -169,7 +171,6 @@ export class Client {
    * reject their earlier JWTs. A session that is already past a new limit is revoked.
    */
   async changeSessions(request: ChangeSessionsRequest, options?: WriteOptions): Promise<SessionsChanged> {
-    checkSelector(request);
     return this.#write("POST", "/v1/sessions/change", request, options, mayWait(request));
   }
 
@@ -188,7 +189,6 @@ export class Client {
    * counted in `revoked`. With `confirm: "everywhere"`, resolves only when no node or verifier accepts the sessions.
    */
   async revoke(request: RevokeRequest, options?: WriteOptions): Promise<SessionsEnded> {
-    checkSelector(request);
     return this.#write("POST", "/v1/sessions/revoke", request, options, mayWait(request));
   }
 
@@ -208,6 +208,7 @@ export class Client {
 
   async #call<Answer>(call: Call, options: WriteOptions = {}): Promise<Answer> {
     checkOptions("this method of Client", options, CALL_OPTIONS);
+    if (SELECTOR_PATHS.includes(call.path)) checkSelector(call.body ?? {});
     return (await this.#transport.call(Object.assign(call, options))) as Answer;
   }
 

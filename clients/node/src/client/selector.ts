@@ -1,24 +1,26 @@
 import type { ChangeSessionsRequest } from "./api.js";
 import { checkOptions } from "../options.js";
 
-const CRITERIA = ["user_id", "tag", "provider"] as const;
-const FIELDS = [...CRITERIA, "application", "all_applications", "issued_before", "except_session_id"] as const;
+const FILTERS = ["user_id", "tag", "provider", "application", "issued_before", "except_session_id"] as const;
+const FIELDS = [...FILTERS, "all_applications"] as const;
+const CRITERIA = [...FILTERS, "session_id", "session_token", "session_jwt", "browser_id"];
 
 /** Selects the sessions that match all of its fields. It requires `user_id`, `tag`, or `provider`. */
 export type Selector = Pick<ChangeSessionsRequest, (typeof FIELDS)[number]>;
 
-/** Throws if one criterion is set and another has no value, because a node would then select more sessions. */
-export function checkSelector(selector: Selector): void {
-  const missing = CRITERIA.find((name) => name in selector && selector[name] == null);
-  if (missing !== undefined && CRITERIA.some((name) => selector[name] != null))
+/** Throws if a criterion has no value in JSON, because a request without it would select more sessions. */
+export function checkSelector(selector: object): void {
+  const sent = JSON.parse(JSON.stringify(selector)) as Record<string, unknown>;
+  const missing = CRITERIA.find((name) => name in selector && (sent[name] ?? "") === "");
+  if (missing !== undefined)
     throw new TypeError(`${missing} has no value; to select sessions regardless of it, omit the field`);
 }
 
 export function toSelector(method: string, sessions: string | Selector): Selector {
-  if (typeof sessions === "string") return { user_id: sessions };
-  checkOptions(method, sessions, FIELDS);
-  checkSelector(sessions);
-  return sessions;
+  const selector = typeof sessions === "string" ? { user_id: sessions } : sessions;
+  checkOptions(method, selector, FIELDS);
+  checkSelector(selector);
+  return selector;
 }
 
 /** Whether a node may delay its response, to confirm the write or to work through many sessions. */

@@ -1,5 +1,6 @@
 import type { SessionShape } from "../client/api.js";
 import { idTokenField } from "../client/id-token.js";
+import { checkSelector } from "../client/selector.js";
 import type { Untyped } from "../client/untyped.js";
 import type { HttpResponse } from "../http/http.js";
 import type { VerifierHandle, FakeRequest } from "../fake-cluster-hook.js";
@@ -83,8 +84,9 @@ export class TestCluster {
 
   /** Revokes one session, or all sessions of the user with this ID. */
   revoke(selector: Selector): void {
+    const sessions = this.#activeSessions(selector);
     if (typeof selector === "string") this.#store.operations.record({ user_id: selector }, null);
-    for (const record of this.#activeSessions(selector)) this.#store.revoke(record, null);
+    for (const record of sessions) this.#store.revoke(record, null);
   }
 
   /** Changes one session or all of a user's sessions, as with `apply: "now"`. */
@@ -136,7 +138,8 @@ export class TestCluster {
   }
 
   #activeSessions(selector: Selector): ReturnType<Store["active"]> {
-    if (typeof selector !== "string" && typeof selector.sessionId !== "string")
+    if (typeof selector === "string") checkSelector({ user_id: selector });
+    else if (typeof selector.sessionId !== "string")
       throw new TypeError("pass a user ID or a result of login; to select sessions by tag, use a Client");
     return this.#store
       .active()

@@ -239,6 +239,39 @@ test("the fake's methods reject a selector that they would ignore", () => {
   assert.throws(() => cluster.isLoggedIn(byTag), /use a Client/);
 });
 
+test("every call rejects a criterion that has no value, and affects no session", async () => {
+  const client = new Client();
+  const ada = cluster.login("ada", { tags: ["org:acme"] });
+  const calls = [
+    (selector: object) => client.revoke(selector),
+    (selector: object) => client.list(selector).next(),
+    (selector: object) => client.changeClaims(selector, { role: "owner" }),
+    (selector: object) => client.changeSessions({ ...selector, claims: { role: "owner" } }),
+    (selector: object) => client.request({ method: "POST", path: "/v1/sessions/revoke", body: selector }),
+  ];
+  const criteria =
+    "user_id provider application issued_before except_session_id session_id session_token session_jwt browser_id";
+  for (const call of calls) {
+    for (const value of [undefined, null, "", Number.NaN, () => "ada"]) {
+      for (const name of criteria.split(" ")) await assert.rejects(call({ tag: "org:acme", [name]: value }), TypeError);
+      await assert.rejects(call({ user_id: "ada", tag: value }), /tag has no value/);
+    }
+  }
+  await assert.rejects(client.list("").next(), /user_id has no value/);
+  assert.throws(() => cluster.isLoggedIn(""), /user_id has no value/);
+  assert.deepEqual((await client.get(ada.sessionId)).session.claims, {});
+  assert.ok(cluster.isLoggedIn(ada));
+});
+
+test("a name that only resembles the session cookie's doesn't log anyone in", async () => {
+  const { cookie } = cluster.login("ada");
+  const userOf = async (header: string): Promise<string | null> =>
+    (await new Sessions().open(new Request("https://shop.example/", { headers: { cookie: header } }))).userId;
+  assert.equal(await userOf(`lang=en;\t ${cookie}`), "ada");
+  for (const header of [`lang=en; \u00A0${cookie}`, `lang=${encodeURIComponent(`; ${cookie}`)}`, `=${cookie}`])
+    assert.equal(await userOf(header), null, header);
+});
+
 test("a change that ends the session responds with 401 and deletes the cookie", async (context) => {
   context.mock.method(performance, "now", () => 0);
   const ada = cluster.login("ada", { factors: [{ method: "pwd", at: new Date(Date.now() - 60_000).toISOString() }] });
