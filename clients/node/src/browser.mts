@@ -37,6 +37,11 @@ export interface BrowserSessionOptions {
   origins?: readonly string[] | undefined;
   /** Called when this tab receives a session's first JWT, including after a login in another tab. */
   onLogin?: ((userId: string) => void) | undefined;
+  /**
+   * Called when the session has switched organizations, unless this tab made the switch. Update the page, because later
+   * calls run in the new organization. Without this callback, they are rejected until the page is reloaded.
+   */
+  onSwitch?: (() => void) | undefined;
   /** Called when the session has ended, with `logout` or an error code such as `refresh_token_reused`. */
   onLogout?: ((reason: string) => void) | undefined;
 }
@@ -52,12 +57,12 @@ export class SessionRequestError extends Error {
   }
 }
 
-/** The call was canceled because it would have run as a different user from the one who made it. */
+/** The call was canceled because it would have run as a different user, or in a different organization. */
 export class UserChangedError extends Error {
   override readonly name = "UserChangedError";
 
   constructor() {
-    super("a different user has logged in; update the page before you send another request");
+    super("the user or the organization has changed; update the page before you send another request");
   }
 }
 
@@ -66,13 +71,23 @@ interface ActiveState {
   readonly jwt: string;
   readonly userId: string;
   readonly sessionId: string;
+  /** A digest of the session's tags, which a switch of organizations changes. */
+  readonly tags: string | undefined;
   readonly refreshAtMs: number;
   readonly expiresAtMs: number;
 }
 
+interface JwtClaims {
+  readonly sub: string;
+  readonly sid: string;
+  readonly iat: number;
+  readonly exp: number;
+  readonly curfew_tags?: string;
+}
+
 type State = ActiveState | { readonly kind: "ended"; readonly reason: string } | { readonly kind: "unknown" };
-/** The user that the page was last notified of: `null` if nobody is logged in, and `undefined` until that is known. */
-type Caller = string | null | undefined;
+/** The login that the page was last notified of: `null` if nobody is logged in, and `undefined` until that is known. */
+type Caller = Pick<ActiveState, "userId" | "tags"> | null | undefined;
 type Input = string | URL | Request;
 
 /** Keeps the JWT in memory and shares it with the origin's other tabs. Create one instance per page. */
@@ -99,7 +114,7 @@ export class BrowserSession {
     if (!options.refreshUrl)
       throw new TypeError("set refreshUrl to your backend's refresh route, such as /auth/refresh");
     const unknown = Object.keys(options).find(
-      (name) => !["refreshUrl", "origins", "onLogin", "onLogout"].includes(name),
+      (name) => !["refreshUrl", "origins", "onLogin", "onSwitch", "onLogout"].includes(name),
     );
     if (unknown !== undefined) throw new TypeError(`BrowserSession has no option ${unknown}`);
     this.#options = options;
@@ -127,7 +142,7 @@ export class BrowserSession {
   async jwt(): Promise<string | null> {
     const caller = this.#caller;
     const active = await this.#current();
-    if (caller !== null) checkCaller(caller, active?.userId);
+    if (caller !== null) checkCaller(caller, active);
     return active?.jwt ?? null;
   }
 
@@ -157,7 +172,9 @@ export class BrowserSession {
     const caller = this.#caller;
     const send = (lock: AbortSignal, active: ActiveState | null): Promise<Response> => {
       // A page that appears logged out may still revoke its last session.
-      checkCaller(caller, caller === null ? this.#caller : active?.userId);
+      const current = caller === null ? this.#caller : active;
+      // A switch of organizations doesn't cancel a logout.
+      checkCaller(caller, current && { userId: current.userId, tags: caller?.tags });
       const copy = request.clone();
       return this.#changeCookie(lock, active !== null && this.#needsJwt(copy) ? withJwt(copy, active) : copy, () => ({
         kind: "ended",
@@ -190,13 +207,33 @@ export class BrowserSession {
     const caller = this.#caller;
     const first = await abortable(request.signal, () => this.#current());
     if (first === null || caller === null) return send(request);
-    checkCaller(caller, first.userId);
-    const response = await send(withJwt(request.clone(), first));
+    checkCaller(caller, first);
+    const sendAs = async (active: ActiveState, copy: Request): Promise<Response> => {
+      const response = await send(withJwt(copy, active));
+      const isJson = response.headers.get("content-type")?.startsWith("application/json") === true;
+      if (response.ok && isJson && !SAFE_METHODS.includes(request.method))
+        await waitBriefly(this.#adoptSwitch(active, response.clone()));
+      return response;
+    };
+    const response = await sendAs(first, request.clone());
     if (!isJwtRejected(request, response)) return response;
     if (this.#state === first) this.#state = { kind: "unknown" };
     const second = await abortable(request.signal, () => this.#current());
-    // Another tab may have logged in a different user, who must not inherit this request.
-    return second?.sessionId === first.sessionId ? send(withJwt(request, second)) : response;
+    // Another tab may have logged in a different user or switched organizations, and this request is meant for neither.
+    if (second?.sessionId !== first.sessionId) return response;
+    checkCaller(first, second);
+    return sendAs(second, request);
+  }
+
+  /** A response that contains the session's JWT with other tags shows that this tab has made a switch itself. */
+  async #adoptSwitch(sent: ActiveState, response: Response): Promise<void> {
+    const active = await readActiveState(response);
+    if (active.sessionId !== sent.sessionId || active.tags === sent.tags) return;
+    await this.#tabs.withLock(async (lock) => {
+      if (this.#reportedSessionId !== active.sessionId) return;
+      this.#caller = active;
+      await this.#tabs.publish(lock, active);
+    });
   }
 
   async #current(): Promise<ActiveState | null> {
@@ -247,8 +284,10 @@ export class BrowserSession {
     this.#optionalRefresh = null;
     this.#nextLoginCheckMs = state.kind === "ended" ? Date.now() + LOGIN_CHECK_INTERVAL_MS : 0;
     if (state.kind === "active") {
-      this.#caller = state.userId;
+      const isSwitch = state.sessionId === this.#reportedSessionId && state.tags !== this.#caller?.tags;
+      if (!isSwitch || this.#options.onSwitch) this.#caller = state;
       this.#lastActive = state;
+      if (isSwitch) this.#options.onSwitch?.();
     } else if (state.kind === "ended") {
       this.#caller = null;
       if (state.reason === "logout") this.#lastActive = null;
@@ -360,7 +399,8 @@ function waitBriefly(refresh: Promise<unknown>): Promise<void> {
 }
 
 function checkCaller(caller: Caller, current: Caller): void {
-  if (caller !== undefined && current != null && current !== caller) throw new UserChangedError();
+  if (caller === undefined || current == null) return;
+  if (current.userId !== caller?.userId || current.tags !== caller.tags) throw new UserChangedError();
 }
 
 function readOrigin(url: string): string {
@@ -391,7 +431,7 @@ async function readActiveState(response: Response): Promise<ActiveState> {
     const { jwt } = (await response.json()) as { jwt: string };
     const payload = atob((jwt.split(".")[1] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
     const text = new TextDecoder().decode(Uint8Array.from(payload, (character) => character.charCodeAt(0)));
-    const { sub, sid, iat, exp } = JSON.parse(text) as { sub: string; sid: string; iat: number; exp: number };
+    const { sub, sid, iat, exp, curfew_tags } = JSON.parse(text) as JwtClaims;
     // The device's clock may be wrong, so both deadlines are bounded by the JWT's lifetime.
     const lifetimeMs = (exp - iat) * 1000;
     const expiresAtMs = Math.min(Math.max(exp * 1000, Date.now() + lifetimeMs / 2), Date.now() + lifetimeMs);
@@ -400,6 +440,7 @@ async function readActiveState(response: Response): Promise<ActiveState> {
       jwt,
       userId: sub,
       sessionId: sid,
+      tags: curfew_tags,
       refreshAtMs: Date.now() + lifetimeMs * USABLE_LIFETIME_FRACTION,
       expiresAtMs,
     };

@@ -1,31 +1,12 @@
 /** Tests whose JWT `curfew/browser` sends. It uses fakes of the browser and the backend, so it doesn't need Chromium. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { installBrowserGlobals } from "./globals.js";
 
 const SITE = "https://shop.example";
 const USER_CHANGED = { name: "UserChangedError" };
 const ANONYMOUS = { sub: "nobody", exp: 0 };
 const LIFETIME_SECONDS = 300;
-
-function installBrowserGlobals(): void {
-  let queue = Promise.resolve<unknown>(null);
-  const locks = {
-    request: (_name: string, _options: object, action: () => unknown) => (queue = queue.then(action, action)),
-  };
-  const channels: BroadcastChannel[] = [];
-  class BroadcastChannel {
-    onmessage?: (event: object) => void;
-    constructor() {
-      channels.push(this);
-    }
-    postMessage(data: unknown): void {
-      for (const channel of channels) setImmediate(() => channel.onmessage?.({ data }));
-    }
-  }
-  for (const [name, value] of Object.entries({ isSecureContext: true, navigator: { locks }, BroadcastChannel })) {
-    Object.defineProperty(globalThis, name, { value, configurable: true });
-  }
-}
 
 class Backend {
   now = 0;
