@@ -13,7 +13,7 @@ export interface Settings {
    * unset.
    */
   nodes?: string | readonly string[] | undefined;
-  /** The API key. Default: `CURFEW_API_KEY`, or the contents of the file in `CURFEW_KEY_FILE`. */
+  /** The API key. Default: `CURFEW_API_KEY` or the contents of the file in `CURFEW_KEY_FILE`, which must not differ. */
   apiKey?: string | undefined;
   /** The accepted issuers, as an array or a comma-separated string. Default: `CURFEW_ISSUER`, or the issuer that a node reports. */
   issuer?: string | readonly string[] | undefined;
@@ -147,7 +147,7 @@ function readNode(text: string): URL {
 }
 
 function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string {
-  const key = normalize(setting) ?? normalize(env.CURFEW_API_KEY) ?? readFile("CURFEW_KEY_FILE", env);
+  const key = normalize(setting) ?? readEnvironmentKey(env);
   if (key === undefined) {
     const isTest = [env.JEST_WORKER_ID, env.VITEST, env.NODE_TEST_CONTEXT].some(Boolean) || env.NODE_ENV === "test";
     const message =
@@ -160,6 +160,13 @@ function readApiKey(setting: string | undefined, env: NodeJS.ProcessEnv): string
     throw new SettingsError("the API key contains whitespace or other invalid characters; copy it again");
   }
   return key;
+}
+
+function readEnvironmentKey(env: NodeJS.ProcessEnv): string | undefined {
+  const [fromVariable, fromFile] = [normalize(env.CURFEW_API_KEY), readFile("CURFEW_KEY_FILE", env)];
+  if (fromVariable !== undefined && fromFile !== undefined && fromVariable !== fromFile)
+    throw new SettingsError("CURFEW_API_KEY and the file in CURFEW_KEY_FILE contain different keys; unset one of them");
+  return fromVariable ?? fromFile;
 }
 
 function readFile(variable: string, env: NodeJS.ProcessEnv): string | undefined {

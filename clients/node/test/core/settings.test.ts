@@ -29,6 +29,23 @@ test("missing settings fall back to the environment and defaults", () => {
   assert.deepEqual(urls(["http://a:1"], { CURFEW_URL: "http://b" }), ["http://a:1"]);
 });
 
+test("the environment must not contain two different API keys", (t) => {
+  const folder = mkdtempSync(join(tmpdir(), "curfew-settings-"));
+  t.after(() => {
+    rmSync(folder, { recursive: true });
+  });
+  const CURFEW_KEY_FILE = join(folder, "key");
+  writeFileSync(CURFEW_KEY_FILE, "cfk_file\n");
+  const conflict = { CURFEW_KEY_FILE, CURFEW_API_KEY: "cfk_variable" };
+  assert.throws(() => resolveSettings({}, conflict), {
+    name: "SettingsError",
+    message: /^(?!.*cfk_).*CURFEW_API_KEY.*CURFEW_KEY_FILE/,
+  });
+  assert.equal(resolveSettings({ apiKey }, conflict).apiKey.value, apiKey);
+  for (const CURFEW_API_KEY of ["cfk_file", ""])
+    assert.equal(resolveSettings({}, { CURFEW_KEY_FILE, CURFEW_API_KEY }).apiKey.value, "cfk_file");
+});
+
 test("byte order marks, whitespace, and quotes are stripped", () => {
   for (const value of ["cfk_1\n", "\uFEFFcfk_1\r\n", '"cfk_1"', " 'cfk_1' "]) {
     assert.equal(resolveSettings({ apiKey: value }, {}).apiKey.value, apiKey, JSON.stringify(value));
