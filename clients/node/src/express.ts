@@ -11,7 +11,7 @@ import { CurfewError, SettingsError } from "./errors.js";
 import { reportProblem } from "./problem.js";
 import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
 import { type ExpressApp, registerGuard, assertGuardsReachable } from "./web/express-routes.js";
-import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
 import { send } from "./web/handlers/handle-node.js";
 import { attachSessionObject, type ExpressSession } from "./web/object/express-session.js";
 import { type ExpressSettings, readExpressSettings } from "./web/object/express-settings.js";
@@ -80,10 +80,8 @@ export function requireLogin(options: RequireLoginOptions = {}): Middleware {
     else send(response, rejection);
   };
   registerGuard(middleware);
-  preventUseAsNestGuard(middleware);
   return middleware;
 }
-preventUseAsNestGuard(requireLogin);
 
 /**
  * Serves a page where users can list and log out their devices. Mount it on a path: `app.use("/devices", devices())`.

@@ -9,9 +9,9 @@
 import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
 import { subscribe } from "./builtins.js";
 import { CurfewError, SettingsError } from "./errors.js";
-import { type Answer, toUserError, reportProblem } from "./problem.js";
+import { type PlainResponse, toUserError, reportProblem } from "./problem.js";
 import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
 import { attachSession } from "./web/handlers/handle-node.js";
 import { refuseOtherLogins } from "./web/object/other-logins.js";
 import type { RequestSession } from "./web/session.js";
@@ -154,10 +154,8 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
     else send(reply, rejection);
   };
   guards.add(hook);
-  preventUseAsNestGuard(hook);
   return hook;
 }
-preventUseAsNestGuard(requireLogin);
 
 /** Serves a page where users can list and log out their devices: `app.register(devices, { path: "/devices" })`. */
 export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> = (app, { path, ...options }, done) => {
@@ -184,6 +182,6 @@ function handleError(error: unknown, reply: FastifyReply): FastifyReply {
   return send(reply, reportProblem(error));
 }
 
-function send(reply: FastifyReply, { status, headers, body }: Answer): FastifyReply {
+function send(reply: FastifyReply, { status, headers, body }: PlainResponse): FastifyReply {
   return reply.code(status).headers(headers).send(body);
 }

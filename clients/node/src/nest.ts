@@ -30,8 +30,8 @@ import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
 import { addHooks } from "./fastify.js";
 import { checkOptions } from "./options.js";
-import { type Answer, graphqlExtensions, reportProblem } from "./problem.js";
-import { type GuardOptions, makeGuard, preventUseAsNestGuard } from "./web/guard.js";
+import { type PlainResponse, graphqlExtensions, reportProblem } from "./problem.js";
+import { type GuardOptions, makeGuard } from "./web/guard.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
@@ -105,16 +105,18 @@ Inject(Sessions)(CurfewModule, undefined, 1);
 
 /** Extends `HttpException` so that catch-all exception filters can read its status. */
 class GuardRejection extends HttpException {
-  readonly answer: Answer;
+  readonly rejection: PlainResponse;
   readonly extensions: object;
 
-  constructor(answer: Answer) {
+  constructor(rejection: PlainResponse) {
     super(
-      answer.headers["content-type"] === "text/plain" ? answer.body : (JSON.parse(answer.body || "{}") as object),
-      answer.status,
+      rejection.headers["content-type"] === "text/plain"
+        ? rejection.body
+        : (JSON.parse(rejection.body || "{}") as object),
+      rejection.status,
     );
-    this.answer = answer;
-    this.extensions = graphqlExtensions(answer.headers.location === undefined ? answer.status : 401);
+    this.rejection = rejection;
+    this.extensions = graphqlExtensions(rejection.headers.location === undefined ? rejection.status : 401);
   }
 }
 
@@ -130,12 +132,11 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
       const rejection = guard(sessionOf(request), request.headers.accept);
       if (rejection === null) return true;
       const error = new GuardRejection(rejection);
-      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), error.answer);
+      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), error.rejection);
       throw error;
     },
   };
 }
-preventUseAsNestGuard(requireLogin);
 
 /** Injects the {@link RequestSession} into a handler parameter. */
 export const CurrentSession: () => ParameterDecorator = createParamDecorator((_: unknown, context: ArgumentsHost) =>
@@ -156,7 +157,7 @@ export function perSession<Interceptor extends Type<NestInterceptor>>(intercepto
   const Cache = interceptor as unknown as Type<KeyedCache>;
   if (typeof (Cache.prototype as Partial<KeyedCache> | undefined)?.trackBy !== "function") {
     throw new SettingsError(
-      "perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager 3, or do not cache user-specific pages",
+      "perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager, or do not cache user-specific pages",
     );
   }
   class SessionCache extends Cache {
@@ -207,14 +208,14 @@ export class CurfewFilter implements ExceptionFilter {
       if (!raw.writableEnded) raw.destroy();
       return;
     }
-    const answer = error instanceof GuardRejection ? error.answer : reportProblem(error);
-    setHeaders(response, answer);
-    response.status(answer.status).send(answer.body);
+    const rejection = error instanceof GuardRejection ? error.rejection : reportProblem(error);
+    setHeaders(response, rejection);
+    response.status(rejection.status).send(rejection.body);
   }
 }
 Catch(CurfewError, GuardRejection)(CurfewFilter);
 
-function setHeaders(response: NestResponse, { headers }: Answer): void {
+function setHeaders(response: NestResponse, { headers }: PlainResponse): void {
   for (const [name, value] of Object.entries(headers)) response.header(name, value);
 }
 

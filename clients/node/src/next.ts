@@ -127,7 +127,7 @@ async function openSession(
   const method = requestHeaders.has("origin") ? "POST" : "GET";
   const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
   const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
-  const session = await sessions().openFacts(
+  const session = await sessions().openWebRequest(
     request,
     {
       mayBeReadOnly: !hasBody && !requestHeaders.has("origin"),
@@ -166,7 +166,7 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
           return await handler(request, session, context);
         } catch (error) {
           // `redirect()` throws, and Next.js then sends only the cookies in its own store.
-          const changes = error instanceof CurfewError ? [] : session.cookiesAtBegin();
+          const changes = error instanceof CurfewError ? [] : session.finalizeCookies();
           for (const cookie of changes) setNextCookie(await cookies(), cookie);
           throw error;
         }

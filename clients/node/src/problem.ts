@@ -10,7 +10,7 @@ import {
 } from "./errors.js";
 
 /** A response that any framework can send. */
-export interface Answer {
+export interface PlainResponse {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: string;
@@ -42,7 +42,7 @@ export class StepUpChallenge extends StepUpRequired {
 }
 
 /** Converts an error to a problem document response (RFC 9457). */
-export function problem(error: CurfewError): Answer {
+export function problem(error: CurfewError): PlainResponse {
   const publicError = sanitize(error);
   const document = {
     title: http.STATUS_CODES[publicError.status] ?? "Error",
@@ -58,7 +58,7 @@ export function problem(error: CurfewError): Answer {
 }
 
 /** Like `problem`, but also logs internal errors. */
-export function reportProblem(error: CurfewError): Answer {
+export function reportProblem(error: CurfewError): PlainResponse {
   return problem(toUserError(error));
 }
 

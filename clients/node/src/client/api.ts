@@ -100,6 +100,7 @@ export interface components {
             max_age_seconds?: number | null;
             /** @description A JWT of this session. Unless it has expired, the response contains a JWT with the new claims and no later expiry. Not allowed with `add_factor`. */
             replaces_jwt?: string | null;
+            replace_claims?: boolean;
             /** @description Replaces all of the session's tags. Like the next two fields, it applies immediately. */
             tags?: string[] | null;
         };
@@ -545,6 +546,7 @@ export interface components {
              * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted, and an eviction without `sessions:revoke` fails with 403.
              */
             sessions_per_user_max?: number | null;
+            sessions_per_user_tag?: string | null;
             /** @description Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to 128 bytes. Tags are not included in JWTs. */
             tags?: string[] | null;
             /**

@@ -12,7 +12,7 @@ const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
 /** Calls share a batch only if their timeouts are about equal. */
 const TIMEOUT_STEP_MS = 100;
 
-interface Waiting {
+interface QueuedCall {
   readonly request: HttpRequest;
   /** `null` tells the caller to send its request alone. */
   readonly resolve: (response: NodeResponse | null) => void;
@@ -22,7 +22,7 @@ interface Waiting {
 export class Batcher {
   readonly #http: HttpClient;
   readonly #isEnabled: boolean;
-  readonly #queues = new Map<string, Waiting[]>();
+  readonly #queues = new Map<string, QueuedCall[]>();
   #inFlight = 0;
 
   /** A serverless platform may not let one request wait for the I/O of another. */

@@ -34,7 +34,7 @@ export interface CallOptions {
 export interface WriteOptions extends CallOptions {
   /** Writes with the same key are applied only once. Default: a new random key for each call. */
   idempotencyKey?: string | undefined;
-  /** Applies the write even if its sessions were revoked or changed after the current HTTP request began. */
+  /** Ignores the revocations and changes that other requests have made since the current HTTP request began. */
   ignoreOverlap?: boolean | undefined;
   /** @internal */
   scope?: RequestScope;
@@ -160,7 +160,7 @@ export class Client {
 
   /**
    * Changes `attributes`, `claims`, and `tags`, or adds a factor. Adding a factor returns a new `session_token` for the cookie.
-   * If you change or remove a claim, verifiers reject the session's earlier JWTs, unless you pass `apply: "next_jwt"`.
+   * If the claims change, verifiers reject the session's earlier JWTs, unless you pass `apply: "next_jwt"`.
    */
   async change(sessionId: string, request: ChangeRequest, options?: WriteOptions): Promise<SessionAnswer> {
     return this.#write("PATCH", `/v1/sessions/${encodePathSegment(sessionId)}`, request, options, mayWait(request));
@@ -193,7 +193,7 @@ export class Client {
   }
 
   /** Calls a route that has no dedicated method, with the same retries and errors. */
-  async request<Answer = unknown>({ method, path, body, bearer, ...options }: ApiRequest): Promise<Answer> {
+  async request<Result = unknown>({ method, path, body, bearer, ...options }: ApiRequest): Promise<Result> {
     return this.#call({ method, path, body, bearer, isWrite: method !== "GET" }, options);
   }
 
@@ -202,17 +202,17 @@ export class Client {
     this.#transport.close();
   }
 
-  #read<Answer>(path: string, options?: CallOptions): Promise<Answer> {
+  #read<Result>(path: string, options?: CallOptions): Promise<Result> {
     return this.#call({ method: "GET", path, isWrite: false }, options);
   }
 
-  async #call<Answer>(call: Call, options: WriteOptions = {}): Promise<Answer> {
+  async #call<Result>(call: Call, options: WriteOptions = {}): Promise<Result> {
     checkOptions("this method of Client", options, CALL_OPTIONS);
     if (SELECTOR_PATHS.includes(call.path)) checkSelector(call.body ?? {});
-    return (await this.#transport.call(Object.assign(call, options))) as Answer;
+    return (await this.#transport.call(Object.assign(call, options))) as Result;
   }
 
-  #write<Answer>(method: string, path: string, body: object, options?: WriteOptions, isSlow = false): Promise<Answer> {
+  #write<Result>(method: string, path: string, body: object, options?: WriteOptions, isSlow = false): Promise<Result> {
     return this.#call({ method, path, body, isWrite: true, mayWait: isSlow }, options);
   }
 }

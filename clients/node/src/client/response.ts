@@ -14,12 +14,21 @@ import {
 /** Statuses that are worth retrying, on another node or later. */
 const RETRYABLE_STATUSES = [408, 502, 503, 504];
 const API_KEY_ERROR_CODES = ["api_key_missing", "api_key_invalid", "insufficient_scope"];
+/** Adapters show this to the user, whereas a node's message is meant for developers. */
+const SUPERSEDED_MESSAGE = "Your account was signed out while this request was in progress. Sign in again.";
+
+interface Operation {
+  readonly kind: "revocation" | "change";
+  readonly position: string;
+  readonly age_ms: number;
+  readonly at_ms: number;
+}
 
 export interface Failure {
   readonly error: CurfewError;
   readonly isRetryable: boolean;
   /** The operation on the same sessions that may have happened after the request began. */
-  readonly supersededBy: { readonly position: string; readonly age_ms: number } | undefined;
+  readonly supersededBy: Operation | undefined;
   /** The number of sessions that an unfinished operation has handled. */
   readonly progress: number | undefined;
 }
@@ -62,6 +71,7 @@ function toError(message: string, details: ErrorDetails): CurfewError {
   const { code, status } = details;
   if (RETRYABLE_STATUSES.includes(status) || status === 429) return new Unavailable(message, details);
   if (API_KEY_ERROR_CODES.includes(code)) return new ApiKeyRefused(message, details);
+  if (code === "request_superseded") return new RequestRefused(SUPERSEDED_MESSAGE, details);
   if (code === "reauthentication_required") return new StepUpRequired(message, details);
   if (status === 401 && code !== "unexpected_response") return new LoginRequired(message, details);
   return new RequestRefused(message, details);

@@ -129,17 +129,22 @@ export class FailoverTransport {
     }
   }
 
-  /** Resends a write that a node rejected because of an operation, unless that operation followed the request's start. */
+  /** Resends a write that a node rejected because of an operation, unless a revocation followed the request's start. */
   async #attemptInOrder(node: URL, call: Call, request: Prepared, timeoutMs: number): Promise<Result> {
-    for (let retries = 0; ; retries++) {
+    const { headers, scope } = request;
+    for (let retries = 0; ;) {
       const sentMs = performance.now();
       const result = await this.#attempt(node, call, request, timeoutMs);
       const operation = typeof result === "object" && "error" in result ? result.supersededBy : undefined;
-      if (operation === undefined || request.scope === null || retries === OVERLAP_RETRIES_MAX) return result;
+      if (operation === undefined || scope === null || operation.position === headers["curfew-after"]) return result;
+      const requestAgeMs = performance.now() - scope.startedMs;
+      if (operation.age_ms > requestAgeMs) headers["curfew-after"] = operation.position;
       // The node measured the age at some time between the two readings. If they disagree, only ask again.
-      const { startedMs } = request.scope;
-      if (operation.age_ms <= sentMs - startedMs) return result;
-      if (operation.age_ms > performance.now() - startedMs) request.headers["curfew-after"] = operation.position;
+      else if (operation.age_ms > sentMs - scope.startedMs && retries < OVERLAP_RETRIES_MAX) retries++;
+      // With the request's start in cluster time, the node adds the changes since then to this write.
+      else if (operation.kind === "change" && !("curfew-started" in headers))
+        headers["curfew-started"] = String(Math.floor(operation.at_ms + operation.age_ms - requestAgeMs));
+      else return result;
     }
   }
 

@@ -96,7 +96,7 @@ export class TestCluster {
   ): void {
     const sessions = this.#activeSessions(selector);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
-    if (typeof selector === "string") this.#store.operations.record({ user_id: selector }, null);
+    if (typeof selector === "string") this.#store.operations.record({ user_id: selector }, null, changes);
     for (const record of sessions) this.#store.change(record, { ...changes, apply: "now" });
   }
 

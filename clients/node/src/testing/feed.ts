@@ -1,5 +1,5 @@
 /** Signs the fake cluster's JWTs and notifies its verifiers of keys and revocations, without timers or sockets. */
-import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
+import { generateKeyPairSync, hash, randomUUID, sign } from "node:crypto";
 import { readIssuers } from "../settings.js";
 import type { VerifierHandle } from "../fake-cluster-hook.js";
 import { parseJwks } from "../verifier/tokens/keys.js";
@@ -69,6 +69,7 @@ export class Feed {
       exp: Math.min(iat + JWT_TTL_SECONDS, Math.ceil(Date.parse(session.expires_at) / 1000)),
       ...levelClaims(session),
       ...(changeIndex > 0 ? { curfew_change: changeIndex } : {}),
+      ...(session.tags && { curfew_tags: hash("sha256", JSON.stringify(session.tags), "base64url").slice(0, 22) }),
       ...(session.actor ? { act: { sub: session.actor.user_id } } : {}),
     };
     const signingInput = [{ alg: "EdDSA", typ: "at+jwt", kid: KID }, claims]

@@ -10,8 +10,9 @@ const AGELESS_METHODS = ["pwd", "pin", "user"];
 
 export function levelClaims({ factors, started_at }: SessionShape): object {
   const seconds = (at: string): number => Math.floor(Date.parse(at) / 1000);
+  const counted = factors.map(({ method, at }) => ({ method: method.replace(/^[th]otp$/, "otp"), at }));
   const newest = (method?: string): number =>
-    Math.max(...factors.filter((factor) => (method ?? factor.method) === factor.method).map(({ at }) => seconds(at)));
+    Math.max(...counted.filter((factor) => (method ?? factor.method) === factor.method).map(({ at }) => seconds(at)));
   const timeOf = (set: string): number =>
     Math.min(
       ...set

@@ -1,30 +1,33 @@
 /** The fake cluster's revocations and changes by selector, which a request that is in flight can't overtake. */
-import type { SessionShape } from "../client/api.js";
+import type { ChangeRequest, SessionShape } from "../client/api.js";
 import type { RequestScope } from "../client/request-scope.js";
 import type { Selector } from "../client/selector.js";
 import { RequestRefused } from "../errors.js";
 
 const RETENTION_MS = 300_000;
 
-type Selected = Pick<SessionShape, "user_id" | "tags">;
+type Selected = Pick<SessionShape, "session_id" | "user_id" | "tags">;
 
 export class Operations {
-  #recent: { selector: Selector; scope: RequestScope | null; atMs: number }[] = [];
+  #recent: { selector: Selector; scope: RequestScope | null; change: ChangeRequest | undefined; atMs: number }[] = [];
 
-  record(selector: Selector, scope: RequestScope | null): void {
+  /** Without `change`, the operation is a revocation. */
+  record(selector: Selector, scope: RequestScope | null, change?: ChangeRequest): void {
     const atMs = performance.now();
-    this.#recent = [...this.#recent.filter((old) => atMs - old.atMs < RETENTION_MS), { selector, scope, atMs }];
+    const kept = this.#recent.filter((old) => atMs - old.atMs < RETENTION_MS);
+    this.#recent = [...kept, { selector, scope, change, atMs }];
   }
 
-  /** Throws if another request's operation has selected such a session since this request began. */
-  check(session: Selected, scope: RequestScope | null): void {
-    const overlaps = this.#recent.filter(
-      (each) => scope !== null && each.scope?.id !== scope.id && each.atMs > scope.startedMs,
-    );
-    if (overlaps.some(({ selector }) => matches(selector, session))) {
-      const detail = "the sessions were revoked or changed after this request began; try again";
-      throw new RequestRefused(detail, { code: "request_superseded", status: 409 });
-    }
+  /** Returns other requests' changes to such a session since this request began. Throws if one of them revoked it. */
+  changesSince(scope: RequestScope | null, session: Selected): ChangeRequest[] {
+    return this.#recent
+      .filter((each) => scope !== null && each.scope?.id !== scope.id && each.atMs > scope.startedMs)
+      .filter(({ selector }) => matches(selector, session))
+      .flatMap(({ selector, change }) => {
+        if (change !== undefined) return selector.except_session_id === session.session_id ? [] : change;
+        const detail = "the sessions were revoked after this request began";
+        throw new RequestRefused(detail, { code: "request_superseded", status: 409 });
+      });
   }
 
   clear(): void {

@@ -5,13 +5,23 @@ import type { Selector } from "../client/selector.js";
 import { CurfewError } from "../errors.js";
 import type { HttpResponse } from "../http/http.js";
 import type { FakeRequest } from "../fake-cluster-hook.js";
+import { isSessionId } from "../verifier/tokens/jwt.js";
 import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
 import { changeKeys } from "./data.js";
 import type { Feed } from "./feed.js";
 import { matches } from "./operations.js";
 import type { SessionRecord } from "./record.js";
-import { applyMaxAge, checkClaims, checkFields, checkLimits, unsupportedError, apiError, type Store } from "./store.js";
+import {
+  applyMaxAge,
+  checkClaims,
+  checkFields,
+  checkLimits,
+  mergeClaims,
+  unsupportedError,
+  apiError,
+  type Store,
+} from "./store.js";
 
 const SELECTOR_FIELDS = ["user_id", "tag", "except_session_id", "all_applications"];
 
@@ -166,11 +176,16 @@ function tokenOf({ token, rotation }: SessionRecord): object {
 
 function select(records: SessionRecord[], selector: Selector): SessionRecord[] {
   if (selector.user_id == null && selector.tag == null) throw apiError(400, "invalid_field", "specify user_id or tag");
-  if (selector.tag != null && (typeof selector.tag !== "string" || selector.tag === ""))
-    throw apiError(400, "invalid_field", "tag must be a string that isn't empty");
+  if (![selector.user_id, selector.tag].every((value) => value == null || typeof value === "string"))
+    throw apiError(400, "invalid_field", "user_id and tag must be strings");
+  checkSessionId(selector.except_session_id);
   return records.filter(
     ({ session }) => matches(selector, session) && session.session_id !== selector.except_session_id,
   );
+}
+
+function checkSessionId(id: string | null | undefined): void {
+  if (id != null && !isSessionId(id)) throw apiError(400, "invalid_field", "the session ID is malformed");
 }
 
 function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null): object {
@@ -182,6 +197,7 @@ function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null
     ((request.session_id ?? request.session_token ?? request.session_jwt ?? request.browser_id) != null)
   )
     throw apiError(400, "invalid_field", "specify either one session, or user_id or tag");
+  checkSessionId(request.session_id);
   const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
   const presented = isOperation ? select(store.active(), request) : store.active().filter((each) => each === target);
   if (request.dry_run === true) return { ...revokeAll(store, [], null), revoked: presented.length, dry_run: true };
@@ -189,7 +205,7 @@ function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null
   if (kept !== null) {
     if (kept.session.user_id !== request.user_id)
       throw apiError(400, "invalid_field", "replace_token requires the user_id of the kept session");
-    store.operations.check(kept.session, scope);
+    store.operations.changesSince(scope, kept.session);
     store.replaceToken(kept);
   }
   if (isOperation) store.operations.record(request, scope);
@@ -202,9 +218,10 @@ function changeSessions(store: Store, request: ChangeSessionsRequest, scope: Req
   if (!checkLimits(request) && checkClaims(request.claims) == null)
     throw apiError(400, "invalid_field", "specify claims, idle_timeout_seconds, or max_age_seconds");
   const records = select(store.active(), request);
+  for (const { session } of records) mergeClaims(session.claims, [request]);
   if (request.dry_run === true) return { ...revokeAll(store, [], null), changed: records.length, dry_run: true };
-  store.operations.record(request, scope);
   const { claims = null, max_age_seconds = null } = request;
+  store.operations.record(request, scope, { claims, max_age_seconds });
   for (const record of records) store.change(record, { claims, max_age_seconds, apply: "now" });
   const revoked = records.filter(({ session }) => session.status !== "active").length;
   return { ...revokeAll(store, [], null), changed: records.length - revoked, revoked };

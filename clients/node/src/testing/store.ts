@@ -16,7 +16,7 @@ import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
 import { Browsers } from "./browsers.js";
 import type { Feed } from "./feed.js";
-import { Operations } from "./operations.js";
+import { matches, Operations } from "./operations.js";
 import type { SessionRecord } from "./record.js";
 import { Rotation } from "./rotation.js";
 
@@ -30,7 +30,7 @@ const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS =
-  "acr act amr aud auth_time azp client_id cnf curfew_acr_times curfew_change events exp iat iss jti may_act nbf rev sid status sub sub_id".split(
+  "acr act amr aud auth_time azp client_id cnf curfew_acr_times curfew_change curfew_tags events exp iat iss jti may_act nbf rev sid status sub sub_id".split(
     " ",
   );
 const START_FIELDS = [
@@ -50,6 +50,7 @@ const START_FIELDS = [
   "visitor_token",
   "session_token",
   "sessions_per_user_max",
+  "sessions_per_user_tag",
   "browser_id",
   "provisional",
   "cap_lifetimes",
@@ -58,7 +59,9 @@ const START_FIELDS = [
 ];
 
 const CHANGE_FIELDS =
-  "claims attributes tags idle_timeout_seconds max_age_seconds add_factor apply confirm replaces_jwt".split(" ");
+  "claims attributes tags idle_timeout_seconds max_age_seconds add_factor apply confirm replaces_jwt replace_claims".split(
+    " ",
+  );
 
 type JsonObject = Record<string, unknown>;
 
@@ -185,6 +188,9 @@ export class Store {
     if (limit != null && (!Number.isInteger(limit) || limit < 1 || request.user_id == null || request.actor)) {
       throw apiError(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor");
     }
+    const limitTag = request.sessions_per_user_tag ?? null;
+    if (limitTag !== null && (limit == null || request.tags?.includes(limitTag) !== true))
+      throw apiError(400, "invalid_field", "sessions_per_user_tag requires sessions_per_user_max, and must be in tags");
     const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
     if (bytes !== null && bytes.length > DATA_MAX_BYTES)
       throw apiError(400, "session_data_too_large", "data exceeds session_data_max_bytes");
@@ -216,7 +222,8 @@ export class Store {
       throw apiError(400, "invalid_field", "tags and max_age_seconds require user_id");
     setTags(session, checkTags(request.tags));
     checkLimits(request);
-    if (session.user_id !== null) this.operations.check(session, scope);
+    const overlapping = session.user_id === null ? [] : this.operations.changesSince(scope, session);
+    session.claims = mergeClaims(session.claims, overlapping);
     if (request.session_token != null) {
       if (request.user_id != null) throw unsupportedError("custom session_token for a login");
       const holder = this.find({ session_token: request.session_token });
@@ -257,11 +264,13 @@ export class Store {
       replacedIndex: 0,
       ttlEndMs: Date.parse(session.expires_at),
     };
-    applyMaxAge(record, request.max_age_seconds);
+    for (const { max_age_seconds } of [request, ...overlapping]) applyMaxAge(record, max_age_seconds);
     this.#sessions.set(session.session_id, record);
     if (limit != null) {
       const logins = this.active().filter(
-        (other) => other.session.user_id === session.user_id && other.session.actor == null,
+        (other) =>
+          matches({ user_id: session.user_id ?? "", ...(limitTag && { tag: limitTag }) }, other.session) &&
+          other.session.actor == null,
       );
       for (const oldest of logins.slice(0, -limit)) this.revoke(oldest, "session limit");
     }
@@ -271,21 +280,28 @@ export class Store {
   change(record: SessionRecord, request: ChangeRequest, scope: RequestScope | null = null): void {
     const { session } = record;
     checkFields(request, CHANGE_FIELDS);
-    const claims = mergePatch(session.claims, checkClaims(request.claims));
+    checkClaims(request.claims);
     const tags = checkTags(request.tags);
+    if (request.replace_claims && (tags === undefined || request.claims == null))
+      throw apiError(400, "invalid_field", "replace_claims requires tags and claims");
     const mustApplyNow = checkLimits(request) || tags !== undefined;
     if (mustApplyNow && request.apply === "next_jwt")
       throw apiError(400, "invalid_field", "tags and limits always apply now");
     if (request.replaces_jwt != null) this.requireCurrentToken(record, request.replaces_jwt);
-    if (request.claims ?? tags ?? request.add_factor)
-      this.operations.check({ ...session, ...(tags && { tags }) }, scope);
-    const altersClaim = Object.entries(session.claims).some(([name, value]) => !isDeepStrictEqual(claims[name], value));
+    const writesClaims = (request.claims ?? tags) !== undefined;
+    const changes = this.operations.changesSince(writesClaims || request.add_factor ? scope : null, {
+      ...session,
+      ...(tags && { tags }),
+    });
+    const patches = [request, ...(writesClaims ? changes : [])];
+    const claims = mergeClaims(request.replace_claims ? {} : session.claims, patches);
+    const altersClaim = !isDeepStrictEqual(claims, session.claims);
     session.claims = claims;
     session.attributes = mergePatch(session.attributes, request.attributes);
     setTags(session, tags);
     session.version++;
     if (request.add_factor) session.factors.push(toFactor(request.add_factor));
-    applyMaxAge(record, request.max_age_seconds);
+    for (const { max_age_seconds } of patches) applyMaxAge(record, max_age_seconds);
     const defaultApply = mustApplyNow || altersClaim || request.confirm === "everywhere" ? "now" : "next_jwt";
     if (Date.parse(session.expires_at) <= Date.now()) this.revoke(record, "past the new limit");
     else if (request.add_factor) this.replaceToken(record);
@@ -367,6 +383,13 @@ export function checkClaims(claims: JsonObject | null | undefined): JsonObject |
   if (Buffer.byteLength(JSON.stringify(claims ?? {})) > CLAIMS_MAX_BYTES)
     throw apiError(400, "claims_too_large", `claims exceed ${CLAIMS_MAX_BYTES} bytes`);
   return claims;
+}
+
+/** Throws if the result is too large. */
+export function mergeClaims(claims: JsonObject, changes: readonly Pick<ChangeRequest, "claims">[]): JsonObject {
+  const merged = changes.reduce<JsonObject>((result, change) => mergePatch(result, change.claims), claims);
+  checkClaims(merged);
+  return merged;
 }
 
 function checkTags(tags: string[] | null | undefined): string[] | undefined {

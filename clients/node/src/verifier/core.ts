@@ -82,7 +82,7 @@ export class Core {
   /** Returns the session of a JWT, or throws {@link Refused}. */
   verify(jwt: string): VerifiedSession {
     const now = this.clock.read();
-    if (!isLeaseValid(this.#lease, now) && !this.#acceptsWhileStale(now))
+    if (!isLeaseValid(this.#lease, now) && !this.acceptsWhileStale(now))
       throw this.#staleError("the verifier may have missed revocations", now);
     if (this.#issuers.length === 0) throw this.#staleError("no node has reported the issuer yet", now);
     try {
@@ -128,7 +128,7 @@ export class Core {
   }
 
   /** After a clock jump, the monotonic clock may have missed some time, so the period starts when the lease was acquired. */
-  #acceptsWhileStale(now: ClockReading): boolean {
+  acceptsWhileStale(now = this.clock.read()): boolean {
     const { acceptSeconds = 0 } = this.#options;
     if (this.#lease === null || acceptSeconds === 0) return false;
     const { bootUs, wallMs } = this.#leaseAcquiredAt;

@@ -8,6 +8,7 @@ import { Core } from "./core.js";
 import { Follower } from "./network/follower.js";
 import { KeyRefresher } from "./network/key-refresher.js";
 import type { VerifiedSession } from "./session.js";
+import { POLL_INTERVAL_MS, StaleDeadline } from "./stale-deadline.js";
 import { Tracker } from "./feed/tracker.js";
 import { Watches, type WatchEndedCode } from "./watches.js";
 
@@ -51,6 +52,14 @@ export class Verifier {
   readonly #closing = new AbortController();
   readonly #timeoutMs: number;
   readonly #readyWaiters = new Set<() => void>();
+  readonly #staleDeadline = new StaleDeadline(
+    () => this.#core.isReady || this.#core.acceptsWhileStale(),
+    () => {
+      this.#watches.endAll("verifier_stale");
+    },
+  );
+  /** Runs only while there are watches. */
+  #watchPoll: NodeJS.Timeout | undefined;
   #lastError: Error | null = null;
   #hasWarned = false;
 
@@ -180,12 +189,18 @@ export class Verifier {
   }
 
   /**
-   * Calls `callback` once, with the reason, when a session is revoked. Use it to close a WebSocket or a stream. Returns
-   * a function that cancels the watch.
+   * Calls `callback` once, with the reason, when a session is revoked or the verifier has gone stale. Use it to close a
+   * WebSocket or a stream. Returns a function that cancels the watch.
    *
    * The callback is not called when the session expires, when its claims change, or on `close`.
    */
   watch(session: VerifiedSession, callback: (code: WatchEndedCode) => void): () => void {
+    this.#watchPoll ??= setInterval(() => {
+      this.#staleDeadline.update();
+      if (!this.#watches.isEmpty) return;
+      clearInterval(this.#watchPoll);
+      this.#watchPoll = undefined;
+    }, POLL_INTERVAL_MS).unref();
     return this.#watches.add(session, callback);
   }
 

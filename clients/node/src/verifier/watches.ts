@@ -13,7 +13,7 @@ const WATCHES_MAX = 200_000;
  * - `session_revoked`: the session was revoked.
  * - `token_invalid`: the key that signed the JWT was withdrawn. The session is still active and can get a new JWT.
  * - `token_expired`: the JWT has expired, and the verifier missed some messages, perhaps the revocation. Ask a node.
- * - `verifier_stale`: there are too many watches, or the verifier is closed. Ask a node.
+ * - `verifier_stale`: the verifier is stale or closed, or there are too many watches. Have the client retry.
  */
 export type WatchEndedCode = Exclude<RefusedCode, "session_changed">;
 
@@ -73,7 +73,15 @@ export class Watches implements FeedListener {
 
   /** All sessions from the previous cluster are now invalid. */
   onClusterChange(): void {
-    for (const watch of this.#watches) this.#end(watch, "session_revoked");
+    this.endAll("session_revoked");
+  }
+
+  endAll(code: WatchEndedCode): void {
+    for (const watch of this.#watches) this.#end(watch, code);
+  }
+
+  get isEmpty(): boolean {
+    return this.#watches.size === 0;
   }
 
   /** Removes all watches without invoking their callbacks. */

@@ -1,8 +1,9 @@
 import type { IncomingMessage } from "node:http";
+import type { Http2ServerRequest } from "node:http2";
 import { createHash } from "../builtins.js";
 import { type CurfewError, RequestRefused } from "../errors.js";
 import { checkOptions } from "../options.js";
-import { type Answer, toUserError } from "../problem.js";
+import { type PlainResponse, toUserError } from "../problem.js";
 import type { Device } from "./devices.js";
 import { redirect, redirectToLogin } from "./guard.js";
 import { isFetchRequest } from "./request.js";
@@ -25,9 +26,9 @@ export interface DevicesOptions {
  */
 export async function devicesPage(
   session: RequestSession,
-  request: IncomingMessage | Request,
+  request: IncomingMessage | Http2ServerRequest | Request,
   options: DevicesOptions = {},
-): Promise<Answer> {
+): Promise<PlainResponse> {
   checkDevicesOptions(options);
   const wantsJson = !/text\/html|^\*|^$/.test(headerOf(request, "accept"));
   if (session.userId === null && !session.isUnavailable && options.loginPage !== undefined && !wantsJson)
@@ -50,12 +51,12 @@ function badRequest(): CurfewError {
   return new RequestRefused(message, { code: "invalid_field", status: 422 });
 }
 
-function headerOf(request: IncomingMessage | Request, name: string): string {
+function headerOf(request: IncomingMessage | Http2ServerRequest | Request, name: string): string {
   const value = isFetchRequest(request) ? request.headers.get(name) : request.headers[name];
   return String(value ?? "");
 }
 
-function okResponse(type: string, body: string): Answer {
+function okResponse(type: string, body: string): PlainResponse {
   return {
     status: 200,
     headers: { "content-type": type, "cache-control": "no-store", "content-security-policy": CONTENT_SECURITY_POLICY },

@@ -1,5 +1,5 @@
 import { CurfewError, LoginRequired, SettingsError } from "../errors.js";
-import { type Answer, reportProblem } from "../problem.js";
+import { type PlainResponse, reportProblem } from "../problem.js";
 import type { RequestSession } from "./session.js";
 import { readStepUp, type StepUp } from "./step-up.js";
 
@@ -12,7 +12,7 @@ export interface GuardOptions extends StepUp {
 }
 
 /** Returns a rejection response, or `null` if the request is allowed. */
-export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => Answer | null;
+export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => PlainResponse | null;
 
 /** Throws `SettingsError` if an option is unknown or invalid. */
 export function makeGuard(options: GuardOptions): Guard {
@@ -41,35 +41,24 @@ export function makeGuard(options: GuardOptions): Guard {
   };
 }
 
-/** Adds a `canActivate` method that throws, because Nest 10 silently skips global guards that lack one. */
-export function preventUseAsNestGuard(guard: object): void {
-  Object.assign(guard, {
-    canActivate: (): never => {
-      throw new SettingsError(
-        "this function is not a Nest guard; pass `requireLogin()` from curfew/nest, with its parentheses",
-      );
-    },
-  });
-}
-
 /**
  * Redirects unless the browser's session is still active. The request may be a logout, which the login page would make
  * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up
  * or a new login.
  */
-export function redirectToLogin(session: RequestSession, loginPage: string): Answer {
+export function redirectToLogin(session: RequestSession, loginPage: string): PlainResponse {
   if (session.activeLoginWarning !== undefined) return warnBeforeRedirect(loginPage, session.activeLoginWarning);
   session.ensureBrowserId();
   return redirect(loginPage);
 }
 
 /** The Next.js router passes the message to an action's caller only with this exact content type. */
-export function warnBeforeRedirect(loginPage: string, message: string): Answer {
+export function warnBeforeRedirect(loginPage: string, message: string): PlainResponse {
   const { status, headers } = reportProblem(new LoginRequired(message, { code: "session_not_found", status: 401 }));
   const refresh = `${LOGIN_PAGE_DELAY_SECONDS}; url=${loginPage}`;
   return { status, headers: { ...headers, refresh, "content-type": "text/plain" }, body: message };
 }
 
-export function redirect(location: string): Answer {
+export function redirect(location: string): PlainResponse {
   return { status: 303, headers: { location, "cache-control": "no-store" }, body: "" };
 }

@@ -1,7 +1,7 @@
 export { Sessions } from "./sessions.js";
 export type { WebSettings } from "./sessions.js";
 export { RequestSession } from "./session.js";
-export type { LoginOptions, SessionChanges } from "./session.js";
+export type { LoginOptions, Membership, SessionChanges } from "./session.js";
 export type { SessionData, SessionValues } from "./data/session-data.js";
 export { CrossSiteRequest } from "../problem.js";
 export { returnPath } from "./return-path.js";

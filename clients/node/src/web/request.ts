@@ -69,7 +69,7 @@ export function fromFetch(request: Request, forwarded: Forwarded = {}): WebReque
 }
 
 /** Avoids `instanceof`, because some frameworks and test runners define their own `Request` class. */
-export function isFetchRequest(request: IncomingMessage | Request): request is Request {
+export function isFetchRequest(request: Pick<IncomingMessage, "headers"> | Request): request is Request {
   return typeof request.headers.get === "function";
 }
 

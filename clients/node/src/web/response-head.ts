@@ -1,10 +1,13 @@
 /** How the session affects a response's status and headers, in every framework. */
-import type { CurfewError } from "../errors.js";
+import { type CurfewError, Unavailable } from "../errors.js";
 import { errorHeaders } from "../problem.js";
 import { type Cookie, serializeCookie } from "./cookies/cookies.js";
 
 /** How long a download or WebSocket may continue after its session ends. Event streams close immediately. */
-export const GRACE_PERIOD_MS = 1000;
+export function gracePeriodMs(reason: unknown): number {
+  // A session that no node confirms has already had a grace period.
+  return reason instanceof Unavailable ? 0 : 1000;
+}
 
 /** These override `Cache-Control` in CDNs and nginx. */
 const CDN_CACHE_HEADERS = [

@@ -35,7 +35,7 @@ import { isSocket, isThirdPartyScript, type WebRequest } from "./request.js";
 import { type Head, type HeadChanges, headChanges, isPublic } from "./response-head.js";
 import type { Services } from "./services.js";
 import { checkStepUp, readStepUp, type StepUp } from "./step-up.js";
-import { SessionWatch, watchProvisional } from "./identity/watch.js";
+import { SessionWatch } from "./identity/watch.js";
 
 /** Options for a login: `claims`, `ttl_seconds`, and other HTTP API fields. */
 export interface LoginOptions extends Omit<
@@ -80,20 +80,23 @@ export interface SessionChanges {
   idle_timeout_seconds?: number | undefined;
   /** Lowers how long the session lasts after its newest factor. */
   max_age_seconds?: number | undefined;
-  /**
-   * When verifiers stop accepting the session's earlier JWTs: `now`, or with `next_jwt` only once they expire. The
-   * default is `now` if you change or remove an existing claim.
-   */
+  /** When verifiers stop accepting the session's earlier JWTs: `now` by default, or with `next_jwt` once they expire. */
   apply?: ChangeRequest["apply"] | undefined;
+}
+
+/** The tags, claims, and limits of a session in one organization. */
+export interface Membership extends Pick<SessionChanges, "idle_timeout_seconds" | "max_age_seconds"> {
+  tags: string[];
+  claims: Record<string, unknown>;
 }
 
 const LOGIN_OPTIONS = (
   "claims factors attributes remember rotation idToken actor audience data ttl_seconds idle_timeout_seconds " +
-  "cap_lifetimes sessions_per_user_max session_token visitor_token tags max_age_seconds ignoreOverlap"
+  "cap_lifetimes sessions_per_user_max sessions_per_user_tag session_token visitor_token tags max_age_seconds " +
+  "ignoreOverlap"
 ).split(" ");
-const CHANGE_OPTIONS = "claims attributes tags idle_timeout_seconds max_age_seconds apply confirm add_factor".split(
-  " ",
-);
+const SWITCH_OPTIONS = ["tags", "claims", "idle_timeout_seconds", "max_age_seconds"];
+const CHANGE_OPTIONS = [...SWITCH_OPTIONS, "attributes", "apply", "confirm", "add_factor"];
 
 /** Without this check, `logoutEverywhere("bob")` would log out the caller. */
 const OWN_USER_HINT = ". It acts for the user of this request; for another user, use a Client";
@@ -128,7 +131,7 @@ export class RequestSession {
   #hadLogin: boolean;
   /** Long-lived connections track session changes. Ordinary requests keep their initial identity. */
   #isLongLived = false;
-  #watch: Pick<SessionWatch, "close"> | null = null;
+  #watch: SessionWatch | null = null;
   /** The latest login reported by the watch. */
   #renewed: Login | null = null;
   #inFlight: InFlightRequest | null = null;
@@ -205,7 +208,10 @@ export class RequestSession {
     return this.#endReason;
   }
 
-  /** A signal that aborts when the session ends. `userId` and `claims` keep their values. */
+  /**
+   * A signal that aborts when the session ends, or with an `Unavailable` reason when no node can confirm it. `userId`
+   * and `claims` keep their values.
+   */
   get ended(): AbortSignal {
     this.#ended ??= new AbortController();
     if (this.#watch === null && !this.#ended.signal.aborted) this.#startWatch();
@@ -456,8 +462,17 @@ export class RequestSession {
   }
 
   /** Merges changes into the session's claims or attributes, or replaces its tags. To remove a key, set it to `null`. */
-  change(changes: SessionChanges): Promise<void> {
-    return this.#change(changes);
+  async change(changes: SessionChanges): Promise<void> {
+    checkOptions("change", changes, CHANGE_OPTIONS, OWN_USER_HINT);
+    await this.#change(changes as ChangeRequest);
+  }
+
+  /** Moves the session to another organization. Unlike `change`, this replaces all of its claims along with its tags. */
+  async switchTo(membership: Membership): Promise<void> {
+    checkOptions("switchTo", membership, SWITCH_OPTIONS, OWN_USER_HINT);
+    const { tags, claims } = membership as Partial<Membership>;
+    if (tags == null || claims == null) throw new TypeError("switchTo requires both tags and claims");
+    await this.#change({ ...membership, replace_claims: true } as ChangeRequest);
   }
 
   /** @internal Lists the devices on which the user is logged in, starting with the current one. */
@@ -477,7 +492,7 @@ export class RequestSession {
   }
 
   /** @internal Returns the cookies to set just before the headers are sent. Some gateways keep only the last one. */
-  cookiesAtBegin(cacheControl?: string): Cookie[] {
+  finalizeCookies(cacheControl?: string): Cookie[] {
     this.#services.scope.beginResponse();
     const isShared = isPublic(cacheControl ?? null, this.#wasRead);
     if (this.#wasRead && !isShared && this.#login !== null) {
@@ -540,8 +555,8 @@ export class RequestSession {
   }
 
   /** @internal Returns the changes to apply to the response's status and headers. */
-  changesAtBegin(head: Head): HeadChanges {
-    const cookies = this.cookiesAtBegin(head.header("cache-control") ?? undefined);
+  finalizeHead(head: Head): HeadChanges {
+    const cookies = this.finalizeCookies(head.header("cache-control") ?? undefined);
     // The framework may have copied a cookie from another response.
     const setCookie = head.header("set-cookie");
     const isCopied =
@@ -676,9 +691,8 @@ export class RequestSession {
     this.#watch = null;
   }
 
-  #change(changes: SessionChanges & { add_factor?: { method: string } }): Promise<void> {
+  #change(changes: ChangeRequest): Promise<void> {
     return this.#withErrorHandling(async () => {
-      checkOptions("change", changes, CHANGE_OPTIONS, OWN_USER_HINT);
       const { credential, session } = this.#requireLogin();
       if ("add_factor" in changes) this.#cookies.assertWritable();
       const { checker, client } = this.#services;
@@ -686,7 +700,7 @@ export class RequestSession {
       await checker.confirm(credential, client);
       const request = { ...changes, ...(!changes.add_factor && token === null && { replaces_jwt: credential.value }) };
       const changed = await client
-        .change(session.sessionId, request as ChangeRequest)
+        .change(session.sessionId, request)
         .catch((error: unknown) => this.#throwWriteError(error));
       if (await this.#adoptTokens(changed, changed.session)) return;
       if (token !== null) {
@@ -897,18 +911,16 @@ export class RequestSession {
 
   #startWatch(): void {
     this.close();
-    const onEnd = (reason: CurfewError): void => {
-      this.#recordEnd(reason);
-      this.#ended?.abort(reason);
-    };
-    if (this.#provisional !== null) this.#watch = watchProvisional(this.#services.checker, this.#provisional, onEnd);
-    if (this.#login === null) return;
-    const { credential } = this.#login;
-    this.#watch = new SessionWatch(this.#services.checker, this.#services.verifier, this.#login, {
+    const login = this.anyLogin;
+    if (login === null) return;
+    this.#watch = new SessionWatch(this.#services.checker, this.#services.verifier, login, {
       onRenew: (session) => {
-        this.#renewed = { credential, session };
+        this.#renewed = { credential: login.credential, session };
       },
-      onEnd,
+      onEnd: (reason) => {
+        if (!(reason instanceof Unavailable)) this.#recordEnd(reason);
+        this.#ended?.abort(reason);
+      },
     });
   }
 

@@ -1,4 +1,5 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Http2ServerRequest, Http2ServerResponse } from "node:http2";
 import type { Duplex } from "node:stream";
 import { AsyncLocalStorage } from "../builtins.js";
 import { Client } from "../client/client.js";
@@ -110,11 +111,11 @@ export class Sessions {
    */
   open(request: IncomingMessage | Request, forwarded?: Forwarded, response = UNSENT_RESPONSE): Promise<RequestSession> {
     const webRequest = isFetchRequest(request) ? fromFetch(request, forwarded) : fromNode(request, forwarded);
-    return this.openFacts(webRequest, response);
+    return this.openWebRequest(webRequest, response);
   }
 
   /** @internal Like `open`, for requests that come from neither `node:http` nor the Fetch API. */
-  async openFacts(
+  async openWebRequest(
     request: WebRequest,
     response = UNSENT_RESPONSE,
     scope = new RequestScope(),
@@ -140,12 +141,12 @@ export class Sessions {
    * error response. `forwarded` is the framework's view of `X-Forwarded-*`, such as Koa's context.
    */
   handle<Result>(
-    request: IncomingMessage,
-    response: ServerResponse,
+    request: IncomingMessage | Http2ServerRequest,
+    response: ServerResponse | Http2ServerResponse,
     next: (session: RequestSession) => Result | Promise<Result>,
     forwarded?: Forwarded,
   ): Promise<Result | undefined> {
-    return handleNode(this, request, response, next, forwarded);
+    return handleNode(this, request as IncomingMessage, response as ServerResponse, next, forwarded);
   }
 
   /** Like `handle`, but for frameworks and functions that take a `Request` and return a `Response`. */
@@ -159,7 +160,7 @@ export class Sessions {
 
   /**
    * Opens the session of a WebSocket handshake. Rejects the handshake and returns `null` if nobody is logged in or the
-   * request is cross-site. The socket closes one second after `session.ended` aborts.
+   * request is cross-site. The socket closes at most one second after `session.ended` aborts.
    */
   upgrade(request: IncomingMessage, socket: Duplex, forwarded?: Forwarded): Promise<RequestSession | null> {
     return mustBeAwaited("sessions.upgrade(..)", handleUpgrade(this, request, socket, forwarded));

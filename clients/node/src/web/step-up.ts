@@ -42,14 +42,15 @@ export function readStepUp(options: unknown, extraOptions: readonly string[] = [
 export function checkStepUp(claims: Claims, { acr, maxAgeSeconds }: StepUp, nowMs: () => number): void {
   const challenge = (message: string): StepUpChallenge => new StepUpChallenge(message, acr, maxAgeSeconds);
   const level = typeof claims.acr === "string" ? claims.acr : "";
+  const methods: unknown[] = Array.isArray(claims.amr) ? claims.amr : [];
   if (acr !== undefined && level < acr) {
-    throw challenge(`the login reaches ${level === "" ? "no level" : level}, but not ${acr}; verify another factor`);
+    const factors = methods.length > 0 ? methods.join(", ") : "no factors";
+    throw challenge(`the login reaches ${level || "no level"} with ${factors}, but not ${acr}; verify another factor`);
   }
   if (maxAgeSeconds === undefined) return;
   // Without factors, `auth_time` is the start of the session.
-  const hasFactor = Array.isArray(claims.amr) && claims.amr.length > 0;
   const levelAt = (claims.curfew_acr_times as Record<string, unknown> | undefined)?.[acr ?? "aal1"] ?? claims.auth_time;
-  const factorAt = hasFactor && typeof levelAt === "number" ? levelAt : -Infinity;
+  const factorAt = methods.length > 0 && typeof levelAt === "number" ? levelAt : -Infinity;
   if (nowMs() / 1000 - factorAt > maxAgeSeconds) {
     throw challenge(`the login reached ${acr ?? "aal1"} more than ${maxAgeSeconds} seconds ago; verify a factor again`);
   }

@@ -48,7 +48,7 @@ test("mistakes that would lose a value throw", async () => {
 
 test("no session is created after the response has started", async () => {
   const session = await open();
-  session.cookiesAtBegin();
+  session.finalizeCookies();
   await assert.rejects(session.data.set("cart", []), { code: "response_begun" });
 });
 

@@ -92,14 +92,14 @@ describe("documentation examples", { skip: missingBinary, timeout: 120_000 }, ()
       assert.equal((await browser.post("/pay")).text, "paid");
     });
 
-    test("nest-shop.ts works with legacy module resolution", async () => {
+    test("nest-shop.ts works as CommonJS", async () => {
       tested.add("nest-shop.ts");
       await cp(join(FOLDER, "nest-shop.ts"), join(FOLDER, "nest-shop.cts"));
       const options =
-        "--ignoreConfig --strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module commonjs --moduleResolution node10 --ignoreDeprecations 6.0 --types node";
+        "--ignoreConfig --strict --skipLibCheck --experimentalDecorators --emitDecoratorMetadata --target es2022 --module nodenext --types node";
       await exec(
         process.execPath,
-        [resolve("node_modules/typescript/bin/tsc"), ...options.split(" "), "nest-shop.cts"],
+        [resolve("node_modules/@typescript/native/bin/tsc"), ...options.split(" "), "nest-shop.cts"],
         { cwd: FOLDER },
       );
       const browser = await serve("nest-shop.cjs");

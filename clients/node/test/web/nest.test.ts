@@ -101,15 +101,6 @@ test("a plain CacheInterceptor emits a warning at startup", async (t) => {
   assert.equal(warnings.filter((warning) => warning.includes("perSession(CacheInterceptor)")).length, 3);
 });
 
-test("invalid guards throw instead of being skipped by Nest 10", () => {
-  for (const guard of [
-    requireLogin,
-    ...[forExpress, forFastify].flatMap((adapter) => [adapter.requireLogin, adapter.requireLogin()]),
-  ]) {
-    assert.throws(() => (guard as unknown as { canActivate(): unknown }).canActivate(), /not a Nest guard/);
-  }
-});
-
 const uncalled = requireLogin as unknown as CanActivate;
 const MISTAKES: Record<string, AppOptions> = {
   "without the module": { imports: [], decorators: [UseGuards(requireLogin())] },

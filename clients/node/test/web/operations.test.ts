@@ -1,13 +1,46 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
-import { test } from "node:test";
+import { after, before, describe, test } from "node:test";
+import { RequestScope } from "../../src/client/request-scope.js";
 import { Client } from "../../src/index.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary } from "../support/cluster.js";
 import { FakeNode, send } from "../support/fake-node.js";
+import { testOrganizations } from "./support/organizations.js";
 
 const request = (headers: Record<string, string> = {}): Request => new Request("https://shop.example", { headers });
+
+describe("organizations", { skip: missingBinary }, () => {
+  let cluster: Cluster;
+  let sessions: Sessions;
+  before(async () => {
+    cluster = await Cluster.start();
+    sessions = new Sessions(cluster.settings);
+  });
+  after(async () => {
+    sessions.close();
+    await cluster.stop();
+  });
+  testOrganizations(() => sessions);
+});
+
+test("a change whose order stays unclear is included instead of failing the write", async (context) => {
+  let nowMs = 1000;
+  context.mock.method(performance, "now", () => nowMs);
+  await using node = await FakeNode.start(({ headers }, response) => {
+    const superseded_by = { kind: "change", position: "a.7", age_ms: nowMs - 1000 + 5, at_ms: 50_000 };
+    nowMs += 10;
+    if (headers["curfew-started"] === undefined) send(response, 409, { code: "request_superseded", superseded_by });
+    else send(response, 200, {});
+  });
+  const client = new Client({ nodes: node.url, apiKey: "cfk_secret" });
+  await client.start({ user_id: "ada" }, { scope: new RequestScope() });
+  assert.deepEqual(
+    node.received.map(({ headers }) => headers["curfew-started"] ?? headers["curfew-after"]),
+    [...Array<undefined>(5), "49995"],
+  );
+});
 
 test("only a running handler's writes belong to its request", async (context) => {
   await using node = await FakeNode.start((_, response) => {
@@ -75,7 +108,7 @@ test("a callback that waited for a request's connection isn't part of it", { ski
     const passwordChange = await sessions.open(request());
     const callback = async (): Promise<void> => {
       await cluster.client.revoke({ user_id: "ada" });
-      passwordChange.cookiesAtBegin();
+      passwordChange.finalizeCookies();
     };
     await sessions.fetch(request(), async (session) => {
       const response = callback();

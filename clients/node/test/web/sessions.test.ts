@@ -163,7 +163,7 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     try {
       await billing.verifier.ready();
       const request = { method: "POST", header: () => null, secure: true, host: "billing.example", ip: null };
-      const session = await billing.openFacts(request);
+      const session = await billing.openWebRequest(request);
       await session.login("ada");
       assert.equal(billing.verifier.verify(session.jwt ?? "").userId, "ada");
       const elsewhere = await new Browser(shop.url).get("/account", {
@@ -185,7 +185,7 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     const { key } = (await added.json()) as { key: string };
     const forum = new Sessions({ nodes: cluster.urls, apiKey: key });
     try {
-      const session = await forum.openFacts({
+      const session = await forum.openWebRequest({
         method: "POST",
         header: () => null,
         secure: true,

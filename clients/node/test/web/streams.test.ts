@@ -1,16 +1,20 @@
 /** Tests that streams close when their session ends. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
-import { after, before, describe, mock, test } from "node:test";
+import { after, before, describe, mock, test, type TestContext } from "node:test";
 import express from "express";
+import { WebSocket, WebSocketServer } from "ws";
 import { curfew, requireLogin } from "../../src/express.js";
+import type { CurfewError, StartRequest } from "../../src/index.js";
 import { InFlightRequests } from "../../src/web/identity/in-flight.js";
-import { Sessions } from "../../src/web/index.js";
+import { Sessions, type WebSettings } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
+import { startProxy } from "./support/proxy.js";
 import { listen, type TestServer } from "./support/server.js";
 
-describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
+describe("streams", { skip: missingBinary, timeout: 180_000 }, () => {
   let cluster: Cluster;
   let shop: TestServer;
   let sessions: Sessions;
@@ -85,6 +89,64 @@ describe("streams", { skip: missingBinary, timeout: 30_000 }, () => {
     assert.equal(await events.read(), true, "an event stream just ends");
     await broken;
     assert.deepEqual([events.wasCancelled(), download.wasCancelled()], [true, true]);
+  });
+
+  /** Opens a session through a proxy, which the test can close to cut the server off. */
+  async function openBehindProxy(t: TestContext, settings: WebSettings, fields: StartRequest = {}) {
+    const proxy = await startProxy(cluster.urls[0] ?? "");
+    const remote = new Sessions({ ...settings, nodes: proxy.url, apiKey: cluster.apiKey });
+    t.after(() => {
+      remote.close();
+      proxy.close();
+    });
+    await remote.verifier.ready();
+    const { session_token } = await cluster.client.start({ ...fields, user_id: "remote" });
+    const headers = { authorization: `Bearer ${session_token}` };
+    return { proxy, remote, headers, session: await remote.open(new Request("http://localhost/", { headers })) };
+  }
+
+  test("a server that has lost the cluster closes its connections with errors that invite a retry", async (t) => {
+    const { proxy, remote, headers, session } = await openBehindProxy(t, {});
+    const [chat, sockets] = [await listen(() => undefined), new WebSocketServer({ noServer: true })];
+    t.after(chat.close);
+    chat.server.on("upgrade", (request, socket, head) => {
+      void remote.upgrade(request, socket).then(() => {
+        sockets.handleUpgrade(request, socket, head, () => undefined);
+      });
+    });
+    const socket = new WebSocket(chat.url, { headers });
+    await once(socket, "open");
+    const verified = remote.verifier.verify(session.jwt ?? "");
+    const endings = Promise.all([
+      once(socket, "close").then(([code]) => code as number),
+      once(session.ended, "abort").then(() => (session.ended.reason as CurfewError).status),
+      new Promise((resolve) => remote.verifier.watch(verified, resolve)),
+    ]);
+    proxy.close();
+    assert.deepEqual([await endings, session.endReason], [[1013, 503, "verifier_stale"], null]);
+  });
+
+  for (const [name, settings, fields] of [
+    ["without the feed", { feed: false }, {}],
+    ["of a provisional session", {}, { provisional: true }],
+  ] as const) {
+    test(`a stream ${name} lasts as long as a node confirms it`, async (t) => {
+      const { proxy, session } = await openBehindProxy(t, settings, fields);
+      const { ended } = session;
+      await waitUntil("a node has confirmed it repeatedly", () => ended.aborted || proxy.authenticateCount() > 4);
+      assert.equal(ended.aborted, false);
+      proxy.close();
+      await waitUntil("the stream ends", () => ended.aborted);
+      assert.equal((ended.reason as CurfewError).status, 503);
+    });
+  }
+
+  test("a stream that accepts stale checks ends only after that allowance", async (t) => {
+    const { proxy, remote, session } = await openBehindProxy(t, { stale: "accept", acceptSeconds: 3 });
+    const { ended } = session;
+    proxy.close();
+    await waitUntil("the stream ends", () => ended.aborted);
+    assert.deepEqual([(ended.reason as CurfewError).status, remote.verifier.core.acceptsWhileStale()], [503, false]);
   });
 
   test("a stream closes when its session expires", async () => {

@@ -5,7 +5,7 @@ import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { connect, createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
-import { beforeEach, test } from "node:test";
+import { beforeEach, describe, test } from "node:test";
 import fastify from "fastify";
 import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
@@ -13,21 +13,29 @@ import { type ChangeRequest, Client, Verifier } from "../../src/index.js";
 import * as forNest from "../../src/nest.js";
 import { protect } from "../../src/next.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
+import { testOrganizations } from "./support/organizations.js";
 
 beforeEach(() => {
   cluster.reset();
 });
 
-test("changing or removing a claim invalidates earlier JWTs, unless the caller waits", async () => {
+describe("organizations in the fake cluster", () => {
+  const sessions = new Sessions();
+  testOrganizations(() => sessions);
+});
+
+test("adding, changing, or removing a claim invalidates earlier JWTs, unless the caller waits", async () => {
   const [client, verifier] = [new Client(), new Verifier()];
   const cases: [ChangeRequest, boolean][] = [
     [{ claims: { role: "guest" } }, true],
     [{ claims: { role: null } }, true],
     [{ claims: { teams: { wiki: null } } }, true],
     [{ claims: { role: "guest" }, apply: "next_jwt" }, false],
-    [{ claims: { plan: "pro", role: "admin", teams: { wiki: [1] }, absent: null } }, false],
-    [{ claims: { plan: "pro" }, apply: "now" }, true],
-    [{ claims: { plan: "pro" }, confirm: "everywhere" }, true],
+    [{ claims: { role: "admin", teams: { wiki: [1] }, absent: null } }, false],
+    [{ claims: { plan: "pro" } }, true],
+    [{ claims: { plan: "pro" }, apply: "next_jwt" }, false],
+    [{ claims: { role: "admin" }, apply: "now" }, true],
+    [{ claims: { role: "admin" }, confirm: "everywhere" }, true],
     [{ attributes: { theme: null } }, false],
   ];
   for (const [change, isInvalidated] of cases) {
@@ -285,26 +293,28 @@ test("a change that ends the session responds with 401 and deletes the cookie", 
   assert.match(response.headers.get("set-cookie") ?? "", /^__Host-session=;.*Max-Age=0/);
 });
 
-test("only another request's operation after the credential check supersedes keepThis", async (context) => {
+test("only another request's revocation after the credential check supersedes keepThis", async (context) => {
   const [sessions, client] = [new Sessions(), new Client()];
   const open = () => sessions.open(new Request("https://shop.example/", { headers: cluster.login("ada").headers }));
-  const demote = () => client.changeClaims("ada", { role: "guest" });
-  const other = cluster.login("ada");
-  const logOutOthers = (session: RequestSession, afterCheck: () => Promise<unknown>) => {
+  const revokeOthers = ({ sessionId }: RequestSession) =>
+    client.revoke({ user_id: "ada", except_session_id: sessionId ?? "" });
+  const logOutOthers = (session: RequestSession, afterCheck: (session: RequestSession) => Promise<unknown>) => {
     const revoke = context.mock.method(Client.prototype, "revoke", async (...call: Parameters<Client["revoke"]>) => {
       revoke.mock.restore();
-      await afterCheck();
+      await afterCheck(session);
       return client.revoke(...call);
     });
     return session.logoutEverywhere({ keepThis: true });
   };
-  await assert.rejects(logOutOthers(await open(), demote), { code: "request_superseded" });
-  assert.ok(cluster.isLoggedIn(other));
+  await assert.rejects(logOutOthers(await open(), revokeOthers), { code: "request_superseded" });
+
+  const other = cluster.login("ada");
+  await logOutOthers(await open(), () => client.changeClaims("ada", { role: "guest" }));
+  assert.ok(!cluster.isLoggedIn(other));
 
   const session = await open();
-  await demote();
-  await logOutOthers(session, () => session.run(demote));
-  assert.ok(!cluster.isLoggedIn(other));
+  await revokeOthers(session);
+  await logOutOthers(session, () => session.run(revokeOthers));
   await assert.rejects(session.login("ada"), { code: "request_superseded" });
 
   const revokeUser = () => client.revoke({ user_id: "ada" });

@@ -2,7 +2,7 @@ import { CurfewError } from "../../errors.js";
 import { reportProblem } from "../../problem.js";
 import { warnAboutMissingReset } from "../truncation-warning.js";
 import { type Forwarded, fromFetch, isHandshake } from "../request.js";
-import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
+import { BODY_HEADERS, gracePeriodMs, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
 import type { SessionOpener } from "./opener.js";
 
@@ -45,7 +45,7 @@ function finalizeResponse(response: Response, session: RequestSession): Response
   const { status, statusText, body } = response;
   // `Response.error()` cannot be copied.
   if (status === 0) return response;
-  const changes = session.changesAtBegin({ status, header: (name) => response.headers.get(name) });
+  const changes = session.finalizeHead({ status, header: (name) => response.headers.get(name) });
   const headers = new Headers(response.headers);
   for (const [name, value] of Object.entries(changes.headers)) {
     if (value === null) headers.delete(name);
@@ -93,7 +93,7 @@ function streamUntilSessionEnds(
         else controller.error(reason);
         reader.cancel(reason).catch(() => undefined);
       };
-      if (state === "open") timer = setTimeout(terminate, isSse ? 0 : GRACE_PERIOD_MS);
+      if (state === "open") timer = setTimeout(terminate, isSse ? 0 : gracePeriodMs(reason));
     });
   };
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {

@@ -1,12 +1,12 @@
 import type { IncomingMessage, OutgoingHttpHeader, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { CurfewError } from "../../errors.js";
-import { type Answer, NODE_STATUS_HEADER, reportProblem } from "../../problem.js";
+import { type PlainResponse, NODE_STATUS_HEADER, reportProblem } from "../../problem.js";
 import { warnAboutMissingReset } from "../truncation-warning.js";
 import { closeWithSession } from "./handle-upgrade.js";
 import { hasBegun } from "./hold-response.js";
 import { refuseOtherLogins } from "../object/other-logins.js";
 import { type Forwarded, fromNode, isHandshake } from "../request.js";
-import { BODY_HEADERS, GRACE_PERIOD_MS, isEventStream } from "../response-head.js";
+import { BODY_HEADERS, gracePeriodMs, isEventStream } from "../response-head.js";
 import type { RequestSession } from "../session.js";
 import type { SessionOpener } from "./opener.js";
 
@@ -36,7 +36,7 @@ export async function handleNode<Result>(
   }
 }
 
-export function send(response: ServerResponse, { status, headers, body }: Answer): void {
+export function send(response: ServerResponse, { status, headers, body }: PlainResponse): void {
   for (const name of BODY_HEADERS) response.removeHeader(name);
   clearStatusMessage(response);
   response.writeHead(status, { ...headers, "content-length": Buffer.byteLength(body) });
@@ -79,7 +79,7 @@ export function attachSession(request: IncomingMessage, response: ServerResponse
     const header = (name: string): string | null => response.getHeader(name)?.toString() ?? null;
     const status = header(NODE_STATUS_HEADER) === String(requestedStatus) ? 500 : requestedStatus;
     response.removeHeader(NODE_STATUS_HEADER);
-    const { error, headers, cookies } = session.changesAtBegin({ status, header });
+    const { error, headers, cookies } = session.finalizeHead({ status, header });
     for (const [name, value] of Object.entries(headers)) {
       if (value === null) response.removeHeader(name);
       else response.setHeader(name, value);
@@ -112,7 +112,7 @@ function endWithSession(
     else abortResponse(request, response, reason as Error);
   };
   // The timer lets the application's abort listeners end the response first.
-  session.stayOpen((reason) => setTimeout(terminate, isSse ? 0 : GRACE_PERIOD_MS, reason).unref());
+  session.stayOpen((reason) => setTimeout(terminate, isSse ? 0 : gracePeriodMs(reason), reason).unref());
 }
 
 /** Aborts the body in a way that clients can't mistake for completion. */

@@ -1,15 +1,15 @@
 import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
 import { http } from "../../builtins.js";
-import { CurfewError } from "../../errors.js";
-import { type Answer, reportProblem } from "../../problem.js";
-import { GRACE_PERIOD_MS } from "../response-head.js";
+import { CurfewError, Unavailable } from "../../errors.js";
+import { type PlainResponse, reportProblem } from "../../problem.js";
+import { gracePeriodMs } from "../response-head.js";
 import type { Forwarded } from "../request.js";
 import type { RequestSession } from "../session.js";
 import type { SessionOpener } from "./opener.js";
 
-/** A WebSocket frame that closes the connection with the code 1008, "policy violation". */
-const CLOSE_FRAME = Buffer.from([0x88, 2, 0x03, 0xf0]);
+/** WebSocket close codes. */
+const [POLICY_VIOLATION, TRY_AGAIN_LATER] = [1008, 1013];
 
 /** See `Sessions.upgrade`. */
 export async function handleUpgrade(
@@ -40,17 +40,21 @@ export function closeWithSession(socket: Duplex, session: RequestSession): void 
   socket.once("close", () => {
     session.close();
   });
-  session.stayOpen(() => {
+  session.stayOpen((reason) => {
     setTimeout(() => {
-      if (socket.writable) socket.write(CLOSE_FRAME);
+      if (socket.writable) socket.write(closeFrame(reason instanceof Unavailable ? TRY_AGAIN_LATER : POLICY_VIOLATION));
       // `end` would wait for the client, which could keep sending messages.
       setImmediate(() => socket.destroy());
-    }, GRACE_PERIOD_MS).unref();
+    }, gracePeriodMs(reason)).unref();
   });
 }
 
+function closeFrame(code: number): Buffer {
+  return Buffer.from([0x88, 2, code >> 8, code & 0xff]);
+}
+
 /** Builds a raw HTTP/1.1 response, because `node:http` no longer manages the socket. */
-function serializeResponse({ status, headers, body }: Answer): string {
+function serializeResponse({ status, headers, body }: PlainResponse): string {
   const allHeaders = { ...headers, "content-length": String(Buffer.byteLength(body)), connection: "close" };
   const lines = Object.entries(allHeaders).map(([name, value]) => `${name}: ${value}\r\n`);
   return `HTTP/1.1 ${status} ${http.STATUS_CODES[status] ?? ""}\r\n${lines.join("")}\r\n${body}`;

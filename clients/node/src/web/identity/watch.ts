@@ -1,16 +1,15 @@
-import { type CurfewError, LoginRequired } from "../../errors.js";
+import { type CurfewError, LoginRequired, Unavailable } from "../../errors.js";
+import { POLL_INTERVAL_MS, StaleDeadline } from "../../verifier/stale-deadline.js";
 import type { Verifier } from "../../verifier/verifier.js";
 import type { SessionChecker } from "./checker.js";
 import type { ActiveSession, Login, ProvisionalLogin } from "./login.js";
 
-/** How often a watch checks the verifier's local state. */
-const POLL_INTERVAL_MS = 500;
 const REMOTE_CHECK_INTERVAL_MS = 1000;
+/** How long a node's confirmation takes the place of a lease, counted from the start of the check. */
+const CONFIRMATION_MS = 1500;
 /** While the verifier is stale, every watch falls back to the nodes. This limit protects a struggling cluster. */
 const MAX_CONCURRENT_CHECKS = 32;
 let checksInFlight = 0;
-/** How long a provisional session stays open during an outage, which matches a JWT's default lifetime. */
-const MAX_UNCHECKED_MS = 300_000;
 
 export interface WatchEvents {
   /** Called with the session's latest JWT, whose claims may have changed. */
@@ -18,64 +17,57 @@ export interface WatchEvents {
   readonly onEnd: (reason: CurfewError) => void;
 }
 
-/** Polls the nodes, because a provisional session has no JWT for the verifier to watch. */
-export function watchProvisional(
-  checker: SessionChecker,
-  { credential }: ProvisionalLogin,
-  onEnd: WatchEvents["onEnd"],
-): Pick<SessionWatch, "close"> {
-  let [isClosed, checkedMs] = [false, performance.now()];
-  const poll = async (): Promise<void> => {
-    try {
-      await checker.check(credential, { kind: "passive" });
-      checkedMs = performance.now();
-    } catch (error) {
-      if (!isClosed && (error instanceof LoginRequired || performance.now() - checkedMs > MAX_UNCHECKED_MS)) {
-        isClosed = true;
-        onEnd(error as CurfewError);
-      }
-    }
-    if (!isClosed) timer.refresh();
-  };
-  const timer = setTimeout(() => void poll(), REMOTE_CHECK_INTERVAL_MS).unref();
-  const close = (): void => {
-    isClosed = true;
-    clearTimeout(timer);
-  };
-  return { close };
-}
-
 /**
  * Tracks the session of a stream or WebSocket until it ends. The verifier reports revocations and changes, and the
- * watch also renews the JWT because nodes do not announce expirations. While no node responds, the session is treated
- * as active until its JWT expires. These checks don't reset the idle timeout.
+ * watch also renews the JWT because nodes do not announce expirations. While the verifier is stale, the watch ends with
+ * `Unavailable` unless a node keeps confirming the session. These checks don't reset the idle timeout.
  */
 export class SessionWatch {
   readonly #checker: SessionChecker;
   readonly #verifier: Verifier;
   readonly #credential: Login["credential"];
   readonly #events: WatchEvents;
-  #session: ActiveSession;
-  #renewAtMs = 0;
+  readonly #timer: NodeJS.Timeout;
+  readonly #deadline = new StaleDeadline(
+    () => this.#isVerified || this.#verifier.core.acceptsWhileStale() || performance.now() < this.#confirmedUntilMs,
+    () => {
+      const details = { code: "verifier_stale", status: 503, retryAfter: 1 };
+      this.#end(new Unavailable("no node has confirmed the session; connect again", details));
+    },
+  );
+  /** `null` for a provisional session, which has no JWT, so that only nodes can check it. */
+  #session: ActiveSession | null = null;
+  #renewAtMs = Infinity;
+  #nextCheckMs = 0;
+  #confirmedUntilMs = 0;
   #unwatch: () => void = () => undefined;
-  #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
-  constructor(checker: SessionChecker, verifier: Verifier, { credential, session }: Login, events: WatchEvents) {
+  constructor(checker: SessionChecker, verifier: Verifier, login: Login | ProvisionalLogin, events: WatchEvents) {
     this.#checker = checker;
     this.#verifier = verifier;
-    this.#credential = credential;
-    this.#session = session;
+    this.#credential = login.credential;
     this.#events = events;
-    this.#track(session);
-    this.#schedulePoll(POLL_INTERVAL_MS * Math.random());
+    if ("jwt" in login.session) this.#track(login.session);
+    this.#timer = setInterval(() => {
+      this.#poll();
+    }, POLL_INTERVAL_MS).unref();
   }
 
   /** Stops the watch without calling `onEnd`. */
   close(): void {
     this.#isClosed = true;
     this.#unwatch();
-    clearTimeout(this.#timer);
+    this.#deadline.cancel();
+    clearInterval(this.#timer);
+  }
+
+  get #isVerified(): boolean {
+    return this.#session !== null && this.#verifier.core.isReady;
+  }
+
+  get #isOutdated(): boolean {
+    return this.#session !== null && this.#verifier.core.revocations.revocationReason(this.#session.claims) !== null;
   }
 
   #track(session: ActiveSession): void {
@@ -87,50 +79,42 @@ export class SessionWatch {
     this.#renewAtMs = nowMs + (session.expiresAt.getTime() - nowMs) * lifetimeFraction;
     this.#unwatch = this.#verifier.watch(session, (code) => {
       if (code === "session_revoked") this.#end(new LoginRequired("the session was revoked", { code, status: 401 }));
-      // `verifier_stale` means that there are too many watches. Polling still detects a revocation.
+      // After `verifier_stale`, polling still detects a revocation.
       else if (code !== "verifier_stale") this.#renewAtMs = 0;
     });
   }
 
-  #schedulePoll(delayMs: number): void {
-    if (!this.#isClosed) this.#timer = setTimeout(() => void this.#poll(), delayMs).unref();
-  }
-
-  async #poll(): Promise<void> {
-    const { core } = this.#verifier;
-    const isRenewalDue = core.nowMs() >= this.#renewAtMs;
+  #poll(): void {
+    this.#deadline.update();
+    if (performance.now() < this.#nextCheckMs) return;
+    const isRenewalDue = this.#verifier.core.nowMs() >= this.#renewAtMs;
     const mayPollNode = checksInFlight < MAX_CONCURRENT_CHECKS || !this.#verifier.hasFeed;
-    const needsCheck =
-      isRenewalDue ||
-      core.revocations.revocationReason(this.#session.claims) !== null ||
-      (!core.isReady && mayPollNode);
-    if (needsCheck) await this.#check(isRenewalDue);
-    this.#schedulePoll(needsCheck ? REMOTE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS);
+    if (isRenewalDue || this.#isOutdated || (!this.#isVerified && mayPollNode)) void this.#check(isRenewalDue);
   }
 
   async #check(isRenewalDue: boolean): Promise<void> {
-    const { kind, value } = this.#credential;
+    const [{ kind, value }, current, startMs] = [this.#credential, this.#session, performance.now()];
+    this.#nextCheckMs = Infinity;
     checksInFlight++;
     try {
       if (isRenewalDue && kind === "jwt")
         throw new LoginRequired("the JWT has expired", { code: "token_expired", status: 401 });
-      const session = await (isRenewalDue
-        ? this.#checker.renew(value, this.#session)
+      const session = await (isRenewalDue && current !== null
+        ? this.#checker.renew(value, current)
         : this.#checker.check(this.#credential, { kind: "passive" }));
-      if (session === null || "isProvisional" in session)
+      if (session === null)
         throw new LoginRequired("the session belongs to another application", { code: "token_invalid", status: 401 });
-      if (this.#isClosed) return;
+      this.#confirmedUntilMs = startMs + CONFIRMATION_MS;
+      if (this.#isClosed || "isProvisional" in session) return;
       this.#track(session);
       this.#events.onRenew(session);
     } catch (error) {
       // An outage must not keep an expired JWT or outdated claims in use.
-      const { core } = this.#verifier;
-      const isJwtInvalid =
-        this.#session.expiresAt.getTime() < core.nowMs() ||
-        core.revocations.revocationReason(this.#session.claims) !== null;
-      if (isJwtInvalid || error instanceof LoginRequired) this.#end(error as CurfewError);
+      const isExpired = current !== null && current.expiresAt.getTime() < this.#verifier.core.nowMs();
+      if (isExpired || this.#isOutdated || error instanceof LoginRequired) this.#end(error as CurfewError);
     } finally {
       checksInFlight--;
+      this.#nextCheckMs = startMs + REMOTE_CHECK_INTERVAL_MS;
     }
   }
 
