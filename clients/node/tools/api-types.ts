@@ -4,7 +4,7 @@
  *     npm run types -- http://127.0.0.1:7400
  */
 import { writeFile } from "node:fs/promises";
-import openapiTS, { astToString, type OpenAPI3 } from "openapi-typescript";
+import type { OpenAPI3 } from "openapi-typescript" with { "resolution-mode": "import" };
 
 /** The schemas that the client uses directly. Referenced schemas are included automatically. */
 const ROOTS = [
@@ -37,6 +37,8 @@ export async function apiTypes(document: OpenAPI3): Promise<string> {
   const schemas = Object.fromEntries(
     [...included].sort().map((name) => [name, allSchemas[name] ?? { type: "object" as const }]),
   );
+  // The package's CommonJS types omit its named exports.
+  const { default: openapiTS, astToString } = await import("openapi-typescript");
   const nodes = await openapiTS(
     { ...document, paths: {}, components: { schemas } },
     { rootTypes: true, rootTypesNoSchemaPrefix: true },

@@ -13,7 +13,6 @@ interface Manifest {
   version: string;
   license: string;
   exports: Record<string, unknown>;
-  typesVersions: unknown;
   devDependencies: Record<string, string>;
 }
 
@@ -31,8 +30,11 @@ test(
     const root = read(ROOT) as Manifest;
     const manifest = read("package.json") as Manifest;
     assert.deepEqual([root.name, root.version, root.license], [manifest.name, manifest.version, manifest.license]);
-    for (const [name, version] of Object.entries(root.devDependencies))
-      assert.equal(version, manifest.devDependencies[name], name);
+    assert.deepEqual(root.devDependencies, {
+      "@types/node": manifest.devDependencies["@types/node"],
+      // The package's own `typescript` is the older version whose API ESLint needs.
+      typescript: manifest.devDependencies["@typescript/native"]?.replace("npm:typescript@", ""),
+    });
     for (const [path, target] of Object.entries(manifest.exports)) {
       if (typeof target === "string") continue;
       assert.equal(
@@ -41,10 +43,6 @@ test(
         path,
       );
     }
-    assert.equal(
-      JSON.stringify(root.typesVersions).replaceAll("./clients/node/", "./"),
-      JSON.stringify(manifest.typesVersions),
-    );
   },
 );
 

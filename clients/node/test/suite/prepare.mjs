@@ -15,7 +15,7 @@ mkdirSync(folder, { recursive: true });
 cpSync("test/suite", folder, { recursive: true });
 writeFileSync(`${folder}/package.json`, '{ "type": "module" }');
 cpSync("package.json", `${folder}/node_modules/curfew/package.json`);
-node("typescript/bin/tsc", [
+node("@typescript/native/bin/tsc", [
   "-p",
   "tsconfig.build.json",
   "--noCheck",
