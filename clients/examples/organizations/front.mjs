@@ -12,7 +12,7 @@ const accounts = new Map([
   ["bob", account({ acme: "viewer", globex: "viewer" })],
   ["sam", account({ support: "staff" })],
 ]);
-const organizations = new Map(["acme", "globex", "support"].map((name) => [name, { limits: {} }]));
+const organizations = new Map(["acme", "globex", "support"].map((name) => [name, { limits: {}, devicesMax: 100 }]));
 
 async function hashPassword(password, salt = randomBytes(16)) {
   return { salt, hash: await promisify(scrypt)(String(password), salt, 32) };
@@ -42,7 +42,8 @@ app.post("/login", async (req, res) => {
   const { user, password, org } = req.body;
   const fields = membership(user, org);
   await checkPassword(user, password);
-  await req.curfew.login(user, { ...fields, factors: ["pwd"] });
+  const plan = { sessions_per_user_max: organizations.get(org).devicesMax, sessions_per_user_tag: `org:${org}` };
+  await req.curfew.login(user, { ...fields, ...plan, factors: ["pwd"] });
   res.json({ jwt: req.curfew.jwt });
 });
 
@@ -51,7 +52,7 @@ app.use(requireLogin());
 app.get("/me", (req, res) => res.json({ jwt: req.curfew.jwt }));
 
 app.post("/switch/:org", async (req, res) => {
-  await req.curfew.change(membership(req.curfew.userId, req.params.org, req.curfew.actor));
+  await req.curfew.switchTo(membership(req.curfew.userId, req.params.org, req.curfew.actor));
   res.json({ jwt: req.curfew.jwt });
 });
 
@@ -107,6 +108,11 @@ app.post("/staff/set-timeouts", async (req, res) => {
   const limits = { idle_timeout_seconds: idleSeconds, max_age_seconds: maxAgeSeconds };
   organizations.get(org).limits = limits;
   await client.changeSessions({ tag: `org:${org}`, ...limits, confirm: "everywhere" });
+  res.end();
+});
+
+app.post("/staff/set-device-limit", (req, res) => {
+  organizations.get(req.body.org).devicesMax = req.body.devicesMax;
   res.end();
 });
 
