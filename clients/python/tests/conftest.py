@@ -36,9 +36,9 @@ def shop(cluster: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) ->
 @pytest.fixture
 def missing_await() -> Iterator[None]:
     """Closes the calls that a test never awaits. Python would otherwise warn in whichever test collects them."""
-    with patch.object(LoginState, "note_call", autospec=True, side_effect=LoginState.note_call) as note_call:
+    with patch.object(LoginState, "track_call", autospec=True, side_effect=LoginState.track_call) as track_call:
         yield
-    for _, call in (noted.args for noted in note_call.call_args_list):
+    for _, call in (noted.args for noted in track_call.call_args_list):
         if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
             call.close()
 

@@ -15,18 +15,18 @@ from urllib.parse import quote
 from ._request_scope import within
 from ._tracing import traced
 from .errors import CurfewError, Unavailable
-from .settings import wrong_setting
+from .settings import settings_error
 from .types import AcrName
-from .web import AsyncSession, Web, WebOptions, WebRequest, answer_to, litestar_cache
+from .web import AsyncSession, Web, WebOptions, WebRequest, litestar_cache, response_for_error
 from .web._asgi_session import MAX_AGE_SECONDS, AsgiSession, ForeignSession
 from .web.app import check_seconds
-from .web.asgi_response import Response, Socket, close_socket, send_answer, send_with_cors
+from .web.asgi_response import Response, Socket, close_socket, send_response, send_with_cors
 from .web.asgi_routes import refuse_other_sessions, refuse_unreachable_guards
-from .web.connection import can_cut_asgi, reset_asgi
+from .web.connection import can_abort_asgi, reset_asgi
 from .web.data._user_keys import check_session_options
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
-from .web.guard import Guard, decorate, has_its_name
+from .web.guard import Guard, decorate, is_bound_to_its_name
 from .web.request import WEBSOCKET
 
 # Each framework defines these types differently.
@@ -77,18 +77,18 @@ class CurfewMiddleware:
     def _web(self) -> Web:
         check_session_options(self._stores_session, self._user_key)
         if check_seconds("max_age", self._max_age) != MAX_AGE_SECONDS and not self._stores_session:
-            raise wrong_setting("max_age requires session=True; use lifetime_seconds instead")
+            raise settings_error("max_age requires session=True; use lifetime_seconds instead")
         options: Any = self._options.copy()
         if self._path != "/":
-            raise wrong_setting('the cookie\'s path is always "/"; remove path')
+            raise settings_error('the cookie\'s path is always "/"; remove path')
         for name, advice in _STARLETTE_OPTIONS.items():
             if name in options:
-                raise wrong_setting(f"there is no setting {name}; {advice}")
+                raise settings_error(f"there is no setting {name}; {advice}")
         if isinstance(options.get("same_site"), str):
             options["same_site"] = options["same_site"].lower()
         if self._max_age is None:
             if options.get("remember"):
-                raise wrong_setting("max_age=None contradicts remember=True; remove one of them")
+                raise settings_error("max_age=None contradicts remember=True; remove one of them")
             options["remember"] = False
         return Web(**options)
 
@@ -123,9 +123,9 @@ class CurfewMiddleware:
 
     async def _patch_litestar(self) -> None:
         if "litestar" in sys.modules and not self._has_patched_litestar:
-            litestar_cache.keep_pages_of_users_out()
+            litestar_cache.exclude_personalized_pages()
             if self._web.check_caches:
-                await litestar_cache.prove()
+                await litestar_cache.check()
             self._has_patched_litestar = True
 
     async def _serve(self, request: WebRequest, scope: Scope, receive: Receive, send: Send) -> None:
@@ -157,9 +157,9 @@ class CurfewMiddleware:
             finally:
                 await session_object.save_logout()
         except Exception as error:
-            if socket.is_cut:
+            if socket.is_aborted:
                 return
-            if not isinstance(error, CurfewError) or answer_to(error, request) is None:
+            if not isinstance(error, CurfewError) or response_for_error(error, request) is None:
                 raise
             if state.has_begun:
                 await close_socket(socket.send, _close_code(error))
@@ -178,13 +178,13 @@ class CurfewMiddleware:
     async def _reject(
         self, error: CurfewError, request: WebRequest, scope: Scope, receive: Receive, send: Send
     ) -> None:
-        response = answer_to(error, request, self._web.login_url)
+        response = response_for_error(error, request, self._web.login_url)
         if response is None:
             raise error
         if scope["type"] == "http":
             await send_with_cors(response, self._app, scope, receive, send)
         elif "websocket.http.response" in (scope.get("extensions") or {}):
-            await send_answer(response, send, kind="websocket.http")
+            await send_response(response, send, kind="websocket.http")
         else:
             await close_socket(send, _close_code(error))
 
@@ -205,7 +205,7 @@ def login_required(
 
     def protect(app: App) -> App:
         if _is_view(app):
-            raise wrong_setting(
+            raise settings_error(
                 f"login_required from curfew.asgi wraps an application with (scope, receive, send), and {app.__name__} "
                 "is a view; pass the guard as route middleware, or call the session's `require` in the view"
             )
@@ -226,7 +226,7 @@ def _is_view(app: App) -> bool:
         return False
     parameters = inspect.signature(app, annotation_format=Format.FORWARDREF).parameters
     names = [name.strip("_") for name in parameters]
-    may_be_asgi = len(names) >= 3 and (names[0] == "scope" or names[2] == "send" or has_its_name(app))
+    may_be_asgi = len(names) >= 3 and (names[0] == "scope" or names[2] == "send" or is_bound_to_its_name(app))
     return not may_be_asgi and all(parameter.kind is not parameter.VAR_POSITIONAL for parameter in parameters.values())
 
 
@@ -242,7 +242,7 @@ async def _read_body(receive: Receive, max_bytes: int) -> bytes:
 
 async def devices(scope: Scope, receive: Receive, send: Send) -> None:
     """The "Your devices" page, as an ASGI application."""
-    await send_answer(await show_devices(session_of(scope), await _read_body(receive, BODY_MAX)), send)
+    await send_response(await show_devices(session_of(scope), await _read_body(receive, BODY_MAX)), send)
 
 
 def session_of(scope: Any) -> AsyncSession:
@@ -270,5 +270,5 @@ def _request(scope: Scope) -> WebRequest:
         header=header,
         http_version=scope.get("http_version", "1.1"),
         reset=functools.partial(reset_asgi, scope),
-        can_cut=functools.partial(can_cut_asgi, scope),
+        can_abort=functools.partial(can_abort_asgi, scope),
     )

@@ -25,24 +25,24 @@ from django.views.decorators.debug import sensitive_variables
 from ._request_scope import within
 from ._tracing import traced
 from .errors import CurfewError
-from .settings import wrong_setting
+from .settings import settings_error
 from .types import AcrName
 from .web import (
-    Answer,
     AsyncSession,
     AsyncSessionData,
     LoginState,
+    PlainResponse,
     Session,
     SessionData,
     Web,
     WebRequest,
-    answer_to,
     django_cache,
+    response_for_error,
 )
-from .web.connection import can_cut_asgi, can_cut_wsgi, reset_asgi, reset_wsgi
+from .web.connection import can_abort_asgi, can_abort_wsgi, reset_asgi, reset_wsgi
 from .web.devices import devices as show_devices
 from .web.django_cache import MayBeCached as MayBeCached
-from .web.guard import Guard, callers, decorate, describe_guard_above_route, has_its_name
+from .web.guard import Guard, callers, decorate, describe_guard_above_route, is_bound_to_its_name
 from .web.nodes import run
 
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
@@ -112,9 +112,9 @@ class CurfewMiddleware:
     def __init__(self, get_response: Callable[[HttpRequest], Any]) -> None:
         self._get_response = get_response
         self._web = Web(**getattr(settings, "CURFEW", {}))
-        django_cache.keep_pages_of_users_out()
+        django_cache.exclude_personalized_pages()
         if self._web.check_caches:
-            django_cache.prove()
+            django_cache.check()
         self._is_async = iscoroutinefunction(get_response)
         if self._is_async:
             markcoroutinefunction(self)
@@ -164,7 +164,7 @@ class CurfewMiddleware:
     def _attach_rejected_session(self, request: HttpRequest, error: CurfewError) -> Request:
         """Lets a rejected request continue anonymously, so that other middleware adds CORS headers to the error."""
         state = LoginState(_request(request), error=error)
-        if answer_to(error, state.request) is None:
+        if response_for_error(error, state.request) is None:
             raise error
         curfew_request = self._attach_session(request, state)
         curfew_request.curfew.refusal = error
@@ -183,7 +183,7 @@ class CurfewMiddleware:
         """Converts an uncaught Curfew error into a response."""
         if not isinstance(exception, CurfewError):
             return None
-        response = answer_to(exception, _request(request), self._web.login_url)
+        response = response_for_error(exception, _request(request), self._web.login_url)
         return None if response is None else _response(response)
 
     def _finish_response(self, request: Request, response: HttpResponseBase) -> HttpResponseBase:
@@ -248,7 +248,7 @@ def _protect(guard: Guard, view: Any) -> Any:
         return view
 
     def guarded(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
-        run(session_of(request).steps.check(guard))
+        run(session_of(request).coroutines.check(guard))
         return view(request, *arguments, **options)
 
     async def guarded_async(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
@@ -259,8 +259,8 @@ def _protect(guard: Guard, view: Any) -> Any:
 
 
 def _reject_guard_above_route(view: Any) -> None:
-    if not has_its_name(view):
-        raise wrong_setting(describe_guard_above_route(view))
+    if not is_bound_to_its_name(view):
+        raise settings_error(describe_guard_above_route(view))
 
 
 def _is_called_by_ninja() -> bool:
@@ -298,7 +298,7 @@ def session_of(request: object) -> DjangoSession:
 @csrf_exempt  # The middleware rejects cross-site requests.
 def devices(request: Request) -> HttpResponse:
     """The "Your devices" page: ``path("devices", devices)``."""
-    return _response(run(show_devices(session_of(request).steps, request.body)))
+    return _response(run(show_devices(session_of(request).coroutines, request.body)))
 
 
 def _request(request: HttpRequest) -> WebRequest:
@@ -312,9 +312,11 @@ def _request(request: HttpRequest) -> WebRequest:
         header=request.headers.get,
         http_version=scope.get("http_version") or request.META.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
         reset=functools.partial(reset_asgi, scope) if scope else functools.partial(reset_wsgi, request.META),
-        can_cut=functools.partial(can_cut_asgi, scope) if scope else functools.partial(can_cut_wsgi, request.META),
+        can_abort=functools.partial(can_abort_asgi, scope)
+        if scope
+        else functools.partial(can_abort_wsgi, request.META),
     )
 
 
-def _response(response: Answer) -> HttpResponse:
+def _response(response: PlainResponse) -> HttpResponse:
     return HttpResponse(response.body, status=response.status, headers=response.headers)

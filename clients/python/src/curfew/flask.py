@@ -21,19 +21,19 @@ from flask.sessions import SecureCookieSessionInterface
 from ._request_scope import active_scope
 from ._tracing import request_header, traced
 from .errors import CurfewError
-from .settings import wrong_setting
+from .settings import settings_error
 from .types import AcrName
-from .web import Answer, LoginState, Session, Web, WebOptions, WebRequest, answer_to, flask_cache
+from .web import LoginState, PlainResponse, Session, Web, WebOptions, WebRequest, flask_cache, response_for_error
 from .web._flask_config import has_flask_login, read_cookie, read_lifetime
 from .web._flask_interface import FlaskSessions, is_socket_event
 from .web.app import WebSettings
-from .web.blocking import LOOK_SECONDS
-from .web.connection import can_cut_wsgi, reset_wsgi
+from .web.blocking import POLL_SECONDS
+from .web.connection import can_abort_wsgi, reset_wsgi
 from .web.cookie import SessionCookie
 from .web.data._user_keys import check_session_options, refuse_foreign_login
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
-from .web.guard import Guard, decorate, describe_guard_above_route, has_its_name, is_below_a_guard
+from .web.guard import Guard, decorate, describe_guard_above_route, is_below_a_guard, is_bound_to_its_name
 from .web.nodes import run
 from .web.request import WEBSOCKET
 
@@ -119,29 +119,31 @@ class Curfew:
         """Runs for every request too, because an application can change its configuration after ``init_app``."""
         if not self._stores_session(app):
             if has_flask_login(app):
-                raise wrong_setting(
+                raise settings_error(
                     "Curfew can revoke Flask-Login's logins only if it stores them; remove session=False"
                 )
             return self._cookie, self._remember
         if not isinstance(app.session_interface, FlaskSessions):
-            raise wrong_setting(
+            raise settings_error(
                 "another extension has replaced flask.session, so Curfew cannot revoke its logins; remove it"
             )
         if getattr(app.extensions.get("socketio"), "manage_session", False):
-            raise wrong_setting("Flask-SocketIO's copy of the session outlives a revocation; pass manage_session=False")
+            raise settings_error(
+                "Flask-SocketIO's copy of the session outlives a revocation; pass manage_session=False"
+            )
         read_lifetime(app, self._remember)
         return read_cookie(app, self._cookie), bool(self._remember)
 
     def _check_cache(self) -> None:
         if self._needs_cache_check and "flask_caching" in sys.modules:
-            flask_cache.prove()
+            flask_cache.check()
             self._needs_cache_check = False
 
     def _check_app(self) -> None:
         """Checks the setup at request time, when it is complete. If the check fails, every request fails."""
         app = cast("Any", current_app)._get_current_object()
         self._check_cache()
-        flask_cache.keep_pages_of_users_out(app)
+        flask_cache.exclude_personalized_pages(app)
         if app not in self._checked_apps:
             _reject_guard_above_route(app)
             self._checked_apps.add(app)
@@ -209,7 +211,7 @@ class Curfew:
         state = session.state
         # Some extensions, such as Flask-RESTful, handle errors themselves.
         error = failed_save or (state.error if response.status_code == 500 else None)
-        if error_response := error and answer_to(error, state.request):
+        if error_response := error and response_for_error(error, state.request):
             response.status_code = error_response.status
             response.data = error_response.body
             for name in ("Location", "Content-Encoding", "Content-Disposition", "ETag"):
@@ -232,7 +234,7 @@ class Curfew:
             response.direct_passthrough = False
 
     def _handle_error(self, error: CurfewError) -> Response:
-        error_response = answer_to(error, _request(request), self._web().login_url)
+        error_response = response_for_error(error, _request(request), self._web().login_url)
         if error_response is None:
             raise error
         return _response(error_response)
@@ -277,7 +279,7 @@ def _watch_socket(server: Any, event: Any) -> None:
 
     def close_when_session_ends() -> None:
         while not socket.closed and not session.ended:
-            server.sleep(LOOK_SECONDS)
+            server.sleep(POLL_SECONDS)
         socket.close(wait=False)
 
     if socket is not None and event.environ.setdefault("curfew.watched_session", session) is session:
@@ -296,7 +298,7 @@ def _reject_guard_above_route(app: Flask) -> None:
     handlers = [handler for other in list(_APPS) for handler in _handlers(other)]
     guarded = {view for handler in handlers for view in getattr(handler, "curfew_wraps", ())}
     for view in filter(inspect.isfunction, _handlers(app)):
-        if is_below_a_guard(view) or (view in _WRAPPED and view not in guarded and not has_its_name(view)):
+        if is_below_a_guard(view) or (view in _WRAPPED and view not in guarded and not is_bound_to_its_name(view)):
             raise RuntimeError(describe_guard_above_route(view))
 
 
@@ -340,13 +342,13 @@ def login_required[**P, T](
 
     def protect(view: Callable[P, T]) -> Callable[P, T]:
         if inspect.isclass(view):
-            raise wrong_setting("login_required cannot guard a class; give the class `decorators = [login_required]`")
+            raise settings_error("login_required cannot guard a class; give the class `decorators = [login_required]`")
         if hasattr(view, "_ninja_operation"):
-            raise wrong_setting("this is a Django Ninja route; import login_required from curfew.django")
+            raise settings_error("this is a Django Ninja route; import login_required from curfew.django")
 
         @functools.wraps(view)
         def guarded(*arguments: P.args, **options: P.kwargs) -> T:
-            run(_session().steps.check(guard))
+            run(_session().coroutines.check(guard))
             return cast("T", current_app.ensure_sync(view)(*arguments, **options))
 
         if inspect.isfunction(view) and not has_request_context():
@@ -359,7 +361,7 @@ def login_required[**P, T](
 
 def devices() -> Response:
     """The "Your devices" page: ``app.add_url_rule("/devices", view_func=devices, methods=["GET", "POST"])``."""
-    return _response(run(show_devices(_session().steps, request.stream.read(BODY_MAX))))
+    return _response(run(show_devices(_session().coroutines, request.stream.read(BODY_MAX))))
 
 
 def _request(request: Request) -> WebRequest:
@@ -372,9 +374,9 @@ def _request(request: Request) -> WebRequest:
         header=request.headers.get,
         http_version=request.environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
         reset=functools.partial(reset_wsgi, request.environ),
-        can_cut=functools.partial(can_cut_wsgi, request.environ),
+        can_abort=functools.partial(can_abort_wsgi, request.environ),
     )
 
 
-def _response(error_response: Answer) -> Response:
+def _response(error_response: PlainResponse) -> Response:
     return Response(error_response.body, error_response.status, error_response.headers)

@@ -17,11 +17,11 @@ from rest_framework.request import Request
 
 from .django import DjangoSession, session_of
 from .errors import CurfewError, LoginRequired, StepUpRequired
-from .settings import wrong_setting
+from .settings import settings_error
 from .types import AcrName
-from .web.answer import challenge_for
 from .web.guard import Guard
 from .web.nodes import run
+from .web.responses import challenge_for
 
 __all__ = ["CurfewAuthentication", "CurfewUser", "DjangoUserAuthentication", "require"]
 
@@ -96,7 +96,7 @@ class _Permission(BasePermission):
         session = session_of(request)
         earlier_error = session.state.error
         try:
-            run(session.steps.check(self.guard))  # The middleware turns a rejection into a response.
+            run(session.coroutines.check(self.guard))  # The middleware turns a rejection into a response.
         except (LoginRequired, StepUpRequired) as rejection:
             if not _has_alternative(view):
                 raise
@@ -135,7 +135,7 @@ def refuse_unread_permission(view: Any) -> None:
     for handler in (view, *(getattr(view_class, name, None) for name in names)):
         parts = [part for permission in getattr(handler, "permission_classes", ()) for part in _flatten(permission)]
         if any(isinstance(part, type) and issubclass(part, _Permission) for part in parts):
-            raise wrong_setting(
+            raise settings_error(
                 f"@permission_classes does not guard {view.cls.__name__}; put it below @api_view, "
                 "or set permission_classes in the class or in @action(...)"
             )

@@ -90,7 +90,7 @@ class Settings:
         key_file = _path_from_env("CURFEW_KEY_FILE") if is_real and not _clean(options.get("api_key")) else ""
         file_key = read_file("CURFEW_KEY_FILE", key_file)
         if api_key and file_key and api_key != file_key:
-            raise wrong_setting("CURFEW_API_KEY and CURFEW_KEY_FILE specify different keys; unset one of them")
+            raise settings_error("CURFEW_API_KEY and CURFEW_KEY_FILE specify different keys; unset one of them")
         ca_file = _path_from_env("CURFEW_CA_FILE") if is_real and not options.get("ca") else ""
         settings = cls(
             nodes=_parse_nodes(options.get("nodes") or os.environ.get("CURFEW_URL") or DEFAULT_NODE),
@@ -115,7 +115,7 @@ class Settings:
         try:
             return ssl.create_default_context(cadata=self.ca)
         except (ssl.SSLError, ValueError, TypeError) as error:
-            raise wrong_setting(
+            raise settings_error(
                 "ca has no readable certificate; pass the contents of a PEM file, or set CURFEW_CA_FILE to its path"
             ) from error
 
@@ -123,22 +123,22 @@ class Settings:
 def check_options(options: Mapping[str, Any]) -> None:
     """Validates explicit options without reading the environment."""
     if unknown := set(options) - SettingsOptions.__annotations__.keys():
-        raise wrong_setting(f"there is no setting {min(unknown)}; correct its name, or remove it")
+        raise settings_error(f"there is no setting {min(unknown)}; correct its name, or remove it")
     leeway_seconds = options.get("leeway_seconds", 0)
     timeout = options.get("timeout", 1)
     if not isinstance(leeway_seconds, int) or not 0 <= leeway_seconds <= LEEWAY_MAX_SECONDS:
-        raise wrong_setting(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
+        raise settings_error(f"leeway_seconds must be a whole number from 0 to {LEEWAY_MAX_SECONDS}")
     if not isinstance(timeout, (int, float)) or not 0 < timeout < float("inf"):
-        raise wrong_setting("timeout must be more than 0 seconds")
+        raise settings_error("timeout must be more than 0 seconds")
     _parse_issuers(options.get("issuer"))
     for name in ("api_key", "audience", "ca"):
         if not isinstance(options.get(name), (str, type(None))):
-            raise wrong_setting(f"{name} must be a string")
+            raise settings_error(f"{name} must be a string")
     if (nodes := options.get("nodes")) and not isinstance(nodes, Iterator):  # An iterator can be read only once.
         _parse_nodes(nodes)
 
 
-def wrong_setting(message: str) -> SettingsError:
+def settings_error(message: str) -> SettingsError:
     """Creates the error for an invalid setting."""
     return SettingsError(message, code="invalid_settings")
 
@@ -157,11 +157,11 @@ def _accept_seconds(stale: str | None, seconds: int | None) -> int:
     if mode == "fail_closed":
         if seconds is None and (stale or not text):
             return 0
-        raise wrong_setting(f'{name} has no effect unless stale (CURFEW_STALE) is "accept"')
+        raise settings_error(f'{name} has no effect unless stale (CURFEW_STALE) is "accept"')
     if mode != "accept":
-        raise wrong_setting('stale (CURFEW_STALE) must be "fail_closed" or "accept"')
+        raise settings_error('stale (CURFEW_STALE) must be "fail_closed" or "accept"')
     if not re.fullmatch("[0-9]{1,5}", text) or not 1 <= int(text) <= ACCEPT_MAX_SECONDS:
-        raise wrong_setting(f"{name} must be a whole number from 1 to {ACCEPT_MAX_SECONDS}")
+        raise settings_error(f"{name} must be a whole number from 1 to {ACCEPT_MAX_SECONDS}")
     return int(text)
 
 
@@ -171,10 +171,10 @@ def _parse_issuers(setting: object) -> tuple[str, ...]:
         return ()
     entries = _clean(setting).replace(",", " ").split() if isinstance(setting, str) else setting
     if not isinstance(entries, Sequence) or not all(isinstance(entry, str) for entry in entries):
-        raise wrong_setting("issuer must be a string or a list of strings")
+        raise settings_error("issuer must be a string or a list of strings")
     issuers = tuple(filter(None, (_clean(entry).strip("\"'") for entry in entries)))
     if not issuers:
-        raise wrong_setting("the list of issuers is empty; specify at least one, or remove the setting")
+        raise settings_error("the list of issuers is empty; specify at least one, or remove the setting")
     return issuers
 
 
@@ -190,7 +190,7 @@ def check_api_key(key: str) -> str:
     if not key:
         raise key_is_missing()
     if not re.fullmatch("[!-~]+", key):
-        raise wrong_setting(f"the API key contains invalid characters; {_CREATE_KEY_HINT}")
+        raise settings_error(f"the API key contains invalid characters; {_CREATE_KEY_HINT}")
     return key
 
 
@@ -210,9 +210,9 @@ def read_file(variable: str, path: str) -> str:
         text = _clean(content.decode("utf-16" if utf16 else "utf-8"))
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not a text file"
-        raise wrong_setting(f"the file in {variable} cannot be read: {path}: {reason}") from None
+        raise settings_error(f"the file in {variable} cannot be read: {path}: {reason}") from None
     if not text:
-        raise wrong_setting(f"the file in {variable} is empty: {path}; specify another file")
+        raise settings_error(f"the file in {variable} is empty: {path}; specify another file")
     return text
 
 
@@ -222,7 +222,7 @@ def _parse_nodes(option: str | Iterable[str]) -> tuple[str, ...]:
         _parse_node_url(url) for text in entries for part in re.split(r"[\s,]+", _clean(text)) if (url := _clean(part))
     ]
     if not urls:
-        raise wrong_setting(f"nodes has no URL; pass the addresses of the nodes, such as {DEFAULT_NODE}")
+        raise settings_error(f"nodes has no URL; pass the addresses of the nodes, such as {DEFAULT_NODE}")
     return tuple(dict.fromkeys(urls))
 
 
@@ -236,10 +236,10 @@ def _parse_node_url(url: str) -> str:
         port = None
         parts = urlsplit("")
     if parts.scheme not in ("http", "https") or not host:
-        raise wrong_setting(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
+        raise settings_error(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
     origin = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"
     if parts.username is not None or parts.password is not None:
-        raise wrong_setting(f"the URL of the node {origin} has a username or password; remove it, and use an API key")
+        raise settings_error(f"the URL of the node {origin} has a username or password; remove it, and use an API key")
     if parts.path not in ("", "/") or parts.query or parts.fragment:
-        raise wrong_setting(f"the URL of the node {origin} has a path; remove what follows the host and port")
+        raise settings_error(f"the URL of the node {origin} has a path; remove what follows the host and port")
     return origin

@@ -35,7 +35,7 @@ class Scenario:
         self.tracker = Tracker(self.core, Watches(self.core))
         self.has_left = False
 
-    def wrong_steps(self) -> Iterator[int]:
+    def failed_steps(self) -> Iterator[int]:
         """Yields the indexes of the steps that fail."""
         for number, step in enumerate(self.scenario["steps"]):
             self.boot_us = step["boot_us"]
@@ -119,7 +119,7 @@ def main(arguments: Sequence[str]) -> int:
     for file in files:
         scenario = json.loads(file.read_text(encoding="utf-8"))
         failed_steps = sorted(
-            {step for chunk_size in (WHOLE, 1) for step in Scenario(scenario, chunk_size).wrong_steps()}
+            {step for chunk_size in (WHOLE, 1) for step in Scenario(scenario, chunk_size).failed_steps()}
         )
         print(f"FAILED {scenario['name']} step {failed_steps[0]}" if failed_steps else f"passed {scenario['name']}")
         failed += bool(failed_steps)

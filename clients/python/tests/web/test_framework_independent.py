@@ -6,7 +6,7 @@ import pytest
 
 from curfew import LoginRequired, SettingsError, Unavailable
 from curfew.flask import Curfew
-from curfew.web import Web, WebRequest, answer_to
+from curfew.web import Web, WebRequest, response_for_error
 from curfew.web.cookie import SessionCookie
 from curfew.web.devices_page import page
 from curfew.web.memory import REFUSAL_SECONDS, JwtMemory, Refusal
@@ -145,7 +145,7 @@ def test_http_1_0_request_is_treated_as_proxied(version: str, is_secure: bool) -
 
 
 def test_public_response_does_not_delete_cookie() -> None:
-    state = LoginState(request(), set_cookie="session=; Max-Age=0", is_tidying=True)
+    state = LoginState(request(), set_cookie="session=; Max-Age=0", is_deleting_stale_cookie=True)
     assert state.cookie_for("private") is not None
     for caching in ("public, max-age=60", "max-age=1, s-maxage=60"):
         assert state.cookie_for(caching) is None
@@ -162,17 +162,17 @@ def test_personalized_page_is_private_by_default(own: str, sent: str | None) -> 
 
 def test_browser_is_sent_to_the_login_page() -> None:
     error = LoginRequired("log in first", code="token_missing")
-    response = answer_to(error, request(accept="text/html"), "/login")
+    response = response_for_error(error, request(accept="text/html"), "/login")
     assert response is not None
     assert (response.status, response.headers["Location"]) == (303, "/login?next=%2Faccount%3Ftab%3D1")
     for script in (request(accept="application/json"), request("POST", accept="text/html")):
-        rejection = answer_to(error, script, "/login")
+        rejection = response_for_error(error, script, "/login")
         assert rejection is not None
         assert rejection.status == 401
 
 
 def test_unavailable_response_includes_retry_after() -> None:
-    response = answer_to(Unavailable("no node has answered", retry_after=2.1), request())
+    response = response_for_error(Unavailable("no node has answered", retry_after=2.1), request())
     assert response is not None
     assert (response.status, response.headers["Retry-After"]) == (503, "3")
 

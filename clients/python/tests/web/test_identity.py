@@ -82,7 +82,7 @@ def test_slow_clock_does_not_make_old_login_look_recent(cluster: Cluster, monkey
     wait_until("the login is too old", lambda: web.verifier.now() > state.logged_in().session.claims["auth_time"] + 1.5)
     with pytest.raises(StepUpRequired):
         run(session.require(max_age_seconds=0))
-    wait_until("the stream ends with its session", lambda: not run(session.goes_on()))
+    wait_until("the stream ends with its session", lambda: not run(session.confirm_active()))
     web.nodes.close()
     web.verifier.close()
 

@@ -15,8 +15,8 @@ from curfew import Client, CurfewError, LoginRequired, RequestRefused, StepUpReq
 from curfew._request_scope import within
 from curfew.flask import Curfew
 from curfew.testing import StandIn
-from curfew.testing.store import moment
-from curfew.web import AsyncSession, Web, answer_to
+from curfew.testing.store import timestamp
+from curfew.web import AsyncSession, Web, response_for_error
 from curfew.web.nodes import run
 
 
@@ -86,7 +86,7 @@ def test_keep_this_is_interrupted_after_its_check(
 
 @pytest.mark.parametrize("credential", ["session_token", "session_jwt"])
 def test_change_that_ends_the_session_requires_a_login(web: Web, credential: str) -> None:
-    started: Any = run(web.nodes.client.start("aged", factors=[{"method": "pwd", "at": moment(-60)}]))
+    started: Any = run(web.nodes.client.start("aged", factors=[{"method": "pwd", "at": timestamp(-60)}]))
     with pytest.raises(LoginRequired) as rejection:
         run(open_with(web, started[credential]).change(tags=["org:acme"], max_age_seconds=1))
     assert rejection.value.code == "session_revoked"
@@ -99,7 +99,7 @@ def test_change_that_ends_the_session_deletes_the_cookie(monkeypatch: pytest.Mon
         app = Flask(__name__)
         Curfew(app)
         app.add_url_rule("/", "switch", lambda: g.curfew.change(max_age_seconds=1) or "")
-        token = Client().start("ada", factors=[{"method": "pwd", "at": moment(-60)}])["session_token"]
+        token = Client().start("ada", factors=[{"method": "pwd", "at": timestamp(-60)}])["session_token"]
         browser = app.test_client(use_cookies=False)
         response = browser.get("https://shop.example/", headers={"Cookie": f"__Host-session={token}"})
     assert (response.status_code, response.get_json()["code"]) == (401, "session_revoked")
@@ -165,7 +165,7 @@ def test_login_is_refused_after_a_revocation_or_a_change_that_does_not_fit(web: 
     run(web.nodes.client.revoke(user_id="refused"))
     with pytest.raises(RequestRefused) as rejection:
         run(session.login("refused"))
-    response = answer_to(rejection.value, session.state.request)
+    response = response_for_error(rejection.value, session.state.request)
     assert response
     assert (response.status, b"Your account was signed out" in response.body) == (409, True)
 

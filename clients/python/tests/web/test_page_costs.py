@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-import inspect
 import json
 from collections.abc import Callable
 from typing import Any
@@ -82,7 +81,6 @@ def test_fastapi_dependencies_use_no_thread(curfew: StandIn) -> None:
 
     with patch.object(to_thread, "run_sync", side_effect=AssertionError):
         assert get(app, "/", curfew.login("ada").headers).json() == ["ada"] * 3
-    assert inspect.iscoroutinefunction(fastapi.login_required.__call__)  # This is what FastAPI 0.115 checks.
 
 
 @pytest.mark.usefixtures("curfew")

@@ -8,7 +8,7 @@ from cluster import Cluster, wait_until
 
 from curfew import Client, CurfewError, LoginRequired
 from curfew.testing import StandIn
-from curfew.web import Answer, AsyncSession, Web, WebRequest, answer_to
+from curfew.web import AsyncSession, PlainResponse, Web, WebRequest, response_for_error
 from curfew.web.nodes import run
 
 
@@ -57,12 +57,12 @@ def test_replaced_token_logs_out_of_the_fake(header: str, prefix: str) -> None:
         assert [session["status"] for session in client.list("ada", status="all")] == ["revoked"]
 
 
-def guard_response(web: Web, method: str, token: str, **extra: str) -> Answer:
+def guard_response(web: Web, method: str, token: str, **extra: str) -> PlainResponse:
     headers = {"cookie": f"__Host-session={token}", "accept": "text/html", **extra}
     request = WebRequest(method, "https", "shop.example", "/logout", None, headers.get)
     with pytest.raises(LoginRequired) as rejection:
         run(AsyncSession(web, run(web.enter(request, web.nodes)), web.nodes).require())
-    response = answer_to(rejection.value, request, web.login_url)
+    response = response_for_error(rejection.value, request, web.login_url)
     assert response is not None
     return response
 

@@ -160,7 +160,7 @@ def test_messages_wait_while_a_node_is_asked(curfew: StandIn, monkeypatch: pytes
     async def scenario() -> None:
         is_asking = asyncio.Event()
 
-        async def fail_slowly(*_: object) -> None:
+        async def fail_slowly(*_arguments: object) -> None:
             is_asking.set()
             for _ in range(100):
                 await asyncio.sleep(0)
@@ -174,7 +174,7 @@ def test_messages_wait_while_a_node_is_asked(curfew: StandIn, monkeypatch: pytes
         async def send(message: dict[str, Any]) -> None:
             sent.append(message)
 
-        monkeypatch.setattr(Identifier, "again", fail_slowly)
+        monkeypatch.setattr(Identifier, "revalidate", fail_slowly)
         headers = [(b"authorization", f"Bearer {curfew.login('ada').session_token}".encode())]
         await CurfewMiddleware(app)({"type": "websocket", "path": "/", "headers": headers}, None, send)
 

@@ -86,7 +86,7 @@ class StandIn:
         """The active sessions of a user, oldest first."""
         store = self._routes.store
         with store.lock:
-            return [record.shown() for record in store.of_user(user_id) if record.is_active]
+            return [record.to_json() for record in store.of_user(user_id) if record.is_active]
 
     @property
     def is_available(self) -> bool:

@@ -5,7 +5,7 @@ import time
 from typing import Any
 
 from ..errors import RequestRefused
-from .store import Record, Store, seconds_of
+from .store import Record, Store, parse_timestamp
 
 TRANSIT_SECONDS = 60
 
@@ -37,7 +37,7 @@ class Browsers:
         sessions = self._sessions(browser_id)
         logins = [record for record in sessions if record.session["user_id"] is not None]
         recent = [
-            record for record in logins if time.time() - seconds_of(record.session["started_at"]) < TRANSIT_SECONDS
+            record for record in logins if time.time() - parse_timestamp(record.session["started_at"]) < TRANSIT_SECONDS
         ]
         if session["user_id"] is None and recent:
             raise RequestRefused("this browser has just logged in", code="browser_logged_in", status=409)

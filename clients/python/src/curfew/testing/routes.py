@@ -27,14 +27,14 @@ from ._browsers import Browsers
 from ._operations import Operations, matches
 from .feeds import ISSUER, encode
 from .rotation import TokenReused
-from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, moment, seconds_of
+from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, parse_timestamp, timestamp
 
 RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|curfew_tags|events|exp|iat|iss|jti|"
     "may_act|nbf|rev|sid|status|sub|sub_id"
 )
-LACKING_MEMBERS = frozenset({"application", "issued_before", "provider"})
-ACTING_SECONDS = 3600
+UNSUPPORTED_FIELDS = frozenset({"application", "issued_before", "provider"})
+IMPERSONATION_TTL_SECONDS = 3600
 _OBJECTS = ("claims", "attributes")
 _LIMITS = frozenset({"idle_timeout_seconds", "max_age_seconds"})
 TAGS_MAX = 16
@@ -45,7 +45,7 @@ OBJECT_MAX_BYTES = 4096
 USER_ID_MAX_BYTES = 255
 
 
-class Asked(NamedTuple):
+class RouteRequest(NamedTuple):
     """A request to a route."""
 
     name: str
@@ -78,7 +78,7 @@ class Routes:
                     name = unquote("".join(match.groups()))
                     if route in (Routes._revoke, Routes._change_sessions, Routes._list):
                         _check_selector({"session_id": name} if call.method == "DELETE" else raw_fields)
-                    return route(self, Asked(name, fields, call.bearer, audience, body or b""))
+                    return route(self, RouteRequest(name, fields, call.bearer, audience, body or b""))
         raise _unsupported_error(f"{call.method} {path}")
 
     def open_feed(self, settings: Settings) -> Feed:
@@ -127,12 +127,14 @@ class Routes:
         if "user_id" not in members:
             ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
             self._release_token(members.get("session_token"))
-        now = moment()
+        now = timestamp()
         session = {
             "session_id": f"ses_{encode(secrets.token_bytes(16))}",
             "user_id": members.get("user_id"),
             "started_at": now,
-            "expires_at": moment(min(ttl_seconds, ACTING_SECONDS) if "actor" in members else ttl_seconds, now),
+            "expires_at": timestamp(
+                min(ttl_seconds, IMPERSONATION_TTL_SECONDS) if "actor" in members else ttl_seconds, now
+            ),
             "attributes": members.get("attributes", {}),
             "factors": [_factor(factor) for factor in members.get("factors", ())],
             "claims": members.get("claims", {}),
@@ -203,11 +205,11 @@ class Routes:
         is_own = source and source.session["user_id"] in (None, session["user_id"]) and "actor" not in source.session
         return source if is_own else None
 
-    def _start(self, request: Asked) -> Any:
+    def _start(self, request: RouteRequest) -> Any:
         record = self.start_session(request.members, request.audience)
         return {**self._with_jwt(record, request), **record.token_field()}
 
-    def _refresh(self, request: Asked) -> Any:
+    def _refresh(self, request: RouteRequest) -> Any:
         token = _validate_fields(request.members, ["refresh_token"]).get("refresh_token")
         if not is_refresh_token(token):
             raise _problem(401, "token_invalid", "the refresh token is malformed")
@@ -221,7 +223,7 @@ class Routes:
         record.touch()
         return {**self._with_jwt(record, request), **({"refresh_token": successor} if successor else {})}
 
-    def _authenticate(self, request: Asked) -> Any:
+    def _authenticate(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, AuthenticateRequest.__annotations__)
         anonymous = None if _has_credential(fields) else self._browsers.anonymous(fields.get("browser_id"))
         record = anonymous or self._find_active_session(fields)
@@ -232,7 +234,7 @@ class Routes:
             raise StepUpNeeded(*guard, record.login_claims())
         if fields.get("touch") is not False:
             record.touch()
-        record.ttl_ends_at = max(record.ttl_ends_at, moment(fields.get("extend_seconds", 0)))
+        record.ttl_ends_at = max(record.ttl_ends_at, timestamp(fields.get("extend_seconds", 0)))
         record.apply_limits({})
         response = self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
         if fields.get("with_data") and record.data_version:
@@ -247,13 +249,13 @@ class Routes:
         if claims.get("curfew_change", 0) < record.change:
             raise _problem(401, "session_changed", "the session has changed; use the refresh token")
 
-    def _get(self, request: Asked) -> Any:
-        return {"session": self._find_session({"session_id": request.name}).shown()}
+    def _get(self, request: RouteRequest) -> Any:
+        return {"session": self._find_session({"session_id": request.name}).to_json()}
 
-    def _list(self, request: Asked) -> Any:
+    def _list(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, request.members)
         records = self._select({**fields, "user_id": request.name} if request.name else fields)
-        listed = [record.shown() for record in records if record.is_active or fields.get("status") == "all"]
+        listed = [record.to_json() for record in records if record.is_active or fields.get("status") == "all"]
         return {"sessions": listed, "next_cursor": None}
 
     def _select(self, selector: dict[str, Any]) -> list[Record]:
@@ -264,7 +266,7 @@ class Routes:
         exempt = self.store.records.get(selector.get("except_session_id", ""))
         return [each for each in self.store.records.values() if each is not exempt and matches(selector, each.session)]
 
-    def _change(self, request: Asked) -> Any:
+    def _change(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, ChangeRequest.__annotations__)
         record = self._find_updatable_session(request.name)
         self._require_current_token(record, fields.get("replaces_jwt"))
@@ -277,9 +279,9 @@ class Routes:
             self._operations.overlapping_changes(record.session)
         token = self._update(record, fields)
         self._find_updatable_session(request.name)
-        return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.shown(), **token}
+        return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.to_json(), **token}
 
-    def _change_sessions(self, request: Asked) -> Any:
+    def _change_sessions(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, ChangeSessionsRequest.__annotations__)
         if fields.keys().isdisjoint({"claims", *_LIMITS}):
             raise _problem(400, "invalid_field", "specify claims, idle_timeout_seconds, or max_age_seconds")
@@ -317,19 +319,19 @@ class Routes:
             self.store.invalidate_jwts(record)
         return {}
 
-    def _get_data(self, request: Asked) -> Any:
+    def _get_data(self, request: RouteRequest) -> Any:
         record = self._find_session({"session_id": request.name})
         if not (record.is_active and record.data):
             raise _problem(404, "data_not_found", "the session has no data")
         return json.loads(record.data)
 
-    def _put_data(self, request: Asked) -> None:
+    def _put_data(self, request: RouteRequest) -> None:
         _check_size(request.body)
         record = self._find_updatable_session(request.name)
         record.data = request.body
         record.data_version += 1
 
-    def _change_keys(self, request: Asked) -> None:
+    def _change_keys(self, request: RouteRequest) -> None:
         allowed = ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]
         fields = _validate_fields(request.members, allowed)
         browser_id = fields.get("browser_id")
@@ -347,7 +349,7 @@ class Routes:
         elif entries:
             self.start_session({"browser_id": browser_id, "data": base64.b64encode(data).decode()}, request.audience)
 
-    def _revoke(self, request: Asked) -> Any:
+    def _revoke(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
         is_operation = "user_id" in fields or "tag" in fields
         has_session = request.name or _has_credential(fields) or fields.keys() & {"session_id", "browser_id"}
@@ -380,16 +382,16 @@ class Routes:
                 raise _problem(409, "session_token_taken", "an active session has this token")
             holder.issue_token()
 
-    def _explain(self, request: Asked) -> Any:
-        session = self._find_session(request.members).shown()
+    def _explain(self, request: RouteRequest) -> Any:
+        session = self._find_session(request.members).to_json()
         fields = {name: session[name] for name in ("session_id", "user_id", "status", "revoked") if name in session}
-        return {**fields, "clock": {"now": moment()}}
+        return {**fields, "clock": {"now": timestamp()}}
 
-    def _devices(self, request: Asked) -> Any:
+    def _devices(self, request: RouteRequest) -> Any:
         current, others = self._current_and_other_sessions(request)
         return {"devices": [_device(record.session, is_current=record is current) for record in (current, *others)]}
 
-    def _end_devices(self, request: Asked) -> Any:
+    def _end_devices(self, request: RouteRequest) -> Any:
         current, others = self._current_and_other_sessions(request)
         if request.members.get("others"):
             fields = {
@@ -403,10 +405,10 @@ class Routes:
         ]
         return self.store.end(selected, "ended by the user")
 
-    def _metadata(self, _: Asked) -> Any:
+    def _metadata(self, _: RouteRequest) -> Any:
         return {"issuer": ISSUER}
 
-    def _current_and_other_sessions(self, request: Asked) -> tuple[Record, list[Record]]:
+    def _current_and_other_sessions(self, request: RouteRequest) -> tuple[Record, list[Record]]:
         current = self._find_active_session({"session_token": request.bearer})
         if current.is_provisional:
             raise _problem(401, "session_not_found", "there is no such session")
@@ -416,12 +418,12 @@ class Routes:
             if record.is_active and record is not current
         ]
 
-    def _with_jwt(self, record: Record, request: Asked, jwt: str | None = None) -> dict[str, Any]:
+    def _with_jwt(self, record: Record, request: RouteRequest, jwt: str | None = None) -> dict[str, Any]:
         if record.session["user_id"] is None or record.is_provisional:
-            return {"session": record.shown() | {"user_id": None}}
+            return {"session": record.to_json() | {"user_id": None}}
         jwt = jwt or self.store.sign(record, request.audience)
-        seconds = (self.store.feeds.read(jwt) or {})["exp"] - seconds_of(moment())
-        return {"session": record.shown(), "session_jwt": jwt, "jwt_expires_at": moment(seconds)}
+        seconds = (self.store.feeds.read(jwt) or {})["exp"] - parse_timestamp(timestamp())
+        return {"session": record.to_json(), "session_jwt": jwt, "jwt_expires_at": timestamp(seconds)}
 
     def _find_session(self, credential: dict[str, Any], status: int = 404) -> Record:
         record = self.store.find(credential)
@@ -537,7 +539,7 @@ def _parse_entries(data: bytes) -> dict[str, str]:
 def _validate_fields(fields: dict[str, Any], allowed: Iterable[str]) -> dict[str, Any]:
     if unknown := fields.keys() - set(allowed):
         raise _problem(400, "unknown_field", f"there is no field {min(unknown)}")
-    if unsupported := fields.keys() & LACKING_MEMBERS:
+    if unsupported := fields.keys() & UNSUPPORTED_FIELDS:
         raise _unsupported_error(f"the field {min(unsupported)}")
     tags = fields.get("tags", [])
     if not (isinstance(tags, list) and all(map(_is_tag, tags)) and len(set(tags)) <= TAGS_MAX):
@@ -558,7 +560,7 @@ def _problem(status: int, code: str, detail: str, **fields: object) -> CurfewErr
 
 
 def _factor(raw_fields: dict[str, str]) -> dict[str, str]:
-    return {"method": raw_fields["method"], "at": raw_fields.get("at") or moment()}
+    return {"method": raw_fields["method"], "at": raw_fields.get("at") or timestamp()}
 
 
 def _merge_patch(old: Any, patch: Any) -> Any:

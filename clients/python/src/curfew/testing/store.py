@@ -52,7 +52,7 @@ class Record:
 
     def issue_token(self, custom_token: str | None = None) -> None:
         """Replaces the session token, or the refresh token if the session rotates."""
-        self.rotation = Rotation(seconds_of(self.session["started_at"])) if self.session["rotation"] else None
+        self.rotation = Rotation(parse_timestamp(self.session["started_at"])) if self.session["rotation"] else None
         self.token = self.rotation.first_token if self.rotation else custom_token or new_token()
 
     def apply_limits(self, fields: dict[str, Any]) -> None:
@@ -62,15 +62,19 @@ class Record:
         if (idle := fields.get("idle_timeout_seconds")) and idle < previous:
             # Not every use is reported, so assume the latest possible one that doesn't postpone the deadline.
             unreported = min(previous / 10, DEFAULT_TOUCH_INTERVAL_SECONDS) + JWT_TTL_SECONDS
-            session["last_seen_at"] = min(moment(), moment(min(unreported, previous - idle), session["last_seen_at"]))
-            session["idle_expires_at"] = moment(idle, session["last_seen_at"])
+            session["last_seen_at"] = min(
+                timestamp(), timestamp(min(unreported, previous - idle), session["last_seen_at"])
+            )
+            session["idle_expires_at"] = timestamp(idle, session["last_seen_at"])
             self.idle_timeout_seconds = idle
         if age := fields.get("max_age_seconds"):
             session["max_age_seconds"] = min(age, session.get("max_age_seconds", age))
         session["expires_at"] = self.ttl_ends_at
         if "max_age_seconds" in session:
-            newest = max((factor["at"] for factor in session["factors"]), key=seconds_of, default=session["started_at"])
-            session["expires_at"] = min(self.ttl_ends_at, moment(session["max_age_seconds"], newest))
+            newest = max(
+                (factor["at"] for factor in session["factors"]), key=parse_timestamp, default=session["started_at"]
+            )
+            session["expires_at"] = min(self.ttl_ends_at, timestamp(session["max_age_seconds"], newest))
 
     def token_field(self) -> dict[str, str]:
         """The response field that contains a newly issued token."""
@@ -87,7 +91,9 @@ class Record:
             return "revoked"
         deadlines = (self.session["expires_at"], self.session["idle_expires_at"])
         return (
-            "expired" if any(deadline and seconds_of(deadline) <= time.time() for deadline in deadlines) else "active"
+            "expired"
+            if any(deadline and parse_timestamp(deadline) <= time.time() for deadline in deadlines)
+            else "active"
         )
 
     @property
@@ -95,7 +101,7 @@ class Record:
         """Whether the session has not ended."""
         return self.status == "active"
 
-    def shown(self) -> Any:
+    def to_json(self) -> Any:
         """Returns the session's API representation."""
         return {**copy.deepcopy(self.session), "status": self.status}
 
@@ -116,21 +122,21 @@ class Record:
 
     def touch(self) -> None:
         """Records activity and restarts the idle timeout."""
-        self.session["last_seen_at"] = moment()
-        self.session["idle_expires_at"] = self.idle_timeout_seconds and moment(self.idle_timeout_seconds)
+        self.session["last_seen_at"] = timestamp()
+        self.session["idle_expires_at"] = self.idle_timeout_seconds and timestamp(self.idle_timeout_seconds)
 
     def login_claims(self) -> dict[str, Any]:
         """Returns the claims that describe the login's strength and age."""
         newest: dict[str, int] = {}
         for factor in self.session["factors"]:
             method = "otp" if factor["method"] in ("totp", "hotp") else factor["method"]
-            newest[method] = max(newest.get(method, 0), int(seconds_of(factor["at"])))
+            newest[method] = max(newest.get(method, 0), int(parse_timestamp(factor["at"])))
         times: dict[str, int] = {}
         for level, combinations in LEVELS.items():
             sets = [methods for text in combinations if (methods := set(text.split())) <= newest.keys()]
             if reached := [*times.values(), *(min(newest[name] for name in each - AGELESS_METHODS) for each in sets)]:
                 times[level] = max(reached)
-        times["aal1"] = max(newest.values(), default=int(seconds_of(self.session["started_at"])))
+        times["aal1"] = max(newest.values(), default=int(parse_timestamp(self.session["started_at"])))
         acr, auth_time = next(iter(times.items()))
         newer = {level: at for level, at in times.items() if at > auth_time}
         amr = list(dict.fromkeys(factor["method"] for factor in self.session["factors"]))
@@ -180,7 +186,7 @@ class Store:
             "aud": audiences[0] if len(audiences) == 1 else audiences,
             "client_id": "stand-in",
             "iat": now - 1,
-            "exp": min(now + JWT_TTL_SECONDS, max(int(seconds_of(deadline)), now)),
+            "exp": min(now + JWT_TTL_SECONDS, max(int(parse_timestamp(deadline)), now)),
             "jti": secrets.token_urlsafe(16),
             "sid": session["session_id"],
             "rev": record.rev,
@@ -202,7 +208,7 @@ class Store:
     def revoke(self, record: Record, reason: str | None) -> None:
         """Revokes one session, even if it has expired."""
         self.publish("session", record)
-        revoked = {"at": moment(), "by": "stand-in", "index": self.index, "reason": reason}
+        revoked = {"at": timestamp(), "by": "stand-in", "index": self.index, "reason": reason}
         record.session.update(revoked=revoked, ended_at=revoked["at"])
         self._end_impersonations(record)
 
@@ -240,12 +246,12 @@ def new_token() -> str:
     return f"cft_{encode(secrets.token_bytes(32))}"
 
 
-def moment(after_seconds: float = 0, since: str | None = None) -> str:
+def timestamp(after_seconds: float = 0, since: str | None = None) -> str:
     """Formats a timestamp as a node would."""
-    timestamp = datetime.fromtimestamp((time.time() if since is None else seconds_of(since)) + after_seconds, UTC)
-    return timestamp.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    instant = datetime.fromtimestamp((time.time() if since is None else parse_timestamp(since)) + after_seconds, UTC)
+    return instant.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def seconds_of(text: str) -> float:
+def parse_timestamp(text: str) -> float:
     """Parses an RFC 3339 timestamp into Unix seconds."""
     return datetime.fromisoformat(text).timestamp()

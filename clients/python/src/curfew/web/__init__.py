@@ -7,25 +7,25 @@ Internal, except for :class:`AsyncSession`, :class:`Session`, their data classes
 """
 
 from ._return_path import return_path
-from .answer import Answer, answer_to
 from .app import Web, WebOptions
 from .blocking import Session
 from .data import AsyncSessionData, SessionData
 from .request import WebRequest
+from .responses import PlainResponse, response_for_error
 from .session import AsyncSession, LoginOptions
 from .state import LoginState
 
 __all__ = [
-    "Answer",
     "AsyncSession",
     "AsyncSessionData",
     "LoginOptions",
     "LoginState",
+    "PlainResponse",
     "Session",
     "SessionData",
     "Web",
     "WebOptions",
     "WebRequest",
-    "answer_to",
+    "response_for_error",
     "return_path",
 ]

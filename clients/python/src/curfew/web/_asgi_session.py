@@ -3,7 +3,7 @@
 from collections.abc import MutableMapping
 from typing import Any
 
-from ..settings import wrong_setting
+from ..settings import settings_error
 from ._remember_cookie import read_remember_cookie
 from .data._lifetime import REMEMBER_COOKIE, Lifetime, Remember
 from .data._session_object import SessionObject
@@ -44,7 +44,7 @@ class AsgiSession:
 
     def __init__(self, session: AsyncSession, scope: Message, user_key: str | None, max_age: int | None) -> None:
         if "session" in scope:
-            raise wrong_setting("another middleware has already set request.session; remove SessionMiddleware")
+            raise settings_error("another middleware has already set request.session; remove SessionMiddleware")
         is_persistent = session.web.remember is not False
         self._object = SessionObject(session, SessionValues(), user_key, Lifetime(max_age, lambda _: is_persistent))
         self._scope = scope
@@ -77,7 +77,7 @@ class AsgiSession:
         if values is self._object.values:
             return
         if isinstance(values, dict) and values:
-            raise wrong_setting(
+            raise settings_error(
                 "request.session was replaced; remove the other session middleware, or change the object in place"
             )
         self._scope["session"] = self._object.values  # This is how Litestar clears a session.

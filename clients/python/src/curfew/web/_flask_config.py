@@ -5,7 +5,7 @@ from typing import Any
 
 from flask import Flask
 
-from ..settings import wrong_setting
+from ..settings import settings_error
 from .cookie import SessionCookie
 from .data._lifetime import Lifetime
 
@@ -21,7 +21,7 @@ def has_flask_login(app: Flask) -> bool:
 def read_lifetime(app: Flask, remember: bool | None) -> Lifetime:
     seconds = int(app.permanent_session_lifetime.total_seconds())
     if seconds < 1:
-        raise wrong_setting("PERMANENT_SESSION_LIFETIME must be at least one second")
+        raise settings_error("PERMANENT_SESSION_LIFETIME must be at least one second")
     return Lifetime(
         seconds,
         lambda values: bool(values.get("_permanent")) if remember is None else remember,
@@ -38,7 +38,7 @@ def read_cookie(app: Flask, cookie: SessionCookie) -> SessionCookie:
     _refuse_unsupported(config, prefixes, domain)
     same_sites = {str(config[key]).lower() for prefix in prefixes if config.get(key := f"{prefix}SAMESITE")}
     if not same_sites.issubset(_SAME_SITE):
-        raise wrong_setting(f"{' and '.join(f'{prefix}SAMESITE' for prefix in prefixes)} must be Strict, Lax, or None")
+        raise settings_error(f"{' and '.join(f'{prefix}SAMESITE' for prefix in prefixes)} must be Strict, Lax, or None")
     if not config.get("SESSION_COOKIE_SAMESITE"):
         same_sites.discard("none")
     is_secure = any(config.get(f"{prefix}SECURE") for prefix in prefixes)
@@ -53,15 +53,15 @@ def read_cookie(app: Flask, cookie: SessionCookie) -> SessionCookie:
 
 def _refuse_unsupported(config: dict[str, Any], prefixes: tuple[str, ...], domain: str | None) -> None:
     if not config["SESSION_COOKIE_PATH"] and config["APPLICATION_ROOT"] not in (None, "/"):
-        raise wrong_setting('Curfew cannot limit its cookie to APPLICATION_ROOT; set SESSION_COOKIE_PATH to "/"')
+        raise settings_error('Curfew cannot limit its cookie to APPLICATION_ROOT; set SESSION_COOKIE_PATH to "/"')
     for prefix in prefixes:
         if config.get(f"{prefix}PATH") not in (None, "", "/"):
-            raise wrong_setting(f"Curfew's cookie always has the path /; remove {prefix}PATH")
+            raise settings_error(f"Curfew's cookie always has the path /; remove {prefix}PATH")
         if not config.get(f"{prefix}HTTPONLY", True):
-            raise wrong_setting(f"Curfew's cookie is always HttpOnly; remove {prefix}HTTPONLY")
+            raise settings_error(f"Curfew's cookie is always HttpOnly; remove {prefix}HTTPONLY")
         if config.get(f"{prefix}PARTITIONED"):
-            raise wrong_setting(f"Curfew's session cookie cannot be partitioned; remove {prefix}PARTITIONED")
+            raise settings_error(f"Curfew's session cookie cannot be partitioned; remove {prefix}PARTITIONED")
         if prefix != "SESSION_COOKIE_" and (config.get(f"{prefix}DOMAIN") or domain or "").lstrip(".") != (
             domain or ""
         ).lstrip("."):
-            raise wrong_setting(f"Curfew has one cookie for a login; set SESSION_COOKIE_DOMAIN to {prefix}DOMAIN")
+            raise settings_error(f"Curfew has one cookie for a login; set SESSION_COOKIE_DOMAIN to {prefix}DOMAIN")

@@ -54,7 +54,7 @@ class FlaskSessions(SecureCookieSessionInterface):
         is_activity = not state.has_begun
         # A page that ignores the object still restarts its lifetime. The default one is longer than a login anyway.
         may_roll = lifetime.is_rolling and lifetime.seconds != DEFAULT_LIFETIME_SECONDS
-        has_cookie = state.by_cookie or own.steps.web.browser_of(state).id is not None
+        has_cookie = state.by_cookie or own.coroutines.web.browser_of(state).id is not None
         if may_roll and has_cookie and is_activity and not caching.is_public(response.headers.get("Cache-Control", "")):
             with contextlib.suppress(CurfewError):
                 session.load()

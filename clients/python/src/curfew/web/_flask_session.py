@@ -29,7 +29,7 @@ class FlaskSession(SessionValues, SessionMixin):
             dict.clear(self)
             serializer = session_json_serializer
             self.loaded = SessionObject(
-                session.steps, self, self._user_key, lifetime, serializer.dumps, serializer.loads
+                session.coroutines, self, self._user_key, lifetime, serializer.dumps, serializer.loads
             )
             run(self.loaded.load())
         return self.loaded

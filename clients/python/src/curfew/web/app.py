@@ -15,16 +15,16 @@ from typing import Any, Literal, Unpack, cast
 from .. import _process
 from .._process import PerProcess, is_lambda, is_serverless
 from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
-from ..settings import Settings, SettingsOptions, check_options, wrong_setting
+from ..settings import Settings, SettingsOptions, check_options, settings_error
 from ..verifier import FeedlessVerifier, LazyVerifier
 from ._browser_cookie import BrowserCookie
 from ._in_flight import InFlightRequests
 from ._replaced_cookie import explain_rejection
-from .connection import CutWarning
+from .connection import TruncationWarning
 from .cookie import SessionCookie, is_session_token
 from .identity import Identifier, Identity, TokenRefused, session_id_in
 from .memory import key_of
-from .nodes import AsyncNodes, BlockingNodes, Flights, Nodes
+from .nodes import AsyncNodes, BlockingNodes, CallCoalescer, Nodes
 from .request import WebRequest
 from .state import LoginState
 
@@ -85,7 +85,7 @@ class WebSettings:
         )
         self._passive_paths = _string_list("passive_paths", options.pop("passive_paths", ()))
         if not all(re.fullmatch(r"/[^?#*]*\*?", path) for path in self._passive_paths):
-            raise wrong_setting("passive_paths takes paths such as /poll or /poll/*")
+            raise settings_error("passive_paths takes paths such as /poll or /poll/*")
         self.cookie = SessionCookie(
             options.pop("cookie", None),
             options.pop("domain", None),
@@ -95,7 +95,7 @@ class WebSettings:
         )
         self.remember = options.pop("remember", None)
         if not isinstance(self.remember, (bool, type(None))):
-            raise wrong_setting("remember must be True or False")
+            raise settings_error("remember must be True or False")
         lifetimes = {
             "ttl_seconds": check_seconds("lifetime_seconds", options.pop("lifetime_seconds", None)),
             "idle_timeout_seconds": check_seconds("idle_timeout_seconds", options.pop("idle_timeout_seconds", None)),
@@ -103,18 +103,18 @@ class WebSettings:
         self.lifetimes = {name: seconds for name, seconds in lifetimes.items() if seconds is not None}
         self.login_url = options.pop("login_url", None)
         if not isinstance(self.login_url, (str, type(None))):
-            raise wrong_setting("login_url must be a string")
+            raise settings_error("login_url must be a string")
         self.check_caches = options.pop("check_caches", True)
         if not isinstance(self.check_caches, bool):
-            raise wrong_setting("check_caches must be True or False")
+            raise settings_error("check_caches must be True or False")
         feed = options.pop("feed", None)
         self.has_feed = not is_serverless() if feed is None else feed
         self._is_feed_deferred = feed is None and is_lambda()
         if not isinstance(self.has_feed, bool):
-            raise wrong_setting("feed must be True or False")
+            raise settings_error("feed must be True or False")
         self.on_outage = options.pop("on_outage", "reject")
         if self.on_outage not in ("reject", "continue"):
-            raise wrong_setting('on_outage must be "reject" or "continue"')
+            raise settings_error('on_outage must be "reject" or "continue"')
         check_options(options)
 
     def login_defaults(self, state: LoginState) -> dict[str, Any]:
@@ -153,14 +153,15 @@ class Web(WebSettings):
         settings = Settings.load(**client_options)
         self.audience = settings.audience
         if settings.accept_seconds and not self.has_feed:
-            raise wrong_setting('stale="accept" requires the revocation feed, which is off; remove the setting')
+            raise settings_error('stale="accept" requires the revocation feed, which is off; remove the setting')
         verifier = self.request_verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
-        flights = Flights(is_enabled=self.has_feed)  # Without the feed, a shared response could predate a revocation.
-        nodes = self.nodes = BlockingNodes(flights, client_options)
+        # Without the feed, a shared response could predate a revocation.
+        coalescer = CallCoalescer(is_enabled=self.has_feed)
+        nodes = self.nodes = BlockingNodes(coalescer, client_options)
         self._identifier = PerProcess(lambda: Identifier(verifier, settings, nodes))
         self._in_flight = PerProcess(InFlightRequests)
-        self.async_nodes = AsyncNodes(flights, client_options)
-        self._truncation_warning = CutWarning()
+        self.async_nodes = AsyncNodes(coalescer, client_options)
+        self._truncation_warning = TruncationWarning()
 
     def with_cookie(self, cookie: SessionCookie, *, remember: bool | None) -> Web:
         """Returns a copy that shares the connections and caches."""
@@ -275,7 +276,7 @@ class Web(WebSettings):
                 return
         if all_ended:
             self.delete_cookie(state)
-            state.is_tidying = True
+            state.is_deleting_stale_cookie = True
 
     def _extended_cookie(self, token: str, name: str, state: LoginState) -> str | None:
         seconds = self.identifier.cookie_ends.take_due(key_of(token))
@@ -331,13 +332,13 @@ class Web(WebSettings):
         other_names = set(state.tokens.values()) - {self.cookie.name(state.request)}
         state.deletions = [self.cookie.delete(state.request, name) for name in sorted(other_names)]
         state.set_cookie = self.cookie.set(state.request, token, max_age_seconds)
-        state.is_tidying = False
+        state.is_deleting_stale_cookie = False
 
     def delete_cookie(self, state: LoginState) -> None:
         """Deletes the session cookie under every name that the request used."""
         names = sorted(set(state.tokens.values())) or [self.cookie.name(state.request)]
         *state.deletions, state.set_cookie = [self.cookie.delete(state.request, name) for name in names]
-        state.is_tidying = False
+        state.is_deleting_stale_cookie = False
 
 
 def cross_site_error() -> RequestRefused:
@@ -353,13 +354,13 @@ def check_seconds(setting: str, seconds: object) -> int | None:
     """Validates an optional lifetime."""
     if seconds is None or (type(seconds) is int and seconds > 0):
         return seconds
-    raise wrong_setting(f"{setting} must be a whole number of seconds, and at least 1")
+    raise settings_error(f"{setting} must be a whole number of seconds, and at least 1")
 
 
 def _string_list(setting: str, option: object) -> list[str]:
     values = list(option) if isinstance(option, Iterable) and not isinstance(option, str) else [option]
     if not all(isinstance(value, str) for value in values):
-        raise wrong_setting(f"{setting} must be a list of strings")
+        raise settings_error(f"{setting} must be a list of strings")
     return cast("list[str]", values)
 
 
@@ -370,11 +371,11 @@ def _normalize_origin(option: str) -> str:
             'any site can send the origin "null"; remove it from trusted_origins, and use cross_site_paths'
         )
     elif not _ORIGIN.fullmatch(origin):
-        raise wrong_setting("trusted_origins takes origins such as https://app.example.com, without a path or *")
+        raise settings_error("trusted_origins takes origins such as https://app.example.com, without a path or *")
     return origin.removesuffix({"http": ":80", "https": ":443"}.get(origin.partition(":")[0], ""))
 
 
 def _validate_path(option: str) -> str:
     if not re.fullmatch(r"/[^?#*\s]*", option):
-        raise wrong_setting("cross_site_paths takes paths such as /callback, without a query string or *")
+        raise settings_error("cross_site_paths takes paths such as /callback, without a query string or *")
     return option

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, get_args
 
-from ..settings import wrong_setting
+from ..settings import settings_error
 from .guard import describe_guard_above_route, is_below_a_guard
 
 LAYERS_MAX = 64
@@ -15,7 +15,7 @@ def refuse_unreachable_guards(*apps: object) -> None:
     seen: set[int] = set()
     for view, dependant in (route for app in apps for route in _routes(app, seen)):
         if is_below_a_guard(view):
-            raise wrong_setting(describe_guard_above_route(view))
+            raise settings_error(describe_guard_above_route(view))
         if dependant is not None:
             _reject_dependency_as_input(dependant)
 
@@ -26,12 +26,12 @@ def refuse_other_sessions(*apps: Any) -> None:
         for _ in range(LAYERS_MAX):
             app = getattr(app, "__self__", app)
             if hasattr(app, "session_interface"):
-                raise wrong_setting("Curfew cannot store quart.session; remove session=True")
+                raise settings_error("Curfew cannot store quart.session; remove session=True")
             layers = [type(app), *(layer.cls for layer in getattr(app, "user_middleware", ()))]
             if isinstance(litestar_layers := getattr(app, "middleware", None), list):
                 layers += [getattr(layer, "middleware", None) for layer in litestar_layers]
             if any(base.__name__ == "SessionMiddleware" for layer in layers for base in getattr(layer, "__mro__", ())):
-                raise wrong_setting("with session=True, Curfew stores request.session; remove SessionMiddleware")
+                raise settings_error("with session=True, Curfew stores request.session; remove SessionMiddleware")
             app = getattr(app, "app", None)
 
 
@@ -59,7 +59,7 @@ def _reject_dependency_as_input(dependant: Any) -> None:
     """FastAPI sees the ``UserId`` dependency only if it is the entire type. Otherwise the client supplies the value."""
     for field in (*dependant.path_params, *dependant.query_params, *dependant.body_params):
         if _has_dependency(field.field_info.annotation) or _has_dependency(field.field_info.default):
-            raise wrong_setting(
+            raise settings_error(
                 f"a visitor can choose the parameter {field.name} of {getattr(dependant.call, '__name__', 'a route')}; "
                 "write `name: UserId` or `name: Session`, with no `| None`. For an optional user, read session.user_id"
             )

@@ -13,7 +13,7 @@ class _HasState(Protocol):
     state: LoginState
 
 
-class Noted[**P, T]:
+class TrackedCall[**P, T]:
     """Decorates a coroutine method to record its calls and errors in :class:`~curfew.web.LoginState`."""
 
     def __init__(self, method: Callable[Concatenate[Any, P], Awaitable[T]]) -> None:
@@ -43,5 +43,5 @@ class _TrackedMethod(functools.partial[Any]):
 
     def __call__(self, /, *arguments: Any, **options: Any) -> Any:
         call = super().__call__(*arguments, **options)
-        self.args[0].state.note_call(call)
+        self.args[0].state.track_call(call)
         return call

@@ -23,7 +23,7 @@ _INTROSPECTION_ERRORS = (AttributeError, KeyError, OSError, ValueError)
 _TCP = (socket.AF_INET, socket.AF_INET6)
 
 
-class CutWarning:
+class TruncationWarning:
     """Warns once if an aborted download would look complete under this server."""
 
     def __init__(self) -> None:
@@ -34,10 +34,10 @@ class CutWarning:
 
     def check(self, request: WebRequest) -> None:
         """Checks the first request of each HTTP version, because only a request exposes the server's socket."""
-        if self._has_warned or request.can_cut is None or request.http_version in self._checked_versions:
+        if self._has_warned or request.can_abort is None or request.http_version in self._checked_versions:
             return
         self._checked_versions.add(request.http_version)
-        if not request.can_cut():
+        if not request.can_abort():
             self._warn("the SDK cannot find a TCP connection to reset under this server")
 
     def _warn(self, cause: str) -> None:
@@ -49,7 +49,7 @@ class CutWarning:
         )
 
 
-def can_cut_wsgi(environ: Mapping[str, Any]) -> bool:
+def can_abort_wsgi(environ: Mapping[str, Any]) -> bool:
     """Whether the client could detect an aborted download."""
     if environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/") not in HTTP_1_0 and "uwsgi.version" not in environ:
         return True
@@ -63,7 +63,7 @@ def can_cut_wsgi(environ: Mapping[str, Any]) -> bool:
         return False
 
 
-def can_cut_asgi(scope: Mapping[str, Any]) -> bool:
+def can_abort_asgi(scope: Mapping[str, Any]) -> bool:
     """Whether the client could detect an aborted download."""
     if scope["type"] != "http" or scope.get("http_version") not in HTTP_1_0:
         return True

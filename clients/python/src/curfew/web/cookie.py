@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import TypeGuard
 
 from .. import _process
-from ..settings import wrong_setting
+from ..settings import settings_error
 from .request import WebRequest
 
 _NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -56,17 +56,17 @@ class SessionCookie:
 
     def __post_init__(self) -> None:
         if self.own_name is not None and not (isinstance(self.own_name, str) and _NAME.fullmatch(self.own_name)):
-            raise wrong_setting("cookie is not a valid cookie name; use letters, digits, - and _")
+            raise settings_error("cookie is not a valid cookie name; use letters, digits, - and _")
         if self.domain is not None and not (isinstance(self.domain, str) and _DOMAIN.fullmatch(self.domain)):
-            raise wrong_setting("domain is not a valid domain; pass one such as example.com")
+            raise settings_error("domain is not a valid domain; pass one such as example.com")
         if self.domain and (self.own_name or "").startswith("__Host-"):
-            raise wrong_setting("a __Host- cookie cannot have a domain; remove the domain or choose another name")
+            raise settings_error("a __Host- cookie cannot have a domain; remove the domain or choose another name")
         if not isinstance(self.secure, (bool, type(None))):
-            raise wrong_setting("secure must be True or False")
+            raise settings_error("secure must be True or False")
         if self.same_site not in (None, "strict", "lax", "none"):
-            raise wrong_setting('same_site must be "strict", "lax", or "none"')
+            raise settings_error('same_site must be "strict", "lax", or "none"')
         if self.secure is False and (self.same_site == "none" or (self.own_name or "").startswith(_PREFIXES)):
-            raise wrong_setting("browsers reject this cookie without Secure; remove secure=False")
+            raise settings_error("browsers reject this cookie without Secure; remove secure=False")
 
     def name(self, request: WebRequest) -> str:
         """Returns the cookie name. Its prefix makes browsers reject a cookie that was set without HTTPS."""

@@ -5,15 +5,15 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from ..errors import LoginRequired, RequestRefused
-from .answer import Answer
 from .devices_page import POLICY, page
+from .responses import PlainResponse
 from .session import AsyncSession
 
 BODY_MAX = 4096
 """The maximum size of a request body for this page."""
 
 
-async def devices(session: AsyncSession, body: bytes) -> Answer:
+async def devices(session: AsyncSession, body: bytes) -> PlainResponse:
     """Lists the user's devices, or revokes one session (``session_id``) or all other sessions (``others``)."""
     request = session.state.request
     token = session.state.logged_in().token
@@ -26,25 +26,25 @@ async def devices(session: AsyncSession, body: bytes) -> Answer:
             status=403,
         )
     if request.is_safe:
-        listing = await session.ask("GET", "/v1/devices", bearer=token)
+        listing = await session.request_as_user("GET", "/v1/devices", bearer=token)
         if not request.wants_html:
             return _json_response(listing)
         headers = {"Content-Type": "text/html; charset=utf-8", "Content-Security-Policy": POLICY, **_NO_STORE}
-        return Answer(200, page(listing["devices"]).encode(), headers)
+        return PlainResponse(200, page(listing["devices"]).encode(), headers)
     selection = _selection_from_body(body, request.header("content-type") or "") or _selection_from_query(request.path)
     if selection is None:
-        return Answer(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_NO_STORE})
+        return PlainResponse(400, b"send session_id, or others=true", {"Content-Type": "text/plain", **_NO_STORE})
     result = await session.end_devices(selection, token)
     if request.wants_html:
-        return Answer(303, headers={"Location": request.path.partition("?")[0], **_NO_STORE})
+        return PlainResponse(303, headers={"Location": request.path.partition("?")[0], **_NO_STORE})
     return _json_response(result)
 
 
 _NO_STORE = {"Cache-Control": "no-store"}
 
 
-def _json_response(content: Any) -> Answer:
-    return Answer(200, json.dumps(content).encode(), {"Content-Type": "application/json", **_NO_STORE})
+def _json_response(content: Any) -> PlainResponse:
+    return PlainResponse(200, json.dumps(content).encode(), {"Content-Type": "application/json", **_NO_STORE})
 
 
 def _selection_from_query(path: str) -> dict[str, Any] | None:

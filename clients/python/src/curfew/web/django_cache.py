@@ -5,8 +5,8 @@ from typing import Any
 from django.core.cache.backends.locmem import LocMemCache
 from django.http import HttpRequest, HttpResponse
 
-from .cache_proof import prove_cache
-from .state import Visitor
+from .cache_check import check_cache
+from .state import SessionAttributes
 
 
 class MayBeCached:
@@ -17,7 +17,7 @@ class MayBeCached:
 
     def __get__(self, request: Any, _kind: object = None) -> bool:
         session = getattr(request, "curfew", None)
-        if isinstance(session, Visitor) and session.state.was_read:
+        if isinstance(session, SessionAttributes) and session.state.was_read:
             state = session.state
             is_anonymous = not state.was_read_for_user and state.refused is None
             if not (state.has_begun and is_anonymous):
@@ -28,25 +28,25 @@ class MayBeCached:
         vars(request)["_cache_update_cache"] = value
 
 
-def keep_pages_of_users_out() -> None:
+def exclude_personalized_pages() -> None:
     """Patches every request class that a cache can receive."""
     for request_class in (HttpRequest, *_request_wrappers()):
         request_class._cache_update_cache = MayBeCached()  # type: ignore[union-attr]
 
 
-def prove() -> None:
+def check() -> None:
     """Tests the middleware behind ``cache_page`` and the per-site cache with each request class."""
     for wrap in (lambda request: request, *_request_wrappers()):
-        with prove_cache("Django") as trial:
+        with check_cache("Django") as cache_check:
             from django.middleware.cache import CacheMiddleware
 
             store = LocMemCache(__name__, {})
-            middleware_class: Any = type("TrialCache", (CacheMiddleware,), {"cache": store})
+            middleware_class: Any = type("CheckedCache", (CacheMiddleware,), {"cache": store})
             view = middleware_class(
-                lambda request: HttpResponse(trial.render(request.path, request.curfew)), page_timeout=60
+                lambda request: HttpResponse(cache_check.render(request.path, request.curfew)), page_timeout=60
             )
-            for path in trial.paths:
-                view(wrap(_ProbeRequest(path, Visitor(trial.new_state()))))
+            for path in cache_check.paths:
+                view(wrap(_ProbeRequest(path, SessionAttributes(cache_check.new_state()))))
 
 
 def _request_wrappers() -> list[Any]:
@@ -59,7 +59,7 @@ def _request_wrappers() -> list[Any]:
 
 
 class _ProbeRequest(HttpRequest):
-    def __init__(self, path: str, session: Visitor) -> None:
+    def __init__(self, path: str, session: SessionAttributes) -> None:
         super().__init__()
         self.method = "GET"
         self.path = path

@@ -7,11 +7,11 @@ from typing import Any, cast
 
 from flask import Flask, g, has_request_context, request
 
-from .cache_proof import prove_cache
-from .state import Visitor
+from .cache_check import check_cache
+from .state import SessionAttributes
 
 
-def keep_pages_of_users_out(app: Flask) -> None:
+def exclude_personalized_pages(app: Flask) -> None:
     """Patches each of the application's caches."""
     for backend in app.extensions.get("cache", {}).values():
         _patch_backend(backend)
@@ -36,17 +36,17 @@ def _patch_backend(backend: Any) -> None:
     backend.set = store_unless_personalized
 
 
-def prove() -> None:
+def check() -> None:
     """Tests both default key formats of ``cached``."""
     for has_query in (False, True):
-        with prove_cache("Flask-Caching") as trial:
+        with check_cache("Flask-Caching") as cache_check:
             from flask_caching import Cache
 
             app = Flask(__name__)
             cached: Any = Cache(app, config={"CACHE_TYPE": "SimpleCache"}).cached(query_string=has_query)
-            view = cached(lambda: trial.render(request.path, g.curfew))
-            keep_pages_of_users_out(app)
-            for path in trial.paths:
+            view = cached(lambda: cache_check.render(request.path, g.curfew))
+            exclude_personalized_pages(app)
+            for path in cache_check.paths:
                 with app.test_request_context(path):
-                    g.curfew = Visitor(trial.new_state())
+                    g.curfew = SessionAttributes(cache_check.new_state())
                     view()

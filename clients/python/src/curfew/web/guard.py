@@ -9,7 +9,7 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from ..errors import SettingsError
-from ..settings import wrong_setting
+from ..settings import settings_error
 from ..types import AcrName
 
 LEVELS = ("aal1", "aal2", "aal3")
@@ -42,12 +42,12 @@ class Guard(NamedTuple):
             message = f"a guard has no option {min(unknown)}; it takes acr and max_age_seconds, and checks no roles"
             raise UnknownOption(message, code="invalid_settings")
         if acr is not None and acr not in LEVELS:
-            raise wrong_setting(f"acr must be one of {', '.join(LEVELS)}")
+            raise settings_error(f"acr must be one of {', '.join(LEVELS)}")
         age = max_age_seconds
         if age is None:
             return cls(acr)
         if isinstance(age, bool) or not isinstance(age, (int, float)) or not 0 <= age < math.inf:
-            raise wrong_setting("max_age_seconds must be a non-negative number")
+            raise settings_error("max_age_seconds must be a non-negative number")
         return cls(acr, int(age))
 
     def is_met_by(self, claims: Mapping[str, Any], now: Callable[[], float]) -> bool:
@@ -99,7 +99,7 @@ def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int 
         return []
     if view.__code__ in caller.f_code.co_consts:
         name = view.__code__.co_name
-        return [view] if name.isidentifier() and name not in caller.f_locals and not has_its_name(view) else []
+        return [view] if name.isidentifier() and name not in caller.f_locals and not is_bound_to_its_name(view) else []
     for cell in view.__closure__ or ():
         with contextlib.suppress(ValueError):  # The cell is empty.
             if layers := _wrappers_of_pending_definition(cell.cell_contents, caller, depth - 1):
@@ -107,7 +107,7 @@ def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int 
     return []
 
 
-def has_its_name(view: Any) -> bool:
+def is_bound_to_its_name(view: Any) -> bool:
     """Whether the function is bound to its name in its module, which is false if a decorator replaced it."""
     return getattr(inspect.unwrap(view), "__globals__", {}).get(view.__name__) is view
 

@@ -23,7 +23,7 @@ from ._background import BackgroundCalls
 from ._outage_fallback import OutageFallback
 from ._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS, Schedule, is_usable, next_touch, renewal_time
 from .cookie_ends import CookieEnds
-from .memory import Held, JwtMemory, Refusal, key_of
+from .memory import CacheEntry, JwtMemory, Refusal, key_of
 from .nodes import BlockingNodes, Nodes, run
 
 REPLACED = "new login in the same browser"
@@ -113,7 +113,7 @@ class Identifier:
     async def _fetch_issuer(self, nodes: Nodes) -> str:
         if time.monotonic() - self._issuer[1] > ISSUER_SECONDS:
             path = "/.well-known/openid-configuration"
-            metadata = await nodes.once(path.encode(), lambda: self._ask(nodes, nodes.client.request, "GET", path))
+            metadata = await nodes.coalesce(path.encode(), lambda: self._ask(nodes, nodes.client.request, "GET", path))
             self._issuer = (metadata["issuer"], time.monotonic())
         return self._issuer[0]
 
@@ -166,7 +166,7 @@ class Identifier:
     async def _verify_remotely(self, nodes: Nodes, jwt: str, *, touch: bool) -> Identity:
         presented = self._check_while_stale(jwt)
         authenticate = functools.partial(self._authenticate, nodes, touch=touch, session_jwt=jwt)
-        response = await nodes.once(_flight_key(jwt, touch=touch), authenticate)
+        response = await nodes.coalesce(_coalescing_key(jwt, touch=touch), authenticate)
         session = response["session"]
         if (session["status"], session["session_id"], session["user_id"]) != (
             "active",
@@ -178,7 +178,7 @@ class Identifier:
             raise _credential_error("session_changed")
         return Identity(self._check_while_stale(jwt), jwt, None)
 
-    async def again(self, nodes: Nodes, identity: Identity) -> Identity:
+    async def revalidate(self, nodes: Nodes, identity: Identity) -> Identity:
         """Revalidates an open connection's credential, and renews its JWT before it expires."""
         try:
             if identity.token is None:
@@ -207,7 +207,7 @@ class Identifier:
         if self._handler_schedule.claim(key, now):
             run(self._background.submit(nodes, functools.partial(self._renew_for_handler, identity.token, cached)))
 
-    async def _renew_for_handler(self, token: str, cached: Held | None, nodes: Nodes) -> None:
+    async def _renew_for_handler(self, token: str, cached: CacheEntry | None, nodes: Nodes) -> None:
         try:
             await self._renew(nodes, token, cached, is_revoked=False, touch=False)
         except CurfewError as error:
@@ -241,7 +241,9 @@ class Identifier:
 
     async def check_provisional(self, nodes: Nodes, token: str) -> None:
         """Raises unless a provisional session is active. It has no JWT, so only a node can tell."""
-        await nodes.once(key_of(token), functools.partial(self._authenticate, nodes, touch=False, session_token=token))
+        await nodes.coalesce(
+            key_of(token), functools.partial(self._authenticate, nodes, touch=False, session_token=token)
+        )
 
     def fresh(self, token: str | None, answer: SessionAnswer) -> Identity:
         """Builds and caches the identity from a response that a node just returned."""
@@ -280,7 +282,7 @@ class Identifier:
             due = later if error.code == "session_not_found" else 0.0
         self._schedule.set(session_id_in(jwt), due, self._verifier.now())
 
-    async def _renew_early(self, token: str, cached: Held, nodes: Nodes) -> None:
+    async def _renew_early(self, token: str, cached: CacheEntry, nodes: Nodes) -> None:
         try:
             await self._renew(nodes, token, cached, is_revoked=False, touch=True)
         except CurfewError as error:
@@ -296,7 +298,7 @@ class Identifier:
         previous = self.memory.find(key_of(token))
         renew = functools.partial(self._renew, nodes, token, previous, is_revoked=is_revoked, touch=touch)
         try:
-            return await nodes.once(_flight_key(token, touch=touch), renew)
+            return await nodes.coalesce(_coalescing_key(token, touch=touch), renew)
         except CurfewError as error:
             cached = self.memory.find(key_of(token))
             if cached is None or cached.refusal is not None:
@@ -307,7 +309,7 @@ class Identifier:
             return Identity(session, cached.jwt, token)
 
     async def _renew(
-        self, nodes: Nodes, token: str, previous: Held | None, *, is_revoked: bool, touch: bool
+        self, nodes: Nodes, token: str, previous: CacheEntry | None, *, is_revoked: bool, touch: bool
     ) -> Identity:
         authenticate = functools.partial(self._authenticate, nodes, touch=touch, session_token=token)
         try:
@@ -388,7 +390,7 @@ class Identifier:
         return session
 
 
-def _flight_key(credential: str, *, touch: bool) -> bytes:
+def _coalescing_key(credential: str, *, touch: bool) -> bytes:
     """Requests and streams share separate calls, because a stream's call doesn't count as activity."""
     return key_of(credential) + bytes([touch])
 

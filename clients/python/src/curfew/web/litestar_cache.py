@@ -8,8 +8,8 @@ import copy
 import functools
 from typing import Any, cast
 
-from .cache_proof import prove_cache
-from .state import Visitor
+from .cache_check import check_cache
+from .state import SessionAttributes
 
 
 class _NoStore:
@@ -18,12 +18,12 @@ class _NoStore:
 
 
 @functools.cache
-def keep_pages_of_users_out() -> None:
+def exclude_personalized_pages() -> None:
     """Patches the cache for every Litestar application in this process."""
     try:
         from litestar.middleware.response_cache import ResponseCacheMiddleware
     except ImportError:
-        return  # `prove` reports it.
+        return  # `check` reports it.
 
     serve = ResponseCacheMiddleware.__call__
 
@@ -38,17 +38,19 @@ def keep_pages_of_users_out() -> None:
     cast("Any", ResponseCacheMiddleware).__call__ = serve_with_session
 
 
-async def prove() -> None:
+async def check() -> None:
     """Tests ``cache=`` in a separate application."""
-    with prove_cache("Litestar") as trial:
+    with check_cache("Litestar") as cache_check:
         from litestar import Litestar, get
 
         async def view() -> str:
-            return trial.render(path, session)
+            return cache_check.render(path, session)
 
-        app: Any = Litestar([get(list(set(trial.paths)), cache=60)(view)], logging_config=None, openapi_config=None)
-        for path in trial.paths:
-            session = Visitor(trial.new_state())
+        app: Any = Litestar(
+            [get(list(set(cache_check.paths)), cache=60)(view)], logging_config=None, openapi_config=None
+        )
+        for path in cache_check.paths:
+            session = SessionAttributes(cache_check.new_state())
             scope = {"type": "http", "method": "GET", "path": path, "query_string": b"", "headers": []}
             await app({**scope, "state": {"curfew": session}}, _receive, _discard)
 

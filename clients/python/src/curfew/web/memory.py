@@ -29,7 +29,7 @@ class Refusal(NamedTuple):
         return self.code == "session_expired" or (self.code == "session_revoked" and self.is_replaced is False)
 
 
-class Held(NamedTuple):
+class CacheEntry(NamedTuple):
     """A cache entry: a token's JWT or its rejection."""
 
     jwt: str = ""
@@ -47,7 +47,7 @@ class JwtMemory:
 
     def __init__(self, sessions_max: int = SESSIONS_MAX) -> None:
         self._sessions_max = sessions_max
-        self._entries: OrderedDict[bytes, Held] = OrderedDict()
+        self._entries: OrderedDict[bytes, CacheEntry] = OrderedDict()
         self._lock = threading.Lock()
         self.login_at = float("-inf")
         """The monotonic time at which this process last set a cookie."""
@@ -55,7 +55,7 @@ class JwtMemory:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def find(self, key: bytes) -> Held | None:
+    def find(self, key: bytes) -> CacheEntry | None:
         """Returns a token's entry, unless it is an expired rejection."""
         with self._lock:
             entry = self._entries.get(key)
@@ -70,25 +70,25 @@ class JwtMemory:
     def keep(self, key: bytes, jwt: str) -> None:
         """Caches a session's newest JWT."""
         with self._lock:
-            self._put(key, Held(jwt))
+            self._put(key, CacheEntry(jwt))
 
-    def renew(self, key: bytes, before: Held | None, jwt: str) -> None:
+    def renew(self, key: bytes, before: CacheEntry | None, jwt: str) -> None:
         """Caches a renewed JWT, unless a concurrent change or logout has replaced the entry ``before``."""
         with self._lock:
             if self._entries.get(key) == before:
-                self._put(key, Held(jwt))
+                self._put(key, CacheEntry(jwt))
 
     def refuse(self, key: bytes, refusal: Refusal) -> None:
         """Caches a rejection."""
         with self._lock:
-            self._put(key, Held(refusal=refusal, since=time.monotonic()))
+            self._put(key, CacheEntry(refusal=refusal, since=time.monotonic()))
 
     def forget(self, key: bytes) -> None:
         """Evicts an entry, so that the session's next request calls a node."""
         with self._lock:
             self._entries.pop(key, None)
 
-    def _put(self, key: bytes, entry: Held) -> None:
+    def _put(self, key: bytes, entry: CacheEntry) -> None:
         self._entries[key] = entry
         self._entries.move_to_end(key)
         if len(self._entries) > self._sessions_max:

@@ -25,7 +25,7 @@ class Nodes(Protocol):
         """The API client."""
         ...
 
-    async def once[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def coalesce[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs ``work``, or joins a concurrent call with the same key."""
         ...
 
@@ -44,7 +44,7 @@ def run[T](steps: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("this operation requires an event loop")
 
 
-class Flights:
+class CallCoalescer:
     """Coalesces concurrent calls for the same session across threads and event loops."""
 
     def __init__(self, *, is_enabled: bool = True) -> None:
@@ -58,15 +58,15 @@ class Flights:
         future = self._in_flight.get().setdefault(key, candidate) if self._is_enabled else candidate
         return future, future is candidate
 
-    def land(self, key: bytes, flying: Future[Any], result: Any, error: BaseException | None) -> None:
+    def complete(self, key: bytes, future: Future[Any], result: Any, error: BaseException | None) -> None:
         """Delivers the result to all waiters."""
         self._in_flight.get().pop(key, None)
         if error is None:
-            flying.set_result(result)
+            future.set_result(result)
         elif isinstance(error, Exception):
-            flying.set_exception(error)
+            future.set_exception(error)
         else:
-            flying.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
+            future.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
 
 
 class _BlockingClient(AsyncClient):
@@ -82,8 +82,8 @@ class _BlockingClient(AsyncClient):
 class BlockingNodes:
     """Cluster access for threads."""
 
-    def __init__(self, flights: Flights, options: SettingsOptions) -> None:
-        self._flights = flights
+    def __init__(self, coalescer: CallCoalescer, options: SettingsOptions) -> None:
+        self._coalescer = coalescer
         client = Client(**options)
         self.client = _BlockingClient(client)
         self.close = client.close
@@ -92,9 +92,9 @@ class BlockingNodes:
         """Blocks the thread."""
         time.sleep(seconds)  # noqa: ASYNC251
 
-    async def once[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """See :meth:`Nodes.once`."""
-        future, is_first = self._flights.join(key)
+    async def coalesce[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """See :meth:`Nodes.coalesce`."""
+        future, is_first = self._coalescer.join(key)
         if is_first:
             result = None
             error = None
@@ -104,15 +104,15 @@ class BlockingNodes:
                 error = raised
                 raise
             finally:
-                self._flights.land(key, future, result, error)
+                self._coalescer.complete(key, future, result, error)
         return future.result()  # type: ignore[no-any-return]
 
 
 class AsyncNodes:
     """Cluster access for asyncio. Event loops may share it."""
 
-    def __init__(self, flights: Flights, options: SettingsOptions) -> None:
-        self._flights = flights
+    def __init__(self, coalescer: CallCoalescer, options: SettingsOptions) -> None:
+        self._coalescer = coalescer
         self._tasks = set[asyncio.Task[None]]()
         self.client = AsyncClient(**options)
 
@@ -120,9 +120,9 @@ class AsyncNodes:
         """Suspends the task."""
         await asyncio.sleep(seconds)
 
-    async def once[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """See :meth:`Nodes.once`."""
-        future, is_first = self._flights.join(key)
+    async def coalesce[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """See :meth:`Nodes.coalesce`."""
+        future, is_first = self._coalescer.join(key)
         if is_first:
             # Use a separate task, so that other requests still get the result if this one is canceled.
             task = asyncio.create_task(self._run_and_publish(key, future, work))
@@ -140,4 +140,4 @@ class AsyncNodes:
             if not isinstance(raised, Exception):
                 raise
         finally:
-            self._flights.land(key, future, result, error)
+            self._coalescer.complete(key, future, result, error)

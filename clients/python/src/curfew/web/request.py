@@ -34,7 +34,7 @@ class WebRequest:
     http_version: str = "1.1"
     reset: Callable[[], None] | None = None
     """Resets the connection, if the server allows it."""
-    can_cut: Callable[[], bool] | None = None
+    can_abort: Callable[[], bool] | None = None
     """Returns whether the client could detect an aborted download."""
     _scope: RequestScope = field(default_factory=RequestScope, repr=False, compare=False)
     is_development: bool = field(init=False)

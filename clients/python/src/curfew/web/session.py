@@ -15,14 +15,14 @@ from typing import Any, Literal, NoReturn, TypedDict, Unpack
 from .._calls import timeout_max
 from .._request_scope import RequestScope, within
 from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
-from ..settings import wrong_setting
+from ..settings import settings_error
 from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer, StartRequest
 from ._browser_cookie import new_browser_id
+from .abort import end_response, grace_seconds
 from .app import Web, cross_site_error
-from .calls import Noted
+from .calls import TrackedCall
 from .cookie import is_session_token
 from .cookie_ends import cookie_max_age, lifetime_attributes
-from .cut import end_response, grace_seconds
 from .data import AsyncSessionData, DataStore
 from .data._errors import report_large_claims
 from .guard import Guard, reject_unknown
@@ -30,11 +30,11 @@ from .identity import REPLACED, Identity, belongs_to_other_user
 from .memory import Refusal, key_of
 from .nodes import Nodes
 from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_token
-from .state import LoginState, StepUpNeeded, Visitor
+from .state import LoginState, SessionAttributes, StepUpNeeded
 
 USER_AGENT_MAX = 512
 """The maximum number of ``User-Agent`` characters stored in a session."""
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 """How often an open connection checks for changed claims."""
 CONFIRM_SECONDS = 1.5
 """How long after the end of the verifier's lease an open connection waits for a node to confirm its session."""
@@ -85,7 +85,7 @@ class Limits(TypedDict, total=False):
 _LOGIN_OPTIONS = frozenset({*LoginOptions.__annotations__, *StartRequest.__annotations__})
 
 
-class AsyncSession(Visitor):
+class AsyncSession(SessionAttributes):
     """A request's session, for asyncio. If a call is not awaited, the request fails with an error."""
 
     def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
@@ -113,7 +113,7 @@ class AsyncSession(Visitor):
     def _refresh_tokens(self) -> RefreshTokens:
         return RefreshTokens(self.web.cookie, self.state)
 
-    @Noted
+    @TrackedCall
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         if not isinstance(user_id, str) or not user_id:
@@ -169,7 +169,7 @@ class AsyncSession(Visitor):
 
     async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
         """Internal. Logs out the devices that the user has selected on the devices page."""
-        end = functools.partial(self.ask, "POST", "/v1/devices/end", bearer=token)
+        end = functools.partial(self.request_as_user, "POST", "/v1/devices/end", bearer=token)
         if "others" in selection:
             return await self._log_out_others(lambda: end({**selection, "replace_token": True}))
         result = await end(selection)
@@ -202,10 +202,10 @@ class AsyncSession(Visitor):
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"
-                raise wrong_setting(f"{problem}; set CURFEW_AUDIENCE to {match[1]}") from None
+                raise settings_error(f"{problem}; set CURFEW_AUDIENCE to {match[1]}") from None
             raise
 
-    @Noted
+    @TrackedCall
     async def refresh(self, token: str | None = None) -> None:
         """Exchanges a refresh token for a new :attr:`jwt`.
 
@@ -243,7 +243,7 @@ class AsyncSession(Visitor):
         state.end = None
         state.has_issued_tokens = True
 
-    @Noted
+    @TrackedCall
     async def logout(self, *, refresh_token: str | None = None) -> None:
         """Revokes every session that the request presents, and deletes the cookies.
 
@@ -308,7 +308,7 @@ class AsyncSession(Visitor):
                 raise
             raise LoginRequired("the JWT is not valid; log in again", code="token_invalid", status=401) from None
 
-    @Noted
+    @TrackedCall
     async def logout_everywhere(self, *, keep_this: bool = False, confirm: Literal["everywhere"] | None = None) -> None:
         """Revokes all of the user's sessions, or all others with ``keep_this``. An impersonator gets 403.
 
@@ -317,7 +317,7 @@ class AsyncSession(Visitor):
         if self.state.provisional_token is not None:  # This user may not have entered a password yet.
             if not keep_this:
                 await self.logout()
-            raise wrong_setting("a guessed user cannot log out other devices; name the session's key in user_key")
+            raise settings_error("a guessed user cannot log out other devices; name the session's key in user_key")
         identity = self.state.logged_in()
         if self.actor is not None:
             raise RequestRefused(
@@ -358,7 +358,7 @@ class AsyncSession(Visitor):
         """
         return self.check(Guard.of(acr, max_age_seconds, unknown))
 
-    @Noted
+    @TrackedCall
     async def check(self, guard: Guard) -> None:
         """Internal. Raises unless the user passes the guard."""
         identity = self.state.logged_in()
@@ -377,7 +377,7 @@ class AsyncSession(Visitor):
             raise StepUpNeeded(acr, max_age_seconds, identity.session.claims) from None
         self.state.identity = self.web.identifier.fresh(identity.token, response)
 
-    @Noted
+    @TrackedCall
     async def extend(self, seconds: int) -> None:
         """Extends the session and its cookie to this many seconds from now, unless they already last longer."""
         token = self.state.logged_in().token
@@ -389,12 +389,12 @@ class AsyncSession(Visitor):
         if self.state.by_cookie:
             self._set_cookie({**response, "session_token": token})
 
-    @Noted
+    @TrackedCall
     async def add_factor(self, method: str) -> None:
         """Records a factor that you have just verified, such as ``otp``. The session's token is replaced."""
         await self.change(add_factor={"method": method})
 
-    @Noted
+    @TrackedCall
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Merges changes into ``claims`` or ``attributes``, or replaces ``tags``. To remove a key, set it to ``None``.
 
@@ -416,7 +416,7 @@ class AsyncSession(Visitor):
             raise
         await self._adopt(identity, response, needs_jwt=alters_jwt)
 
-    @Noted
+    @TrackedCall
     async def switch_to(self, *, tags: list[str], claims: Mapping[str, Any], **limits: Unpack[Limits]) -> None:
         """Replaces all of the session's tags and claims, as when the user switches organizations."""
         reject_unknown("switch_to", limits, Limits.__annotations__)
@@ -433,7 +433,7 @@ class AsyncSession(Visitor):
             state.refused = rejection
             if state.by_cookie and Refusal(rejection.code, rejection.is_replaced).is_over:
                 self.web.delete_cookie(state)
-                state.is_tidying, state.entered_at = True, time.monotonic()
+                state.is_deleting_stale_cookie, state.entered_at = True, time.monotonic()
             raise
 
     async def _adopt(self, identity: Identity, response: Any, *, needs_jwt: bool) -> None:
@@ -464,13 +464,13 @@ class AsyncSession(Visitor):
         """Waits until the session ends or can't be confirmed, keeping its JWT and claims up to date in the meantime."""
         while self.state.has_login and self.state.end is None:
             if (identity := self.state.identity) is None:
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(POLL_SECONDS)
             elif await self._wait_for_revocation(identity) and self.state.identity is identity:
                 self.state.end = LoginRequired(
                     "the session has ended; log in again", code="session_revoked", status=401
                 )
             async with self._check_lock:
-                await self.goes_on()
+                await self.confirm_active()
 
     @functools.cached_property
     def _check_lock(self) -> asyncio.Lock:
@@ -484,7 +484,7 @@ class AsyncSession(Visitor):
 
     async def until_ended[T](self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
         """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
-        session_end = asyncio.ensure_future(self.time_to_cut())
+        session_end = asyncio.ensure_future(self.wait_until_abort())
         iterator = aiter(parts)
         chunk = asyncio.ensure_future(_next_chunk(iterator))
         try:
@@ -503,13 +503,13 @@ class AsyncSession(Visitor):
             chunk.cancel()
             session_end.cancel()
 
-    async def time_to_cut(self) -> None:
+    async def wait_until_abort(self) -> None:
         """Internal. Waits until the session ends, plus a grace period for downloads."""
         await self.ended()
         if seconds := grace_seconds(self.state):
             await asyncio.sleep(seconds)
 
-    async def goes_on(self) -> bool:
+    async def confirm_active(self) -> bool:
         """Internal. Whether the verifier or a node confirms that the session is active."""
         state, identity = self.state, self.state.identity
         if state.end is not None:
@@ -517,7 +517,7 @@ class AsyncSession(Visitor):
         previous = timeout_max.set(self.web.request_verifier.lease_seconds() + CONFIRM_SECONDS)
         try:
             if identity is not None:
-                renewed = await self.web.identifier.again(self._nodes, identity)
+                renewed = await self.web.identifier.revalidate(self._nodes, identity)
                 if state.identity is identity and renewed.jwt != identity.jwt:
                     state.identity = renewed
             elif state.provisional_token is not None:
@@ -530,7 +530,7 @@ class AsyncSession(Visitor):
         return state.has_login and state.end is None
 
     async def _wait_for_revocation(self, identity: Identity) -> bool:
-        """Waits for up to ``LOOK_SECONDS`` or until the lease ends, and returns whether the session was revoked."""
+        """Waits for up to ``POLL_SECONDS`` or until the lease ends, and returns whether the session was revoked."""
         loop = asyncio.get_running_loop()
         wakeup = asyncio.Event()
         codes: list[str] = []
@@ -543,7 +543,7 @@ class AsyncSession(Visitor):
 
         unwatch = self.web.request_verifier.watch(identity.session, on_revocation)
         lease_seconds = self.web.request_verifier.lease_seconds()
-        timer = loop.call_later(min(LOOK_SECONDS, lease_seconds or LOOK_SECONDS), wakeup.set)
+        timer = loop.call_later(min(POLL_SECONDS, lease_seconds or POLL_SECONDS), wakeup.set)
         try:
             await wakeup.wait()
         finally:
@@ -573,7 +573,7 @@ class AsyncSession(Visitor):
         if state.provisional_token is not None:
             self.web.identifier.memory.forget(key_of(state.provisional_token))
         self.forget()
-        state.is_tidying = True
+        state.is_deleting_stale_cookie = True
         state.refused = LoginRequired("the session has ended; log in again", code="session_expired", status=401)
 
     async def abandon_login(self) -> None:
@@ -605,8 +605,8 @@ class AsyncSession(Visitor):
                 await self.web.identifier.by_token(self._nodes, token, touch=False)
             state.renewed_cookie = self.web.cookie.set(state.request, token, seconds, state.tokens[token])
 
-    @Noted
-    async def ask(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
+    @TrackedCall
+    async def request_as_user(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
         """Internal. Calls the API with the user's session token."""
         return await self._nodes.client.request(method, path, body, bearer=bearer)
 

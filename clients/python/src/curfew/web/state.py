@@ -79,7 +79,7 @@ class LoginState:
     """The Curfew JWT in ``Authorization``, even if it was rejected."""
     deletions: list[str] = field(default_factory=list)
     """``Set-Cookie`` values that delete session cookies with other names."""
-    is_tidying: bool = False
+    is_deleting_stale_cookie: bool = False
     """Whether ``set_cookie`` only deletes the cookie of a session that has ended without a logout."""
     memory: JwtMemory | None = None
     arrived_at: float = field(default_factory=time.monotonic)
@@ -91,7 +91,7 @@ class LoginState:
     """Why the open connection must close: the session has ended, or nothing confirms it."""
     ends_cleanly: bool = False
     """True for event streams and WebSockets, whose clients don't mistake a close for a complete body."""
-    is_cut: bool = False
+    is_aborted: bool = False
     refresh_token: str | None = field(default=None, repr=False)
     """The new refresh token that the handler must return in the response body."""
     refresh_cookies: dict[str, str] = field(default_factory=dict, repr=False)
@@ -125,7 +125,7 @@ class LoginState:
         self.was_read_for_user |= self.has_login or self.outage is not None
         return self.identity
 
-    def note_call(self, call: Coroutine[Any, Any, Any]) -> None:
+    def track_call(self, call: Coroutine[Any, Any, Any]) -> None:
         """Records a call that must start before the response does."""
         self.calls = [*filter(_has_not_started, self.calls), call]
 
@@ -151,8 +151,8 @@ class LoginState:
 
         A public response doesn't delete the cookie, because a cache would replay the deletion to other users.
         """
-        is_late = self.is_tidying and not self._can_delete_cookie()
-        if (self.identity is None or self.is_tidying) and (is_late or caching.is_public(cache_control)):
+        is_late = self.is_deleting_stale_cookie and not self._can_delete_cookie()
+        if (self.identity is None or self.is_deleting_stale_cookie) and (is_late or caching.is_public(cache_control)):
             return None
         return self.set_cookie
 
@@ -161,7 +161,7 @@ class LoginState:
         self.begin_response()
         self.ends_cleanly = (header("content-type") or "").lower().startswith("text/event-stream")
         # A logout always deletes the cookie, which makes the response uncacheable.
-        cookie = self.cookie_for(header("cache-control") or "") if self.is_tidying else self.set_cookie
+        cookie = self.cookie_for(header("cache-control") or "") if self.is_deleting_stale_cookie else self.set_cookie
         is_private = self.was_read_for_user and not caching.is_public(header("cache-control") or "")
         if cookie is None and is_private and self.by_cookie and self.extended_cookie is not None:
             cookie = self.extended_cookie(self)
@@ -197,7 +197,7 @@ def _has_not_started(call: Coroutine[Any, Any, Any]) -> bool:
     return inspect.getcoroutinestate(call) == inspect.CORO_CREATED
 
 
-class Visitor:
+class SessionAttributes:
     """A session's read-only attributes. Each is ``None`` if nobody is logged in."""
 
     def __init__(self, state: LoginState) -> None:

@@ -19,7 +19,7 @@ verifier.ready()
 
 def worker(request: Request) -> HttpResponse:
     sum(range(500_000))  # Stay busy, so that the other worker gets a request.
-    return HttpResponse(f"{os.getpid()} {verifier.status.fresh} {request.curfew.steps.web.verifier.status.fresh}")
+    return HttpResponse(f"{os.getpid()} {verifier.status.fresh} {request.curfew.coroutines.web.verifier.status.fresh}")
 
 
 app = get_wsgi_application()

@@ -121,7 +121,7 @@ class Site:
         ]
         for cookie in self.sent:
             self.cookies[cookie.key] = cookie
-            seconds = seconds_of(cookie)
+            seconds = parse_timestamp(cookie)
             self._deadlines[cookie.key] = float("inf") if seconds is None else self._elapsed + seconds
         self.wait(0)
         return self._result
@@ -145,7 +145,7 @@ class Site:
         self.cookies = {name: each for name, each in self.cookies.items() if self._deadlines[name] > self._elapsed}
 
     def restart_browser(self) -> None:
-        self.cookies = {name: cookie for name, cookie in self.cookies.items() if seconds_of(cookie) is not None}
+        self.cookies = {name: cookie for name, cookie in self.cookies.items() if parse_timestamp(cookie) is not None}
 
     def revoke(self, user_id: str) -> None:
         if self.curfew is not None:
@@ -156,12 +156,12 @@ class Site:
         """Describes the last cookie that the response set, which is the session's."""
         cookie = self.sent[-1]
         values = {**cookie, "name": cookie.key, "samesite": cookie["samesite"].lower(), "minutes": None}
-        if (seconds := seconds_of(cookie)) is not None:
+        if (seconds := parse_timestamp(cookie)) is not None:
             values["minutes"] = round(seconds / 60)
         return [values[name] for name in names]
 
 
-def seconds_of(cookie: Morsel[str]) -> float | None:
+def parse_timestamp(cookie: Morsel[str]) -> float | None:
     if cookie["max-age"]:
         return int(cookie["max-age"])
     return email.utils.parsedate_to_datetime(cookie["expires"]).timestamp() - time.time() if cookie["expires"] else None

@@ -8,7 +8,7 @@ import flask
 import flask_login as library  # type: ignore[import-untyped]
 
 from .compare import cases, refused, same, stricter
-from .sites import DAY, Site, User, seconds_of
+from .sites import DAY, Site, User, parse_timestamp
 
 
 def status(_session: Any) -> object:
@@ -94,7 +94,7 @@ def test_request_loader_starts_no_session(site: Site) -> Iterator[object]:
 @same
 def test_cookie_setting(site: Site, case: tuple[str, Any, str]) -> Iterator[object]:
     site.flask(has_login=True, **{case[0]: case[1]})(remember_ada)
-    site.sent = [cookie for cookie in site.sent if seconds_of(cookie)]
+    site.sent = [cookie for cookie in site.sent if parse_timestamp(cookie)]
     yield site.attributes(case[2])
     site.restart_browser()
     yield site(status)

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from ...errors import LoginRequired
-from ..cut import SessionHasEnded
+from ..abort import SessionHasEnded
 from ..session import AsyncSession
 from ._http import Message, Send
 
@@ -34,18 +34,18 @@ class Socket:
         self._session = session
         self._send = send
         self._watcher: asyncio.Task[None] | None = None
-        self.is_cut = False
+        self.is_aborted = False
         self._close_code = 1008
         session.state.ends_cleanly = True
 
     async def receive(self) -> Message:
         message = await self._receive()
         await self._session.wait_for_check()
-        return {"type": "websocket.disconnect", "code": self._close_code} if self.is_cut else message
+        return {"type": "websocket.disconnect", "code": self._close_code} if self.is_aborted else message
 
     async def send(self, message: Message) -> None:
         await self._session.wait_for_check()
-        if self.is_cut:
+        if self.is_aborted:
             raise SessionHasEnded
         await self._save_logout()
         self._session.state.begin_response()
@@ -62,7 +62,7 @@ class Socket:
 
     async def _close_when_session_ends(self) -> None:
         await self._session.ended()
-        self.is_cut = True
+        self.is_aborted = True
         if isinstance(self._session.state.end, (LoginRequired, type(None))):
             await close_socket(self._send, 1008, "the session has ended")
         else:

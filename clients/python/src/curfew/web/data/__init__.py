@@ -3,7 +3,7 @@
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar, overload
 
-from ..calls import Noted
+from ..calls import TrackedCall
 from ..nodes import run
 from ._entries import check_key, decode_value, encode_value
 from ._store import DataStore as DataStore
@@ -28,22 +28,22 @@ class AsyncSessionData:
         """Returns a copy of the value, or ``default`` if there is none."""
         return self._get(key, default)
 
-    @Noted
+    @TrackedCall
     async def _get(self, key: str, default: Any) -> Any:
         return decode_value((await self._store.read()).get(check_key(key)), default)
 
-    @Noted
+    @TrackedCall
     async def set(self, key: str, value: object) -> None:
         """Stores a value. If the request has no session, this creates an anonymous one."""
         await self._store.write({check_key(key): encode_value(value)})
 
-    @Noted
+    @TrackedCall
     async def remove(self, key: str) -> Any:
         """Removes a value and returns it, or ``None``. Of several concurrent requests, only one receives it."""
         before, _ = await self._store.update(check_key(key), lambda _: None)
         return decode_value(before)
 
-    @Noted
+    @TrackedCall
     async def update(self, key: str, change: Callable[[Any], object], default: object = None) -> Any:
         """Replaces a value atomically, and returns the new one. ``change`` reruns if another request writes first."""
         default_text = encode_value(default)

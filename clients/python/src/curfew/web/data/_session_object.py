@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ...errors import CurfewError, LoginRequired
-from ..calls import Noted
+from ..calls import TrackedCall
 from ..session import AsyncSession
 from ._entries import decode_value, encode_entries, encode_value, invalid_data_error
 from ._errors import report_data_errors
@@ -93,7 +93,7 @@ class SessionObject:
         is_current = self._user_id == self._session.user_id and not self._has_left()
         return self._user_id if remembered and remembered.restores and is_current else None
 
-    @Noted
+    @TrackedCall
     async def load(self) -> None:
         """Reads the values. They contain a user only if that user is logged in."""
         store, has_seen_user = self._session.data_store, self.state.was_read_for_user
@@ -148,7 +148,7 @@ class SessionObject:
             if not (is_full and login.is_guessed):
                 del parent_of(values, login.path)[login.path[-1]]
 
-    @Noted
+    @TrackedCall
     async def save(self, status: int, *, is_activity: bool = True) -> None:
         """Saves the changes, once. It raises only if the error must replace a response that has this status."""
         if self._is_saved:
@@ -174,7 +174,7 @@ class SessionObject:
         finally:
             self._note_login()
 
-    @Noted
+    @TrackedCall
     async def save_logout(self) -> None:
         """Applies a logout that came too late for :meth:`save`, as in a stream or a WebSocket."""
         is_pending = self._logout_requested_at is not None or not self._user_paths <= self._paths_of(self._user_id)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, MutableMapping
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from ...settings import wrong_setting
+from ...settings import settings_error
 
 FLASK_LOGIN_KEY = "_user_id"
 _GUESSES = re.compile("_?user_?(id)?", re.IGNORECASE)
@@ -24,9 +24,9 @@ class Login(NamedTuple):
 
 def check_session_options(session: object, user_key: object) -> None:
     if not isinstance(session, (bool, type(None))):
-        raise wrong_setting("session must be True or False")
+        raise settings_error("session must be True or False")
     if user_key is not None and not (session and isinstance(user_key, str) and user_key):
-        raise wrong_setting("user_key must be a non-empty string, and requires session=True")
+        raise settings_error("user_key must be a non-empty string, and requires session=True")
 
 
 def find_logins(values: Mapping[str, Any], user_key: str | None = None) -> Iterator[Login]:
@@ -68,7 +68,7 @@ def refuse_foreign_login(values: MutableMapping[str, Any]) -> None:
     """Raises if another library's session holds a login, and empties that session so that the login isn't saved."""
     if values and (login := next(find_logins(values), None)) and not login.is_weak:
         values.clear()
-        raise wrong_setting(
+        raise settings_error(
             f'another session library holds a login under the key "{login.path[0]}", which Curfew cannot revoke; '
             f'remove that library, and set session=True and user_key="{login.path[0]}"'
         )

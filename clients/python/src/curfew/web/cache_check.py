@@ -7,16 +7,16 @@ import contextlib
 import secrets
 from collections.abc import Iterator
 
-from ..settings import wrong_setting
+from ..settings import settings_error
 from .request import WebRequest
-from .state import LoginState, Visitor
+from .state import LoginState, SessionAttributes
 
 
-class Trial:
+class CacheCheck:
     """Tests a cache with a public page and a personalized one. Request each of :attr:`paths` with a new session."""
 
     def __init__(self) -> None:
-        self._public_path, self._personal_path = (f"/curfew-trial-{secrets.token_hex(8)}" for _ in range(2))
+        self._public_path, self._personal_path = (f"/curfew-check-{secrets.token_hex(8)}" for _ in range(2))
         self.paths = (self._public_path, self._personal_path) * 2
         self._rendered: list[str] = []
 
@@ -24,7 +24,7 @@ class Trial:
         """Creates the login state for a test request."""
         return LoginState(WebRequest("GET", "http", "localhost", "/", None, lambda _: None))
 
-    def render(self, path: str, session: Visitor) -> str:
+    def render(self, path: str, session: SessionAttributes) -> str:
         """The view behind the cache."""
         self._rendered.append(path)
         return f"Hello {session.user_id}" if path == self._personal_path else "Hello"
@@ -36,16 +36,16 @@ class Trial:
 
 
 @contextlib.contextmanager
-def prove_cache(framework: str) -> Iterator[Trial]:
-    """Raises ``SettingsError`` unless the block runs the trial, and the cache passes it."""
-    trial = Trial()
-    failure = wrong_setting(
+def check_cache(framework: str) -> Iterator[CacheCheck]:
+    """Raises ``SettingsError`` unless the block runs the check, and the cache passes it."""
+    cache_check = CacheCheck()
+    failure = settings_error(
         f"with this version of {framework}, a cache may serve one user's page to another; upgrade curfew-sessions, "
         "or stop caching pages that depend on the user and set check_caches=False"
     )
     try:
-        yield trial
+        yield cache_check
     except Exception as error:
         raise failure from error
-    if not trial.has_passed:
+    if not cache_check.has_passed:
         raise failure

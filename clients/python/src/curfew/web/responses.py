@@ -33,7 +33,7 @@ USER_DATA_CODES = frozenset(
 
 
 @dataclass
-class Answer:
+class PlainResponse:
     """A framework-independent response."""
 
     status: int
@@ -41,7 +41,7 @@ class Answer:
     headers: dict[str, str] = field(default_factory=dict)
 
 
-def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = None) -> Answer | None:
+def response_for_error(error: CurfewError, request: WebRequest, login_url: str | None = None) -> PlainResponse | None:
     """Returns the response for an error, or ``None`` if the application or its settings are at fault."""
     headers = {"Cache-Control": "no-store", "Content-Type": "application/problem+json"}
     if isinstance(error, LoginRequired) or (isinstance(error, Refused) and error.status == 401):
@@ -50,11 +50,11 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         if login_url is not None and request.wants_html and isinstance(error, CookieReplaced):
             headers["Refresh"] = f"{LOGIN_PAGE_DELAY_SECONDS}; url={login_url}"
             headers |= {"Content-Type": "text/plain", "WWW-Authenticate": challenge_for(error)}
-            return Answer(status, str(error).encode(), headers)
+            return PlainResponse(status, str(error).encode(), headers)
         if login_url is not None and is_page and not isinstance(error, StepUpRequired):
             separator = "&" if "?" in login_url else "?"
             location = f"{login_url}{separator}next={quote(request.path, safe='')}"
-            return Answer(303, headers={"Cache-Control": "no-store", "Location": location})
+            return PlainResponse(303, headers={"Cache-Control": "no-store", "Location": location})
         headers["WWW-Authenticate"] = challenge_for(error)
     elif isinstance(error, (Unavailable, Refused)):
         status = 503
@@ -72,7 +72,7 @@ def answer_to(error: CurfewError, request: WebRequest, login_url: str | None = N
         title = "Verify another factor"
     detail = SUPERSEDED_DETAIL if error.code == "request_superseded" else str(error)
     problem = {"status": status, "code": error.code, "title": title, "detail": detail}
-    return Answer(status, json.dumps(problem).encode(), headers)
+    return PlainResponse(status, json.dumps(problem).encode(), headers)
 
 
 def challenge_for(error: CurfewError) -> str:

@@ -33,8 +33,8 @@ def end_response(state: LoginState) -> None:
         raise state.error
     if state.ends_cleanly:
         return
-    if not state.is_cut:
-        state.is_cut = True
+    if not state.is_aborted:
+        state.is_aborted = True
         logging.getLogger("curfew").info("aborted a response because its session has ended")
         for name in SERVER_LOGS:
             logging.getLogger(name).addFilter(_should_log)
