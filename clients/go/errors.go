@@ -31,8 +31,7 @@ var (
 
 // ErrorCode returns the stable code of a verification error, such as "session_revoked", or "" for any other error.
 func ErrorCode(err error) string {
-	var rejection *core.Rejection
-	if errors.As(err, &rejection) {
+	if rejection, ok := errors.AsType[*core.Rejection](err); ok {
 		return rejection.Code
 	}
 	return ""

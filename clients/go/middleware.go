@@ -53,7 +53,7 @@ func (v *Verifier) authenticate(next http.Handler, tolerates func(error) bool) h
 func WriteError(w http.ResponseWriter, err error) {
 	const challenge = `Bearer realm="curfew"`
 	header, status, code := w.Header(), http.StatusUnauthorized, ErrorCode(err)
-	var stepUp stepUpError
+	stepUp, isStepUp := errors.AsType[*stepUpError](err)
 	switch {
 	case code == "":
 		status, code, err = http.StatusInternalServerError, "internal", errors.New("the session could not be checked")
@@ -63,7 +63,7 @@ func WriteError(w http.ResponseWriter, err error) {
 		header.Set("Retry-After", "1")
 	case errors.Is(err, ErrTokenMissing):
 		header.Set("WWW-Authenticate", challenge)
-	case errors.As(err, &stepUp):
+	case isStepUp:
 		header.Set("WWW-Authenticate", challenge+`, error="insufficient_user_authentication"`+stepUp.parameters())
 	default:
 		header.Set("WWW-Authenticate", challenge+`, error="invalid_token", error_description="`+code+`"`)

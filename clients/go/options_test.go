@@ -50,6 +50,15 @@ func TestFromEnv(t *testing.T) {
 	}
 }
 
+func TestBothKeyVariablesMayBeSet(t *testing.T) {
+	setEnvironment(t)
+	t.Setenv("CURFEW_API_KEY", testnode.APIKey)
+	testutil.WantError(t, ready(t, newVerifier(t, curfew.FromEnv())), nil)
+	// A key in code overrides both variables, even if they disagree.
+	t.Setenv("CURFEW_API_KEY", "cfk_other")
+	testutil.WantError(t, ready(t, newVerifier(t, curfew.FromEnv(), curfew.WithAPIKey(testnode.APIKey))), nil)
+}
+
 func TestReadyExplainsAnUntrustedCertificate(t *testing.T) {
 	setEnvironment(t)
 	t.Setenv("CURFEW_CA_FILE", "")
@@ -89,7 +98,12 @@ func TestInvalidSettings(t *testing.T) {
 		check("1 to 86400")
 	}
 	newVerifier(t, curfew.WithStale(curfew.FailClosed()), curfew.FromEnv())
+	t.Setenv("CURFEW_API_KEY", "cfk_secret_1")
+	t.Setenv("CURFEW_KEY_FILE", writeFile(t, "cfk_secret_2"))
+	check("CURFEW_API_KEY and CURFEW_KEY_FILE hold different keys")
 	t.Setenv("CURFEW_KEY_FILE", "cfk_secret")
+	check("cannot read")
+	t.Setenv("CURFEW_API_KEY", "")
 	check("cannot read")
 	t.Setenv("CURFEW_KEY_FILE", "")
 	check("no API key")

@@ -1,6 +1,7 @@
 package curfew
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -37,8 +38,10 @@ func (s Session) Require(stepUp StepUp) error {
 	if s.verified.Claims == nil {
 		return ErrTokenMissing
 	}
-	if !stepUp.isMet(s.Claims(), time.UnixMilli(s.verified.NowMs())) {
-		return stepUpError{stepUp}
+	if claims := s.Claims(); !stepUp.isMet(claims, time.UnixMilli(s.verified.NowMs())) {
+		level, _ := claims["acr"].(string)
+		methods, _ := claims["amr"].([]any)
+		return &stepUpError{stepUp, level, methods}
 	}
 	return nil
 }
@@ -81,9 +84,21 @@ func (s StepUp) isMet(claims map[string]any, now time.Time) bool {
 	return len(methods) > 0 && s.MaxAge > 0 && now.Sub(time.Unix(reachedAt, 0)) <= s.MaxAge
 }
 
-type stepUpError struct{ StepUp }
+// stepUpError holds a requirement and the acr and amr claims of the session that didn't meet it.
+type stepUpError struct {
+	StepUp
+	level   string
+	methods []any
+}
 
-func (stepUpError) Error() string { return ErrStepUpRequired.Error() }
+func (e stepUpError) Error() string {
+	required := string(cmp.Or(e.ACR, AAL1))
+	if e.MaxAge != 0 {
+		required += fmt.Sprintf(" within the last %d seconds", e.MaxAge/time.Second)
+	}
+	return fmt.Sprintf("%v: the session has the level %s and the methods %v, but needs %s",
+		ErrStepUpRequired, cmp.Or(e.level, "none"), e.methods, required)
+}
 
 func (stepUpError) Unwrap() error { return ErrStepUpRequired }
 

@@ -1,7 +1,9 @@
 package curfew_test
 
 import (
+	"encoding/json"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +53,35 @@ func TestRequireStepUpSendsAChallenge(t *testing.T) {
 	claims["amr"] = []string{"mfa"}
 	if status := get(handler, "Bearer "+fake.Start("ada", claims).JWT).StatusCode; status != http.StatusAccepted {
 		t.Errorf("got status %d", status)
+	}
+}
+
+func TestStepUpResponseSaysWhatIsMissing(t *testing.T) {
+	fake := curfewtest.New()
+	for _, test := range []struct {
+		stepUp curfew.StepUp
+		claims map[string]any
+		want   string
+	}{
+		{
+			curfew.StepUp{ACR: curfew.AAL2}, map[string]any{"acr": "aal1", "amr": []string{"pwd", `"pin"`}},
+			`the level aal1 and the methods [pwd "pin"], but needs aal2`,
+		},
+		{
+			curfew.StepUp{MaxAge: time.Minute}, nil,
+			"the level none and the methods [], but needs aal1 within the last 60 seconds",
+		},
+	} {
+		handler := fake.Verifier.RequireStepUp(test.stepUp)(http.NotFoundHandler())
+		response := get(handler, "Bearer "+fake.Start("ada", test.claims).JWT)
+		var problem struct{ Detail string }
+		testutil.WantError(t, json.NewDecoder(response.Body).Decode(&problem), nil)
+		if !strings.HasSuffix(problem.Detail, test.want) {
+			t.Errorf("got %q, want it to end with %q", problem.Detail, test.want)
+		}
+		if challenge := response.Header.Get("WWW-Authenticate"); strings.Contains(challenge, "pin") {
+			t.Errorf("the challenge contains a method: %s", challenge)
+		}
 	}
 }
 

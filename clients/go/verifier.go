@@ -112,8 +112,8 @@ func (v *Verifier) VerifyAuthorization(values []string) (Session, error) {
 // signing key is withdrawn. [context.Cause] then returns the corresponding error. Use it to end a stream or a
 // WebSocket, and call the returned function when you are done.
 //
-// A watch stays open while the verifier is stale, until the JWT expires. It ends with [ErrStale] only if the verifier
-// is closed or reaches a capacity limit, such as 200,000 open watches.
+// The watch ends with [ErrStale] when the verifier stops being [Verifier.Fresh] or reaches a capacity limit, such as
+// 200,000 open watches. The client should then retry, so close a WebSocket with code 1013.
 func (v *Verifier) Watch(ctx context.Context, session Session) (context.Context, context.CancelFunc) {
 	return v.core.Watch(ctx, session.verified)
 }

@@ -156,7 +156,7 @@ func TestWatchEndsWhenTheJWTExpires(t *testing.T) {
 	testutil.WantError(t, context.Cause(ctx), curfew.ErrTokenExpired)
 }
 
-func TestOutageMakesTheVerifierStale(t *testing.T) {
+func TestOutageRejectsJWTsAndEndsWatches(t *testing.T) {
 	t.Parallel()
 	node := testnode.New()
 	node.MaxStaleness = 2 * time.Second
@@ -171,8 +171,18 @@ func TestOutageMakesTheVerifierStale(t *testing.T) {
 	t.Cleanup(server.Close)
 	v := connect(t, server.URL)
 	jwt, _ := node.Start("ada")
+	var ctx context.Context
+	testutil.Eventually(t, "a watch is open", func() bool {
+		session, _ := v.Verify(jwt)
+		watched, stop := v.Watch(t.Context(), session)
+		t.Cleanup(stop)
+		ctx = watched
+		return ctx.Err() == nil
+	})
 	down.Store(true)
 	server.CloseClientConnections()
+	testutil.Eventually(t, "the watch ends", func() bool { return ctx.Err() != nil })
+	testutil.WantError(t, context.Cause(ctx), curfew.ErrStale)
 	testutil.Eventually(t, "it is stale", func() bool { return errors.Is(testutil.Err(v.Verify(jwt)), curfew.ErrStale) })
 	down.Store(false)
 	testutil.Eventually(t, "it recovers", func() bool { return testutil.Err(v.Verify(jwt)) == nil })

@@ -145,6 +145,7 @@ func TestBlockedStreamEnds(t *testing.T) {
 		{codes.Unauthenticated, "session_revoked", func(f *fixture) { f.Revoke(f.session) }},
 		{codes.Unauthenticated, "session_changed", func(f *fixture) { f.Change(f.session, nil) }},
 		{codes.Unauthenticated, "token_expired", func(f *fixture) { f.Advance(time.Hour) }},
+		{codes.Unavailable, "verifier_stale", func(f *fixture) { f.SetStale(true) }},
 		{codes.Unavailable, "verifier_stale", func(f *fixture) { f.Verifier.Close() }},
 	} {
 		for name, block := range handlers {
@@ -176,7 +177,7 @@ func TestStreamEndsEvenIfTheHandlerNeverReturns(t *testing.T) {
 	wantStatus(t, drain(stream), codes.Unauthenticated, "session_revoked")
 }
 
-func TestStreamContinuesDuringAnOutage(t *testing.T) {
+func TestStreamFinishesWhileItsSessionIsActive(t *testing.T) {
 	f := newFixture(t, func(stream grpc.ServerStream) (err error) {
 		for err == nil && stream.RecvMsg(&message{}) != io.EOF {
 			err = stream.SendMsg(&message{})
@@ -187,7 +188,6 @@ func TestStreamContinuesDuringAnOutage(t *testing.T) {
 	for range 2 {
 		testutil.WantError(t, stream.SendMsg(&message{}), nil)
 		testutil.WantError(t, stream.RecvMsg(&message{}), nil)
-		f.SetStale(true)
 		f.Advance(time.Minute)
 	}
 	testutil.WantError(t, stream.CloseSend(), nil)

@@ -84,10 +84,11 @@ func (f *Fake) RevokeUser(userID string) {
 	f.revoke(core.ScopeUser, userID)
 }
 
-// SetStale starts or ends a simulated outage, during which every JWT is rejected with [curfew.ErrStale].
+// SetStale starts or ends a simulated outage, which rejects every JWT and ends every watch with [curfew.ErrStale].
 func (f *Fake) SetStale(stale bool) {
 	if stale {
 		f.core.DropLease()
+		f.core.Maintain()
 	} else {
 		f.core.Renew(core.Lease{UntilUs: math.MaxInt64})
 	}

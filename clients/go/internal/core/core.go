@@ -119,7 +119,7 @@ func (c *Core) Close() {
 	c.checkWatches(everything)
 }
 
-// Maintain ends the watches of expired JWTs and deletes obsolete revocations. Call it several times per second.
+// Maintain ends the watches whose JWT or lease has expired, and deletes obsolete revocations. Call it frequently.
 func (c *Core) Maintain() {
 	c.expireWatches()
 	for c.sweepBatch() {

@@ -40,16 +40,30 @@ func (f *fixture) watch(t *testing.T) context.Context {
 	return ctx
 }
 
+func (f *fixture) advance(ms int64) {
+	f.source.Boot.Add(ms * 1000)
+	f.source.Wall.Add(ms)
+	f.Maintain()
+}
+
 func TestSuspendHiddenByWallClockStep(t *testing.T) {
 	f := newFixture(t)
 	watch := f.watch(t)
 	f.source.Boot.Add(3e6)
 	f.Maintain()
 	testutil.WantError(t, testutil.Err(f.Verify(f.jwt)), ErrStale)
+	testutil.WantError(t, context.Cause(watch), ErrStale)
+}
+
+func TestWatchLastsAsLongAsTheLeaseIsRenewed(t *testing.T) {
+	f := newFixture(t)
+	watch := f.watch(t)
+	f.advance(1_999)
+	f.Renew(Lease{UntilUs: 4e6, Acquired: f.Clock.Read()})
+	f.advance(2_000)
 	testutil.WantError(t, context.Cause(watch), nil)
-	f.source.Boot.Add(300e6)
-	f.Maintain()
-	testutil.WantError(t, context.Cause(watch), ErrExpired)
+	f.advance(1)
+	testutil.WantError(t, context.Cause(watch), ErrStale)
 }
 
 func TestWatchEnds(t *testing.T) {

@@ -18,7 +18,7 @@ var (
 	ErrExpired = &Rejection{"token_expired", "the JWT has expired"}
 	ErrRevoked = &Rejection{"session_revoked", "the session was revoked"}
 	ErrChanged = &Rejection{"session_changed", "the session has changed; get a new JWT with the session token"}
-	ErrStepUp  = &Rejection{"reauthentication_required", "the login is too weak or too old; verify a factor"}
+	ErrStepUp  = &Rejection{"reauthentication_required", "the login is too weak or too old"}
 	ErrStale   = &Rejection{"verifier_stale", "the verifier cannot prove that it is up to date"}
 )
 

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -23,7 +24,7 @@ type watchSet struct {
 	limit        int
 }
 
-// Watch returns a context that is canceled, with a [Rejection] as the cause, when the JWT is no longer valid.
+// Watch returns a context that is canceled, with a [Rejection] as the cause, when the JWT is no longer accepted.
 func (c *Core) Watch(parent context.Context, verified Verified) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	w := &watch{verified, cancel}
@@ -61,7 +62,7 @@ func (c *Core) addWatch(w *watch) error {
 	return nil
 }
 
-// checkWatch ignores the lease, because a leader election should not disconnect every client.
+// checkWatch checks the lease last, so that a client isn't told to retry with a JWT that is known to be invalid.
 func (c *Core) checkWatch(w *watch, now clock.Reading) error {
 	switch {
 	case c.closed:
@@ -73,7 +74,7 @@ func (c *Core) checkWatch(w *watch, now clock.Reading) error {
 	case c.hasExpired(w.Claims.ExpiresMs, now):
 		return ErrExpired
 	default:
-		return c.revocations.check(w.Claims)
+		return cmp.Or(c.revocations.check(w.Claims), c.checkFresh(now))
 	}
 }
 
@@ -91,6 +92,9 @@ func (c *Core) expireWatches() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.Clock.Read()
+	if c.checkFresh(now) != nil {
+		c.checkWatches(everything)
+	}
 	if !c.hasExpired(c.watches.nextExpiryMs, now) {
 		return
 	}

@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	maxListPages        = 10_000
-	maintenanceInterval = 250 * time.Millisecond
+	maxListPages = 10_000
+	// maintenanceInterval limits how long a watch outlasts its lease.
+	maintenanceInterval = 50 * time.Millisecond
 	failoverDelay       = 50 * time.Millisecond
 )
 
@@ -100,8 +101,7 @@ func (f *Follower) followNodes(ctx context.Context) {
 
 // selectNextNode reacts to the error that ended a stream, and returns how long to wait before connecting again.
 func (f *Follower) selectNextNode(err error) time.Duration {
-	var fresher *fresherNodeError
-	if errors.As(err, &fresher) {
+	if fresher, ok := errors.AsType[*fresherNodeError](err); ok {
 		f.switches++
 		f.current.Store(int64(slices.Index(f.nodes, fresher.node)))
 		return 0

@@ -49,7 +49,10 @@ func (s *Settings) Policy() (core.Policy, error) {
 func (s *Settings) Connection() (follower.Config, error) {
 	nodes, nodesErr := s.nodes()
 	// A reload reads the same files again, even if the environment has changed.
-	key, keyFile := cmp.Or(clean(s.APIKey), s.env("CURFEW_API_KEY")), s.env("CURFEW_KEY_FILE")
+	key, keyFile := clean(s.APIKey), ""
+	if key == "" {
+		key, keyFile = s.env("CURFEW_API_KEY"), s.env("CURFEW_KEY_FILE")
+	}
 	caFile := s.env("CURFEW_CA_FILE")
 	credentials, credentialsErr := follower.LoadCredentials(
 		func() (string, error) { return s.apiKey(key, keyFile) },
@@ -88,11 +91,15 @@ func (s *Settings) nodes() ([]string, error) {
 }
 
 func (s *Settings) apiKey(key, path string) (string, error) {
-	if key == "" && path != "" {
-		var err error
-		if key, err = readFile(path); err != nil {
+	if path != "" {
+		stored, err := readFile(path)
+		if err != nil {
 			return "", fmt.Errorf("cannot read the file in CURFEW_KEY_FILE: %w", err)
 		}
+		if key != "" && key != stored {
+			return "", errors.New("CURFEW_API_KEY and CURFEW_KEY_FILE hold different keys; unset one of them")
+		}
+		key = stored
 	}
 	switch {
 	case key == "" && !s.FromEnv:
