@@ -44,7 +44,7 @@ impl EventStream {
             last_event_id.map_or_else(String::new, |id| format!("Last-Event-ID: {id}\r\n"));
         write!(
             socket,
-            "GET {target} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {key}\r\nAccept: text/event-stream\r\n{resume_header}\r\n"
+            "GET {target} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {key}\r\nAccept: text/event-stream\r\nCurfew-Scopes: change, application\r\n{resume_header}\r\n"
         )?;
         let mut reader = BufReader::new(socket.try_clone()?);
         let chunked = read_head(&mut reader)?;

@@ -13,6 +13,7 @@ pub(crate) fn check(history: &History, report: &mut Report) {
             // The simulator's values all have the same length, so no save shrinks a value.
             Request::Start(_)
             | Request::Change(_)
+            | Request::ChangeTag(_)
             | Request::Save(_)
             | Request::Move(..)
             | Request::Increment

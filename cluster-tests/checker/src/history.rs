@@ -109,6 +109,8 @@ pub enum Request {
     Start(NewSession),
     /// Write this call's number into a session's claims and invalidate its older JWTs.
     Change(CallNumber),
+    /// The same for all sessions with this tag, as an operation.
+    ChangeTag(u64),
     /// Revoke sessions or withdraw a signing key.
     Revoke(RevokeScope),
     /// Wait until the given write has taken effect everywhere.
@@ -161,6 +163,8 @@ pub struct ObservedSession {
     pub version: u64,
     /// The call that last changed the session's claims.
     pub change: Option<CallNumber>,
+    /// The operation that revoked the session, if any.
+    pub ended_by: Option<CallNumber>,
 }
 
 /// The result of validating a session or JWT.

@@ -79,9 +79,9 @@ impl<'a> Lifecycles<'a> {
         }
         for call in &history.calls {
             lifecycles.add_response(call, history);
-            if call.may_be_applied() {
-                lifecycles.add_write(call, history);
-            }
+        }
+        for call in history.calls.iter().filter(|call| call.may_be_applied()) {
+            lifecycles.add_write(call, history);
         }
         // Impersonation sessions end with their actor's session, which has a lower number and so is
         // processed first.
@@ -165,6 +165,9 @@ impl<'a> Lifecycles<'a> {
                 self.withdrawals.entry(key).or_default().push(call)
             }
             Request::Change(session) => self.session_mut(session).changes.push(call),
+            Request::ChangeTag(tag) => (self.sessions.values_mut())
+                .filter(|session| session.params.tag == Some(tag) && session.may_precede(call))
+                .for_each(|session| session.changes.push(call)),
             _ => {}
         }
     }

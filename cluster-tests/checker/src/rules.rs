@@ -30,6 +30,8 @@ pub const WITHDRAWN_WITHOUT_CAUSE: &str =
 pub const VALID_JWT_REJECTED: &str = "G6: a valid JWT was rejected as invalid";
 pub const OPERATION_OVERTAKEN: &str =
     "Operations: a login was applied after an operation that its request didn't follow";
+pub const OPERATION_TOO_WIDE: &str =
+    "Operations: an operation ended or changed a session that it did not select";
 pub const VALUE_WITHOUT_SAVE: &str =
     "G7: a read returned a value whose save was never sent or not applied";
 pub const VALUE_STALE: &str = "G2: a strict read returned a value that a later write had replaced";

@@ -23,6 +23,7 @@ pub(crate) fn check(history: &History, report: &mut Report) {
             check_accepted_read(history, &lifecycles, session, read, report);
         }
         check_overlap(history, &lifecycles, session, report);
+        check_selection(history, session, report);
         check_linearization_point(session, report);
         for (verdict, call) in &session.verdicts {
             check_rejection(history, &lifecycles, session, (*verdict, call), report);
@@ -97,6 +98,29 @@ fn check_overlap(
         let may_be_pruned = start.ended_at.ms() + history.frozen_ms > retained_until_ms;
         let is_allowed = !is_between || may_be_pruned;
         report.require(is_allowed, OPERATION_OVERTAKEN, &[operation, start]);
+    }
+}
+
+/// Checks that each operation that left its mark on the session selected it.
+fn check_selection(history: &History, session: &Lifecycle, report: &mut Report) {
+    for (_, read) in &session.verdicts {
+        let Response::Verdict(_, Some(record)) = read.response else {
+            continue;
+        };
+        for (mark, selecting) in [
+            (record.ended_by, &session.end_causes),
+            (record.change, &session.changes),
+        ] {
+            if let Some(call) = mark.map(|number| &history.calls[number])
+                && matches!(call.request, Request::ChangeTag(_) | Request::Revoke(_))
+            {
+                report.require(
+                    selecting.contains(&call),
+                    OPERATION_TOO_WIDE,
+                    &[session.start, call, read],
+                );
+            }
+        }
     }
 }
 

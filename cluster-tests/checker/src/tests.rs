@@ -15,6 +15,7 @@ const RECORD: ObservedSession = ObservedSession {
     started_at: 0,
     version: 1,
     change: None,
+    ended_by: None,
 };
 const KEY: StoredKey = StoredKey {
     number: 0,
@@ -630,4 +631,50 @@ fn full_disk_must_not_block_a_revocation() {
     };
     assert!(check_rejected(Request::Save(KEY)).is_empty());
     assert_eq!(check_rejected(REVOKE), [rules::FULL_DISK_BLOCKED_REMOVAL]);
+}
+
+#[test]
+fn operation_must_select_the_sessions_that_it_ends_or_changes() {
+    let ended = ObservedSession {
+        ended_by: Some(1),
+        ..RECORD
+    };
+    let changed = ObservedSession {
+        change: Some(1),
+        ..RECORD
+    };
+    let revoke: fn(u64) -> Request = |tag| Request::Revoke(RevokeScope::Tag(tag));
+    for (operation, response) in [
+        (revoke, Response::Verdict(Revoked, Some(ended))),
+        (Request::ChangeTag, Response::Verdict(Active, Some(changed))),
+    ] {
+        for (tag, index, is_selected) in [(7, 11, true), (8, 11, false), (7, 9, false)] {
+            let login = start(NewSession {
+                tag: Some(7),
+                ..NewSession::default()
+            });
+            let history = build_history(&[
+                (0, login, applied_at(10)),
+                (
+                    1,
+                    operation(tag),
+                    Response::Applied {
+                        index,
+                        count: 1,
+                        session: None,
+                    },
+                ),
+                (
+                    2,
+                    Request::Read {
+                        session: 0,
+                        is_strict: true,
+                    },
+                    response,
+                ),
+            ]);
+            let is_reported = violated_rules(&history).contains(&rules::OPERATION_TOO_WIDE);
+            assert_eq!(is_reported, !is_selected, "{:?} at {index}", operation(tag));
+        }
+    }
 }

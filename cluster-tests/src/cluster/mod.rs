@@ -33,7 +33,7 @@ pub const LONG_TIMEOUT_SETTINGS: &str =
     "[raft]\nelection_min_ms = 2000\nelection_max_ms = 3000\n[policy]\nmax_staleness_ms = 20000\n";
 
 /// The format level and peer protocol of the previous release.
-pub const PREVIOUS_LEVEL: u64 = 26;
+pub const PREVIOUS_LEVEL: u64 = 27;
 
 /// The nodes, their links, and the history of their clients.
 #[derive(Debug)]

@@ -2,15 +2,12 @@
 //! of its scope.
 
 use super::freshness::FreshnessFields;
-use super::scopes::{self, SupportedScopes};
 use bytes::Bytes;
-use curfew_model::command::LISTED_SESSIONS_MAX;
 use curfew_model::domain::{
-    ApplicationScope, ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope,
-    SessionId, Timestamp, UserGroup,
+    ClusterId, LogIndex, Position, Revocation, RevocationEntry, RevocationScope, SessionId,
+    Timestamp, UserGroup,
 };
 use curfew_model::serde_string::AsText;
-use curfew_state::View;
 use schemars::JsonSchema;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
@@ -99,12 +96,11 @@ pub struct RevocationData<Revocations> {
     pub revocations: Revocations,
 }
 
-/// Encodes revocations as one event. If more events for the same log entry follow, this one must
-/// not advance the client's position or be acknowledged as that entry.
-fn revocation(cluster: ClusterId, entry: &RevocationEntry, is_last: bool) -> Frame {
-    let index = entry.index - u64::from(!is_last);
+/// Encodes a log entry's revocations as one event.
+fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
+    let index = entry.index;
     Frame::new(
-        is_last.then_some(Position { cluster, index }),
+        Some(Position { cluster, index }),
         "revocation",
         &RevocationData {
             index,
@@ -119,15 +115,9 @@ fn revocation(cluster: ClusterId, entry: &RevocationEntry, is_last: bool) -> Fra
 pub(crate) struct RevocationFrames {
     cluster: ClusterId,
     entry: Arc<RevocationEntry>,
-    /// Whether these revocations complete their log entry.
-    is_last: bool,
     unredacted: OnceLock<Frame>,
     /// One frame per application. Those that the entry doesn't affect share the key `None`.
     redacted: Mutex<Vec<(Option<UserGroup>, Frame)>>,
-    /// The cached result of [`Self::expand`].
-    expanded: OnceLock<Option<Vec<Self>>>,
-    /// The frames for subscribers that don't support changes, if the entry contains any.
-    without_changes: OnceLock<Option<Box<Self>>>,
 }
 
 impl RevocationFrames {
@@ -135,55 +125,16 @@ impl RevocationFrames {
         Self {
             cluster,
             entry: entry.clone(),
-            is_last: true,
             unredacted: OnceLock::new(),
-            expanded: OnceLock::new(),
-            without_changes: OnceLock::new(),
             redacted: Mutex::default(),
         }
-    }
-
-    /// Returns the events that a subscriber needs, or `None` if there are too many for a stream.
-    pub(crate) fn for_scopes(&self, scopes: SupportedScopes, view: &View) -> Option<&[Self]> {
-        match scopes.application_to_expand(&self.entry) {
-            Some(scope) => self
-                .expanded
-                .get_or_init(|| self.expand(scope, view))
-                .as_deref(),
-            None if scopes.change => Some(std::slice::from_ref(self)),
-            None => {
-                let filtered = self.without_changes.get_or_init(|| {
-                    let entry = Arc::new(self.entry.without_changes()?);
-                    Some(Box::new(Self::new(self.cluster, &entry)))
-                });
-                Some(std::slice::from_ref(filtered.as_deref().unwrap_or(self)))
-            }
-        }
-    }
-
-    fn expand(&self, scope: &ApplicationScope, view: &View) -> Option<Vec<Self>> {
-        let entry = scopes::expand(view, &self.entry, scope)?;
-        let parts = entry.revocations.chunks(LISTED_SESSIONS_MAX);
-        let count = parts.len();
-        let frames = parts.zip(1..).map(|(part, number)| {
-            let revocations = part.to_vec();
-            let part = Arc::new(RevocationEntry {
-                revocations,
-                ..entry
-            });
-            Self {
-                is_last: number == count,
-                ..Self::new(self.cluster, &part)
-            }
-        });
-        Some(frames.collect())
     }
 
     /// Returns the frame for a subscriber restricted to `users`, or the unredacted frame if `users`
     /// is `None`.
     pub(crate) fn frame_for_users(&self, users: Option<UserGroup>) -> Bytes {
         let Some(users) = users else {
-            let encode = || revocation(self.cluster, &self.entry, self.is_last);
+            let encode = || revocation(self.cluster, &self.entry);
             return self.unredacted.get_or_init(encode).with_id();
         };
         let cache_key = self.entry.affects(users).then_some(users);
@@ -191,7 +142,7 @@ impl RevocationFrames {
         if let Some((_, frame)) = frames.iter().find(|(key, _)| *key == cache_key) {
             return frame.with_id();
         }
-        let frame = revocation(self.cluster, &self.entry.redact(users), self.is_last);
+        let frame = revocation(self.cluster, &self.entry.redact(users));
         frames.push((cache_key, frame.clone()));
         frame.with_id()
     }

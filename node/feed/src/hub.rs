@@ -5,7 +5,6 @@ use super::cursor::StreamCursor;
 use super::frame::{self, HelloData};
 use super::freshness::{FreshnessFields, FreshnessSample};
 use super::leases::{AckReport, AckStatus, CLOSED_STREAMS_MAX, Leases, StalenessBounds};
-use super::page_cache::PageCache;
 use super::ring::{Lagged, Ring, RingItem, RingOffset, SharedHead};
 use super::signal::{SignalReceiver, SignalSender, Urgency};
 use super::subscribers::{
@@ -82,7 +81,6 @@ struct HubShared {
     /// The lowest index acknowledged by any verifier with an open stream.
     min_acked: watch::Sender<LogIndex>,
     counters: HubCounters,
-    pages: PageCache,
 }
 
 struct HubState {
@@ -206,7 +204,6 @@ impl Hub {
             wake,
             min_acked,
             counters: HubCounters::default(),
-            pages: PageCache::default(),
         }))
     }
 
@@ -256,14 +253,13 @@ impl Hub {
         for item in items {
             // The log is replayed after a restart. Skip entries that the view already contained
             // when the hub was created.
-            if matches!(item, RingItem::Revocation(index, _) | RingItem::Change(index, _) if index <= inner.last_published)
-            {
+            if matches!(item, RingItem::Revocation(index, _) if index <= inner.last_published) {
                 continue;
             }
             if matches!(item, RingItem::SigningKeys(_)) {
                 inner.last_key_change = inner.last_key_change.max(applied);
             }
-            if let RingItem::Revocation(index, _) | RingItem::Change(index, _) = item {
+            if let RingItem::Revocation(index, _) = item {
                 assert!(
                     index <= applied,
                     "entry {index} is published before it is applied (G8)"
@@ -346,7 +342,6 @@ impl Hub {
         drop(inner);
         self.0.counters.heartbeats.fetch_add(1, Ordering::Relaxed);
         self.0.wake.send(Urgency::Heartbeat);
-        self.0.pages.remove_expired(freshness.now);
         self.close_unauthorized_streams(freshness.now);
     }
 
@@ -599,10 +594,6 @@ impl Hub {
         self.0.closed.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn pages(&self) -> &PageCache {
-        &self.0.pages
-    }
-
     pub(crate) fn view(&self) -> &View {
         &self.0.view
     }
@@ -687,18 +678,6 @@ impl Hub {
         self.lock().leases.verifier_counts()
     }
 
-    /// Counts the connected verifiers that do not support session changes. They keep accepting a
-    /// changed session's older JWTs until those expire.
-    #[must_use]
-    pub fn legacy_verifier_count(&self) -> u64 {
-        let inner = self.lock();
-        let legacy = inner
-            .stream_registry
-            .iter()
-            .filter(|subscriber| subscriber.verifier.is_some() && !subscriber.scopes.change);
-        legacy.count() as u64
-    }
-
     pub(crate) fn watch_min_acked(&self) -> watch::Receiver<LogIndex> {
         self.0.min_acked.subscribe()
     }
@@ -760,11 +739,7 @@ fn to_ring_item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
     match event {
         Event::Revoked(entry) => {
             let frame = Arc::new(frame::RevocationFrames::new(cluster, entry));
-            Some(if entry.is_change() {
-                RingItem::Change(entry.index, frame)
-            } else {
-                RingItem::Revocation(entry.index, frame)
-            })
+            Some(RingItem::Revocation(entry.index, frame))
         }
         Event::SigningKeys => Some(RingItem::SigningKeys(frame::keys())),
         Event::ClockRecovered(_) => Some(RingItem::ClockRollback),

@@ -16,22 +16,18 @@
 
 mod confirm;
 mod cursor;
-mod encoded_list;
 mod frame;
 mod freshness;
 mod hub;
 mod leases;
 mod list;
-mod page_cache;
 mod ring;
-mod scopes;
 mod signal;
 mod stream;
 mod subscribers;
 #[cfg(test)]
 mod tests;
 
-pub use encoded_list::EncodedList;
 pub use frame::{RevocationData, RevocationView, encode_event};
 pub use freshness::{FreshnessFields, FreshnessSample};
 pub use hub::subscriber_node_id;
@@ -40,8 +36,7 @@ pub use leases::{
     AckReport, AckStatus, CLOSED_STREAMS_MAX, IncompleteReason, Leases, StalenessBounds,
     UnackedReason, UnackedVerifiers, lease_ms,
 };
-pub use list::{ListCursor, RevocationPage};
-pub use scopes::SupportedScopes;
+pub use list::RevocationPage;
 pub use signal::{SignalReceiver, Urgency};
 pub use stream::Stream;
 pub use subscribers::{AckError, StaleMode, SubscribeError, Subscription};

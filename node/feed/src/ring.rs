@@ -11,9 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) enum RingItem {
     /// A log entry with revocations.
     Revocation(LogIndex, Arc<RevocationFrames>),
-    /// A log entry that revokes only the older JWTs of an active session. It is sent only to
-    /// subscribers that support session changes.
-    Change(LogIndex, Arc<RevocationFrames>),
     /// A heartbeat, and the last index that was published before it.
     Heartbeat(LogIndex, Frame),
     /// The signing key or the published keys changed.

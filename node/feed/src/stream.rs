@@ -122,27 +122,12 @@ impl Stream {
             self.cursor.needs_resync = true;
             return;
         };
-        let include_changes = self.subscriber.scopes.change;
-        for entry in page
-            .iter()
-            .filter(|entry| include_changes || !entry.is_change())
-        {
+        for entry in &page {
             self.push_entry(
                 entry.index,
                 &RevocationFrames::new(self.cursor.cluster, entry),
             );
-            if self
-                .subscriber
-                .scopes
-                .application_to_expand(entry)
-                .is_some()
-            {
-                // That may have queued many frames, or required a resync.
-                return;
-            }
         }
-        // Advance past skipped entries too, or a full page of them would be read forever.
-        self.cursor.position = page.last().map_or(after, |entry| entry.index);
         if page.len() < page_size(PAGE_ENTRIES) {
             assert!(
                 end_index >= self.cursor.position,
@@ -159,14 +144,9 @@ impl Stream {
             index > self.cursor.position,
             "stream indexes must be strictly increasing (G8)"
         );
-        let Some(parts) = frames.for_scopes(self.subscriber.scopes, self.hub.view()) else {
-            // The client reads the sessions from the list instead.
-            return self.force_resync();
-        };
         self.cursor.position = index;
-        let users = self.subscriber.users;
         self.ready
-            .extend(parts.iter().map(|part| part.frame_for_users(users)));
+            .push_back(frames.frame_for_users(self.subscriber.users));
     }
 
     fn read_ring(&mut self) -> RefillOutcome {
@@ -187,13 +167,10 @@ impl Stream {
         for item in items {
             self.cursor.ring_offset += 1;
             match self.mask_freshness(item) {
-                RingItem::Change(..) if !self.subscriber.scopes.change => {}
-                RingItem::Revocation(index, frame) | RingItem::Change(index, frame)
-                    if index > self.cursor.position =>
-                {
+                RingItem::Revocation(index, frame) if index > self.cursor.position => {
                     self.push_entry(index, &frame);
                 }
-                RingItem::Revocation(..) | RingItem::Change(..) => {}
+                RingItem::Revocation(..) => {}
                 RingItem::Heartbeat(index, frame) if index >= self.cursor.position => {
                     self.cursor.position = index;
                     self.ready.push_back(frame.with_id());

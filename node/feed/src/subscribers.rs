@@ -2,7 +2,6 @@
 //! per-API-key limits.
 
 use super::ring::RingOffset;
-use super::scopes::SupportedScopes;
 use curfew_model::domain::{Position, SecretHash, UserGroup};
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -17,7 +16,6 @@ pub(crate) struct Subscriber {
     pub(crate) key_name: String,
     key: SecretHash,
     pub(crate) verifier: Option<StaleMode>,
-    pub(crate) scopes: SupportedScopes,
     pub(crate) users: Option<UserGroup>,
     ring_offset: AtomicU64,
     closed: AtomicBool,
@@ -29,7 +27,6 @@ impl Subscriber {
             key_name,
             key,
             verifier,
-            scopes,
             ..
         } = subscription;
         let ring_offset = AtomicU64::new(ring_offset);
@@ -39,7 +36,6 @@ impl Subscriber {
             key_name: key_name.clone(),
             key: *key,
             verifier: *verifier,
-            scopes: *scopes,
             users: subscription.users,
             ring_offset,
             closed,
@@ -177,7 +173,6 @@ pub struct Subscription {
     pub key: SecretHash,
     /// The stale mode, if the subscriber is a verifier that acknowledges revocations.
     pub verifier: Option<StaleMode>,
-    pub scopes: SupportedScopes,
     /// The users visible to the subscriber, or `None` for all users.
     pub users: Option<UserGroup>,
     /// A nonce that `hello` echoes. The caller must limit its length.

@@ -156,7 +156,6 @@ fn new_subscription(after: Option<Position>) -> Subscription {
         key_name: "app".into(),
         key: ROOT_KEY_HASH,
         verifier: None,
-        scopes: SupportedScopes::ALL,
         users: None,
         nonce: None,
     }
@@ -196,6 +195,7 @@ fn start_command(session_id: SessionId) -> Command {
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     })
 }
 
@@ -204,6 +204,7 @@ fn revoke_command(session: SessionId) -> Command {
         selector: Selector::SessionId(session),
         reason: Some("logout".into()),
         revoked_by: "app".into(),
+        request_id: None,
     })
 }
 
@@ -461,46 +462,6 @@ fn long_backlog_is_sent_before_next_heartbeat() {
 }
 
 #[test]
-fn backlog_advances_past_full_page_of_skipped_changes() {
-    let mut node = FeedNode::new();
-    let session_id = node.start_session();
-    let after = Some(Position {
-        cluster: CLUSTER,
-        index: node.hub.last_published(),
-    });
-    for expected_version in (1..).take(stream::PAGE_ENTRIES) {
-        node.apply_and_publish(Command::Patch(Patch {
-            session_id,
-            expected_version,
-            attributes: None,
-            claims: Some(format!(r#"{{"revision":{expected_version}}}"#)),
-            add_factor: None,
-            token: None,
-            revoke_old_jwts: true,
-            tags: None,
-            limits: Default::default(),
-            request: None,
-        }));
-    }
-    let index = node.revoke_new_session();
-    assert_eq!(
-        revocation_indexes(&node.subscribe_at(after).drain()).len(),
-        stream::PAGE_ENTRIES + 1,
-        "the changes must fill the first page"
-    );
-
-    let subscription = Subscription {
-        scopes: SupportedScopes::default(),
-        ..new_subscription(after)
-    };
-    let mut reader = FrameReader::new(node.hub.subscribe(subscription).unwrap());
-    node.send_heartbeat();
-    let frames = reader.drain();
-    assert_eq!(event_names(&frames), ["hello", "revocation", "heartbeat"]);
-    assert_eq!(revocation_indexes(&frames), [index]);
-}
-
-#[test]
 fn pruned_or_foreign_position_triggers_resync() {
     let mut node = FeedNode::new();
     let old = node.revoke_new_session();
@@ -731,14 +692,14 @@ fn clock_rollback_triggers_resync() {
     );
     // This heartbeat still contains the wrong, later time.
     node.send_heartbeat();
-    let list = node.hub.list(None, 10, SupportedScopes::ALL, None).unwrap();
+    let list = node.hub.list(None, 10, None).unwrap();
     assert!(
         list.freshness_fields.now.0 < START_TIME,
         "{:?}",
         list.freshness_fields
     );
     assert!(
-        list.revocations.len() > 1,
+        list.revocations().count() > 1,
         "unexpired revocations must still be listed"
     );
     assert_eq!(
@@ -958,7 +919,7 @@ fn feed_is_unavailable_until_cluster_forms() {
         hub.subscribe(new_subscription(None)).err(),
         Some(SubscribeError::NotFormed)
     );
-    assert!(hub.list(None, 10, SupportedScopes::ALL, None).is_none());
+    assert!(hub.list(None, 10, None).is_none());
 }
 
 #[test]
@@ -973,7 +934,7 @@ fn list_paginates_unexpired_revocations() {
     let mut after = None;
     let mut pages = 0;
     loop {
-        let page = node.hub.list(after, 3, SupportedScopes::ALL, None).unwrap();
+        let page = node.hub.list(after, 3, None).unwrap();
         assert_eq!(
             page.position,
             Position {
@@ -982,7 +943,7 @@ fn list_paginates_unexpired_revocations() {
             }
         );
         assert!(page.freshness_fields.fresh);
-        let revocations = page.revocations.to_values();
+        let revocations = to_values(&page);
         listed.extend(
             revocations
                 .iter()
@@ -998,11 +959,7 @@ fn list_paginates_unexpired_revocations() {
         "expected log order, without the expired revocation"
     );
     assert_eq!(
-        node.hub
-            .list(None, 0, SupportedScopes::ALL, None)
-            .unwrap()
-            .revocations
-            .len(),
+        node.hub.list(None, 0, None).unwrap().revocations().count(),
         1,
         "every page must make progress"
     );
@@ -1176,4 +1133,10 @@ proptest! {
             prop_assert_eq!(recorder.reader.last_id, node.hub.last_published(), "missing the last heartbeat");
         }
     }
+}
+
+fn to_values(page: &RevocationPage) -> Vec<serde_json::Value> {
+    page.revocations()
+        .map(|view| serde_json::json!(view))
+        .collect()
 }

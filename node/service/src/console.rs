@@ -102,6 +102,7 @@ impl ServiceCall<'_> {
             tags: Vec::new(),
             max_age_ms: None,
             request: None,
+            sessions_per_user_tag: None,
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

@@ -382,9 +382,10 @@ pub(crate) fn check_step_up(
     if let Some(required) = step_up.required_acr {
         let actual = policy.acr.level(factors);
         if actual < required {
+            let methods = Vec::from_iter(factors.iter().map(|factor| &factor.method));
             return Err(Problem::reauthenticate(
                 format!(
-                    "the session's factors satisfy {actual}, but {required} is required; verify another factor"
+                    "the session's factors satisfy {actual}, but {required} is required. Its methods are {methods:?}; verify another factor, and use a method that the policy's acr setting lists for {required}"
                 ),
                 &format_challenge_params(step_up),
             ));

@@ -5,7 +5,6 @@ use super::caller::{Access, Principal};
 use super::scope::ApiScope;
 use crate::error::{Kind, Problem};
 use crate::json::sanitize_name;
-use curfew_crypto::tokens;
 use curfew_model::command::Selection;
 use curfew_model::domain::{
     LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash, UserGroup,
@@ -225,11 +224,4 @@ pub fn parse_session_id(text: &str) -> Result<SessionId, Problem> {
             format!("there is no session {}: {error}", sanitize_name(text)),
         )
     })
-}
-
-/// Parses the ID of a session to revoke. A malformed ID maps to an unused placeholder, so revoking
-/// it is a no-op, as for any unknown ID.
-pub fn parse_id_or_placeholder(text: &str) -> SessionId {
-    text.parse()
-        .unwrap_or_else(|_| SessionId(tokens::placeholder_session_id(text)))
 }

@@ -10,13 +10,13 @@ use crate::fairness::WritePlace;
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
 use curfew_model::command::{
-    Command, Outcome, Rejection, ReplayedWrite, Revoke, SaveOutcome, Selector,
+    Command, Outcome, Rejection, ReplayedWrite, RequestGuard, Revoke, SaveOutcome, Selector,
 };
 use curfew_model::command_rules::Deadline;
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Session, SessionStatus, Timestamp};
 use curfew_platform::clock::wait;
 use curfew_platform::random;
-use curfew_state::{IdempotencyMatch, OperationTotals, PUT_AGE_MAX_MS};
+use curfew_state::{IdempotencyMatch, PUT_AGE_MAX_MS};
 use curfew_telemetry::names;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -158,7 +158,18 @@ impl ServiceCall<'_> {
         selector: Selector,
         reason: Option<&str>,
     ) -> Result<AppliedWrite, Problem> {
+        self.revoke_for_request(selector, reason, None).await
+    }
+
+    /// Like [`Self::revoke`], for a revocation that stops the logins in flight of all other requests.
+    pub(crate) async fn revoke_for_request(
+        self,
+        selector: Selector,
+        reason: Option<&str>,
+        request: Option<RequestGuard>,
+    ) -> Result<AppliedWrite, Problem> {
         let revoke = Revoke {
+            request_id: request.map(|request| request.id),
             selector,
             reason: reason.map(str::to_owned),
             revoked_by: self.caller.name().to_owned(),
@@ -319,8 +330,6 @@ pub struct AppliedWrite {
     pub first_index: Option<LogIndex>,
     /// The number of revoked sessions, or the index passed to [`ServiceCall::record_for_retries`].
     pub count: Option<u64>,
-    /// Set for a revocation of a user during an upgrade, which leaves no record of an operation.
-    pub(crate) totals: Option<OperationTotals>,
     /// The start of the lifetime of any JWT in the response.
     pub now: Timestamp,
     pub is_replay: bool,
@@ -336,7 +345,6 @@ impl AppliedWrite {
             index,
             first_index: None,
             count: None,
-            totals: None,
             now: Timestamp::default(),
             is_replay: false,
             session: None,

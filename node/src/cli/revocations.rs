@@ -408,7 +408,7 @@ impl ExportClient {
                 .clients
                 .get(self.node_index % self.clients.len().max(1))
                 .ok_or_else(|| CliError::Usage("--url does not specify a node".to_owned()))?;
-            let error = match client.get_with_headers(&path, &[("Curfew-Scopes", "application")]) {
+            let error = match client.get(&path) {
                 Ok(response) => {
                     if failures > 0 {
                         console.eprint("a node is responding again");

@@ -5,7 +5,6 @@
 //! rule is in effect. Their levels never change.
 
 use crate::State;
-use curfew_model::codec::TYPED_REASONS_LEVEL;
 use std::ops::RangeInclusive;
 
 macro_rules! rules {
@@ -95,16 +94,26 @@ rules! {
 
     /// Stored sessions have guessed users, a default quarantine, exact TTLs, and separate databases,
     /// and other values without a TTL are permanent.
-    pub needs_no_store_settings since 27;
+    pub(crate) needs_no_store_settings since 27;
     /// Operations revoke users, and replacing a token ends every earlier credential.
-    pub has_operations since 27;
+    pub(crate) has_operations since 27;
     /// The records of immediate updates count toward the memory limit.
     pub(crate) limits_memory_of_updates since 27;
     /// The configuration has a version and changes atomically, and the state records why each secret
     /// ended.
-    pub versions_configuration since 27;
+    pub(crate) versions_configuration since 27;
     /// A caller's reason is never mistaken for one of Curfew's own.
-    pub(crate) has_typed_reasons since TYPED_REASONS_LEVEL;
+    pub(crate) has_typed_reasons since 27;
+
+    /// A write includes the changes that overlap its request, and every revocation of many sessions
+    /// stops the logins in flight.
+    pub includes_overlapping_changes since 28;
+    /// A change that doesn't fit fails or waits instead of revoking the session.
+    pub(crate) changes_wait_for_room since 28;
+    /// The feed never lists a revoked application's sessions, so their tombstones can be deleted.
+    pub(crate) has_one_feed_dialect since 28;
+    /// The previous release can no longer read the data.
+    pub has_left_previous_release since 28;
 }
 
 /// Whether these levels recognize user IDs that older releases missed, so that the stored sessions

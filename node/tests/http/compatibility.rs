@@ -254,8 +254,8 @@ fn format_3_upgrades_to_format_4_without_data_loss() {
     let data_dir = copy_fixture("level-13", "upgraded");
     let (node, root_key, stopper) = start_from_dir(data_dir.clone());
     let header = || fs::read_to_string(data_dir.join("FORMAT")).expect("the header");
-    wait_until("the directory has format 4", || {
-        header().contains("format 4")
+    wait_until("the directory has format 5", || {
+        header().contains("format 5")
     });
     let body = json!({"user_id": "gustav"});
     let response = node.request_as(&root_key, "POST", "/v1/sessions", Some(&body));

@@ -6,6 +6,8 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use test_support::http::{HttpResponse, read_head};
 
+pub(crate) const SCOPES: &str = "session, user, all, key, change, application";
+
 pub(crate) struct EventStream {
     reader: BufReader<TcpStream>,
     pub(crate) head: HttpResponse,
@@ -26,7 +28,7 @@ impl EventStream {
     pub(crate) fn open_as(key: &str, node: HttpNode, query: &str, header: &str) -> Self {
         let mut socket = test_support::connect(node.api).expect("the node listens");
         let request = format!(
-            "GET /v1/revocations/stream{query} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {key}\r\n{header}\r\n"
+            "GET /v1/revocations/stream{query} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {key}\r\nCurfew-Scopes: {SCOPES}\r\n{header}\r\n"
         );
         socket.write_all(request.as_bytes()).expect("the request");
         let mut reader = BufReader::new(socket);
@@ -252,7 +254,12 @@ fn revocation_list_includes_entries_and_freshness() {
             .map(|cursor| format!("&cursor={cursor}"))
             .unwrap_or_default();
         let response = node
-            .get(&format!("/v1/revocations?limit=2&nonce=n{cursor_param}"))
+            .request_with_headers(
+                "GET",
+                &format!("/v1/revocations?limit=2&nonce=n{cursor_param}"),
+                &[("Curfew-Scopes", SCOPES)],
+                None,
+            )
             .expect(200, "");
         assert_eq!(response.body["nonce"], "n");
         assert!(
@@ -307,4 +314,26 @@ fn revocation_list_includes_entries_and_freshness() {
                     .all(|entry| entry["index"].as_u64() > revoke_response.body["index"].as_u64())
             })
     );
+}
+
+#[test]
+fn subscriber_that_would_miss_revocations_is_refused() {
+    let node = node();
+    let partial = [("Curfew-Scopes", "session, user, all, key, change")];
+    for (path, headers) in [
+        ("/v1/revocations?nonce=n", &[][..]),
+        ("/v1/revocations/stream?nonce=n", &[]),
+        ("/v1/revocations/stream?ack=1", &[]),
+        ("/v1/revocations", &partial),
+        ("/v1/revocations/stream", &partial),
+    ] {
+        let response = node.request_with_headers("GET", path, headers, None);
+        assert!(
+            response
+                .expect(400, "invalid_request")
+                .text
+                .contains(SCOPES),
+            "{path}"
+        );
+    }
 }

@@ -237,6 +237,7 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     }
 }
 
@@ -502,6 +503,7 @@ fn commands() -> Vec<Command> {
             selector,
             reason: Some("logout".to_owned()),
             revoked_by: "root".to_owned(),
+            request_id: None,
         })
     };
     commands.extend(selectors().into_iter().map(revoke));
@@ -1501,6 +1503,7 @@ fn level_24_application_cutoff_and_replaced_tokens_match_golden_bytes() {
         selector: Selector::Application(start.client_id.clone()),
         reason: Some("leak".to_owned()),
         revoked_by: "root".to_owned(),
+        request_id: None,
     });
     let start = Command::Start(start);
     let mut lines = apply_and_encode(&mut state, vec![Command::RaiseLevel(24), start, revoke]);
@@ -1677,6 +1680,7 @@ fn level_26_commands() -> Vec<Command> {
             }),
             reason: Some("logout".to_owned()),
             revoked_by: "shop".to_owned(),
+            request_id: None,
         }),
         Command::Declare(Declare::Owner((
             "git".to_owned(),
@@ -1735,6 +1739,7 @@ fn level_27_matches_golden_bytes() {
             selector: Selector::SessionId(start(27, "ada").session_id),
             reason: Some("logout".to_owned()),
             revoked_by: "root".to_owned(),
+            request_id: None,
         }),
         Command::Start(Start {
             is_provisional: true,
@@ -1830,6 +1835,7 @@ fn level_27_operations_match_golden_bytes() {
     let request = Some(RequestGuard {
         id: [9; 16],
         after: 3,
+        started_at: None,
     });
     let limits = SessionLimits {
         idle_timeout_ms: Some(600_000),
@@ -1906,6 +1912,7 @@ fn level_27_operations_match_golden_bytes() {
         index: 7,
         at: Timestamp(5),
         checked_at: Timestamp(6),
+        is_change: false,
     };
     lines.extend([
         golden_line("rejection", &Rejection::Superseded(overlap)),
@@ -1915,13 +1922,80 @@ fn level_27_operations_match_golden_bytes() {
     assert_golden("level-27-operations.txt", &lines);
 }
 
+#[test]
+fn level_28_matches_golden_bytes() {
+    let mut state = populated_state();
+    let tags = vec!["org:42".to_owned()];
+    let change = Operation {
+        selection: Selection {
+            tag: Some("org:42".to_owned()),
+            ..Selection::all(Reach::All)
+        },
+        action: Action::Change(SessionChange {
+            claims: Some(r#"{"plan":"pro"}"#.to_owned()),
+            limits: SessionLimits {
+                idle_timeout_ms: Some(600_000),
+                max_age_ms: Some(3_600_000),
+            },
+        }),
+        by: "root".to_owned(),
+        request: None,
+        replacement: None,
+    };
+    let revoke = |selector| {
+        Command::Revoke(Revoke {
+            selector,
+            reason: None,
+            revoked_by: "root".to_owned(),
+            request_id: Some([8; 16]),
+        })
+    };
+    let commands = vec![
+        Command::RaiseLevel(28),
+        Command::StartOperation(Box::new(change)),
+        Command::Start(Start {
+            tags,
+            sessions_per_user_max: Some(1),
+            sessions_per_user_tag: Some("org:42".to_owned()),
+            request: Some(RequestGuard {
+                id: [9; 16],
+                after: 3,
+                started_at: Some(Timestamp(5)),
+            }),
+            ..start(28, "ada")
+        }),
+        revoke(Selector::Application("shop".to_owned())),
+        revoke(Selector::IssuedBefore(Timestamp(5))),
+    ];
+    let mut lines = apply_and_encode(&mut state, commands);
+    let overlap = Overlap {
+        cluster: ClusterId(0x7f3a_c210),
+        index: 7,
+        at: Timestamp(5),
+        checked_at: Timestamp(6),
+        is_change: true,
+    };
+    let totals = curfew_state::OperationTotals {
+        too_large: 1,
+        ..Default::default()
+    };
+    lines.extend([
+        golden_line(
+            "rejections",
+            &[Rejection::Superseded(overlap), Rejection::ClaimsTooLarge],
+        ),
+        golden_line("totals", &totals),
+    ]);
+    assert_golden("level-28.txt", &lines);
+}
+
 /// Level 19 has no test here, because it changes only the directory layout, which
 /// `released/level-20` covers.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
         codec::NEWEST_LEVEL,
-        27,
+        28,
         "a new level needs its own golden test"
     );
 }
@@ -2046,6 +2120,7 @@ fn populated_state() -> State {
             selector,
             reason: Some("logout".to_owned()),
             revoked_by: "root".to_owned(),
+            request_id: None,
         })
     };
     let retention_ms =

@@ -115,7 +115,7 @@ fn confirmation_waits_for_unresponsive_verifier_lease_to_expire() {
     let mut verifier = connect(node.api).expect("a connection");
     write!(
         verifier,
-        "GET /v1/revocations/stream?ack=1&stale=ask HTTP/1.1\r\nHost: localhost\r\nAuthorization: {bearer}\r\n\r\n"
+        "GET /v1/revocations/stream?ack=1&stale=ask HTTP/1.1\r\nCurfew-Scopes: change, application\r\nHost: localhost\r\nAuthorization: {bearer}\r\n\r\n"
     ).expect("the request is sent");
     let mut lines = BufReader::new(&verifier).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.contains(r#""fresh":true"#)));

@@ -2,7 +2,7 @@
 //! and response bodies match the real routes.
 
 use bytes::Bytes;
-use curfew_consensus::feed::{Hub, ListCursor, StaleMode, Subscription, SupportedScopes};
+use curfew_consensus::feed::{Hub, StaleMode, Subscription};
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::tokens::{SigningKeys, hash_api_key};
 use curfew_model::domain::ROOT_KEY_NAME;
@@ -75,30 +75,21 @@ async fn respond(
         ApiRequest::Keys if !cluster.freshness().fresh => return None,
         ApiRequest::Keys => keys.lock().ok()?.as_ref()?.combined_jwks().to_owned(),
         ApiRequest::List { nonce, after } => {
-            let after = after.map(ListCursor::after);
-            let page = hub.list(after, page_size(PAGE_LIMIT), SupportedScopes::ALL, None)?;
-            let count_after = |after| {
-                Some(
-                    hub.list(after, usize::MAX, SupportedScopes::ALL, None)?
-                        .revocations
-                        .len(),
-                )
-            };
+            let page = hub.list(after, page_size(PAGE_LIMIT), None)?;
+            let count_after =
+                |after| Some(hub.list(after, usize::MAX, None)?.revocations().count());
             if page.next_cursor.is_some() {
                 assert_eq!(
-                    page.revocations.len() + count_after(page.next_cursor)?,
+                    page.revocations().count() + count_after(page.next_cursor)?,
                     count_after(after)?,
                     "the list skips or repeats revocations between two pages (G3)"
                 );
             }
-            let list = page.revocations.insert_into(&json!({"revocations": []}));
-            let list: serde_json::Value =
-                serde_json::from_slice(&list).expect("a well-formed list");
             let fields = json!({
                 "nonce": nonce,
-                "revocations": list["revocations"],
+                "revocations": Vec::from_iter(page.revocations()),
                 "position": page.position.to_string(),
-                "next_cursor": page.next_cursor.map(|cursor| cursor.after.to_string()),
+                "next_cursor": page.next_cursor.map(|cursor| cursor.to_string()),
             });
             merge_json(fields, json!(page.freshness_fields))
         }
@@ -129,7 +120,6 @@ async fn stream_feed(
         key_name: ROOT_KEY_NAME.to_owned(),
         key: hash_api_key(ROOT_KEY),
         verifier: Some(StaleMode::FailClosed),
-        scopes: SupportedScopes::ALL,
         users: None,
         nonce: Some(nonce),
     };

@@ -133,6 +133,7 @@ fn check_fault_free_writes(plan: &Plan, start_ms: u64) -> Result<(), Violation> 
             && matches!(
                 call.request,
                 Request::Revoke(RevokeScope::Tag(_) | RevokeScope::Linked(..))
+                    | Request::ChangeTag(_)
             );
         let is_slow = call.ended_at.ms() - call.started_at.ms() > bound_ms && !has_batches;
         window_ms.contains(&call.started_at.ms())

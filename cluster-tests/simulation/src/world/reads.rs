@@ -28,6 +28,10 @@ pub(super) fn observe_session(session: &Session) -> ObservedSession {
         started_at: session.started_at.0,
         version: session.version,
         change: change.parse().ok(),
+        ended_by: session.ended.as_ref().and_then(|end| match &end.cause {
+            EndCause::Revoked(details) => details.reason_text()?.parse().ok(),
+            _ => None,
+        }),
     }
 }
 

@@ -68,7 +68,7 @@ fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
     let user = below(plan.users);
     let key = random_key(plan);
     let (session, params) = pick_recent(&recorder.starts).unwrap_or_default();
-    let request = match below(119) {
+    let request = match below(121) {
         _ if recorder.starts.is_empty() => Request::Start(NewSession::default()),
         0..40 => {
             let index = recorder.history.calls[session].index();
@@ -97,9 +97,13 @@ fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
         96..100 => Request::Lock,
         100..103 => Request::Unlock,
         103..107 => Request::Revoke(RevokeScope::Tag(params.tag?)),
+        107..109 => Request::ChangeTag(params.tag?),
         _ => return None,
     };
-    if matches!(request, Request::Revoke(_) | Request::Change(_)) {
+    if matches!(
+        request,
+        Request::Revoke(_) | Request::Change(_) | Request::ChangeTag(_)
+    ) {
         recorder.targets.push(session);
     }
     Some(request)

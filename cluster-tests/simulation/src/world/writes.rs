@@ -15,8 +15,8 @@ use curfew_crypto::tokens;
 use curfew_model::command::{
     Action, Command, EndStoredSession, ImpersonationRequest, Operation, Outcome, Patch,
     PreviousLogin, PutCondition, Reach, RemoveCondition, RequestGuard, RequestedLifetime, Revoke,
-    SaveOutcome, Selection, Selector, Start, StoreSession, StoredVersion, StoredWrite, Transaction,
-    UserSelector, WithdrawSigningKey, WriteMetadata,
+    SaveOutcome, Selection, Selector, SessionChange, Start, StoreSession, StoredVersion,
+    StoredWrite, Transaction, UserSelector, WithdrawSigningKey, WriteMetadata,
 };
 use curfew_model::domain::{
     Alg, Blob, Factor, Idempotency, Provider, ProviderLogout, ProviderUrls, SessionWriter,
@@ -128,8 +128,11 @@ pub(super) async fn write(node: Arc<Node>, request: Request) {
             },
         );
     }
-    if let (Request::Revoke(RevokeScope::Tag(_)), Response::Applied { .. }, Ok(first)) =
-        (request, response, &result)
+    if let (
+        Request::Revoke(RevokeScope::Tag(_)) | Request::ChangeTag(_),
+        Response::Applied { .. },
+        Ok(first),
+    ) = (request, response, &result)
     {
         let Some(last) = finish_operation(&node, first).await else {
             return recorder::end_call(call, Response::Unknown);
@@ -259,7 +262,12 @@ fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Comm
                 request: None,
             })
         }
-        Request::Revoke(scope) => build_revocation(node, &state, scope)?,
+        Request::ChangeTag(tag) => {
+            let claims = Some(format!(r#"{{"change":{call}}}"#));
+            let limits = Default::default();
+            build_operation(tag, Action::Change(SessionChange { claims, limits }))
+        }
+        Request::Revoke(scope) => build_revocation(node, &state, call, scope)?,
         Request::Save(key) => Command::StoreSession(build_save(&state, call, key)),
         Request::Remove(key) => Command::EndStoredSession(build_removal(key)),
         Request::Move(from, to) => {
@@ -338,11 +346,34 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
         is_provisional: false,
         tags: params.tag.map(tag_name).into_iter().collect(),
         max_age_ms: None,
-        request: (params.follows).map(|after| RequestGuard { id: [0; 16], after }),
+        request: (params.follows).map(|after| RequestGuard {
+            id: [0; 16],
+            after,
+            started_at: None,
+        }),
+        sessions_per_user_tag: None,
     }
 }
 
-fn build_revocation(node: &Node, state: &State, scope: RevokeScope) -> Option<Command> {
+fn build_operation(tag: u64, action: Action) -> Command {
+    Command::StartOperation(Box::new(Operation {
+        selection: Selection {
+            tag: Some(tag_name(tag)),
+            ..Selection::all(Reach::All)
+        },
+        action,
+        by: OPERATOR_NAME.to_owned(),
+        request: None,
+        replacement: None,
+    }))
+}
+
+fn build_revocation(
+    node: &Node,
+    state: &State,
+    call: CallNumber,
+    scope: RevokeScope,
+) -> Option<Command> {
     let selector = match scope {
         RevokeScope::Session(session) if one_in(2) => Selector::Token(token_hash(session)),
         RevokeScope::Session(session) => Selector::SessionId(session_id(session)),
@@ -362,22 +393,9 @@ fn build_revocation(node: &Node, state: &State, scope: RevokeScope) -> Option<Co
                 is_signal: false,
             }));
         }
+        // The reason lets the checker see which operation ended a session.
         RevokeScope::Tag(tag) => {
-            return Some(Command::StartOperation(Box::new(Operation {
-                selection: Selection {
-                    user_id: None,
-                    tag: Some(tag_name(tag)),
-                    provider: None,
-                    application: None,
-                    issued_before: None,
-                    except_session_id: None,
-                    reach: Reach::All,
-                },
-                action: Action::Revoke(None),
-                by: OPERATOR_NAME.to_owned(),
-                request: None,
-                replacement: None,
-            })));
+            return Some(build_operation(tag, Action::Revoke(Some(call.to_string()))));
         }
         RevokeScope::SigningKey(key) => {
             return Some(Command::WithdrawSigningKey(WithdrawSigningKey {
@@ -392,6 +410,7 @@ fn build_revocation(node: &Node, state: &State, scope: RevokeScope) -> Option<Co
         selector,
         reason: None,
         revoked_by: OPERATOR_NAME.to_owned(),
+        request_id: None,
     }))
 }
 

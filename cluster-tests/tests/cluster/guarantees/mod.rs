@@ -23,6 +23,7 @@ mod outcomes;
 mod procedures;
 mod provider;
 mod request;
+mod selectors;
 
 use cells::Cell::{NotApplicable, Runs};
 use cells::{Cell, Cells};

@@ -14,8 +14,8 @@ fn both_sides_of_an_outdated_peer_learn_how_to_upgrade() {
         wait_until("the node logs the remedy", || {
             let log = cluster.log(node);
             let has_remedy = log.lines().any(|line| {
-                line.contains(&format!("{prefix}node 3 runs a release before 0.6.0"))
-                    && line.contains("0.6.0 first, or stop all nodes")
+                line.contains(&format!("{prefix}node 3 runs a release before 0.7.0"))
+                    && line.contains("0.7.0 first, or stop all nodes")
             });
             has_remedy.then_some(()).ok_or(log)
         });

@@ -485,6 +485,7 @@ impl TestNode {
             selector,
             reason: None,
             revoked_by: "tests".into(),
+            request_id: None,
         };
         self.propose(Command::Revoke(revoke)).await
     }
@@ -528,6 +529,7 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     })
 }
 

@@ -31,6 +31,7 @@ pub const RESERVED_CLAIMS: &[&str] = &[
     "cnf",
     "curfew_acr_times",
     "curfew_change",
+    "curfew_tags",
     "events",
     "exp",
     "iat",
@@ -96,6 +97,7 @@ pub struct JwtContent<'a> {
     pub factors: &'a [Factor],
     /// The custom claims, as a JSON object.
     pub claims: &'a str,
+    pub tags: &'a [String],
 }
 
 impl<'a> From<&'a Session> for JwtContent<'a> {
@@ -111,6 +113,7 @@ impl<'a> From<&'a Session> for JwtContent<'a> {
             started_at: session.started_at,
             factors: &session.factors,
             claims: &session.claims,
+            tags: &session.tags,
         }
     }
 }
@@ -264,7 +267,7 @@ fn base64_len(bytes: usize) -> usize {
 }
 
 /// An upper bound on the fixed part of a payload: claim names, numbers, and IDs.
-const PAYLOAD_OVERHEAD_BYTES: usize = 480;
+const PAYLOAD_OVERHEAD_BYTES: usize = 512;
 /// The maximum size of one byte after JSON escaping, as in `\u0000`.
 const ESCAPED_BYTES_MAX: usize = 6;
 
@@ -372,6 +375,9 @@ struct MintedClaims<'a> {
     /// reject JWTs minted before that change.
     #[serde(skip_serializing_if = "Option::is_none")]
     curfew_change: Option<u64>,
+    /// Shows a browser that the session has switched to other tags.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    curfew_tags: Option<String>,
     /// The staff member who is impersonating the user (RFC 8693, section 4.1).
     #[serde(skip_serializing_if = "Option::is_none")]
     act: Option<ActClaim<'a>>,
@@ -429,12 +435,22 @@ fn encode_payload(
             .collect(),
         amr: auth_methods(content.factors),
         curfew_change: (content.changed_at > 0).then_some(content.changed_at),
+        curfew_tags: digest_tags(content),
         act: content.actor_id.map(|sub| ActClaim { sub }),
         custom: custom_claims(content.claims)?,
     };
     let mut payload = Vec::with_capacity(PAYLOAD_OVERHEAD_BYTES + content.claims.len());
     serde_json::to_writer(&mut payload, &claims).expect("claims always serialize to JSON");
     Ok(payload)
+}
+
+/// The session ID keeps the digests of different sessions from showing that they share their tags.
+fn digest_tags(content: JwtContent<'_>) -> Option<String> {
+    (!content.tags.is_empty()).then(|| {
+        // Tags are sorted, and contain no control characters.
+        let text = format!("{}\n{}", content.session_id, content.tags.join("\n"));
+        URL_SAFE_NO_PAD.encode(&super::session_token::sha256(text.as_bytes())[..9])
+    })
 }
 
 fn audience(audiences: &[String]) -> Result<AudienceClaim<'_>, MintError> {

@@ -38,8 +38,6 @@ pub use mint::{
 };
 pub use provider_jwt::{ProviderJwt, ProviderJwtError, ProviderKeySet};
 pub use refresh_token::{RefreshToken, hash_session_secret};
-pub use session_token::{
-    SessionToken, hash_browser_id, hash_presented_token, hash_session_key, placeholder_session_id,
-};
+pub use session_token::{SessionToken, hash_browser_id, hash_presented_token, hash_session_key};
 pub use signing_keys::{SigningKeyError, SigningKeys};
 pub use verify::{UnverifiedJwt, VerifiedJwt, VerifyError, unverified_session_id};

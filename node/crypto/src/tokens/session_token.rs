@@ -92,13 +92,6 @@ pub fn hash_session_key(key: &[u8]) -> TokenHash {
     std::str::from_utf8(key).map_or_else(|_| TokenHash(sha256(key)), hash_presented_token)
 }
 
-/// Deterministically maps a malformed session ID to a well-formed ID that matches no session.
-#[must_use]
-pub fn placeholder_session_id(text: &str) -> [u8; 16] {
-    let hash = sha256(text.as_bytes());
-    std::array::from_fn(|index| hash[index])
-}
-
 impl fmt::Debug for SessionToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SessionToken(..)")

@@ -307,15 +307,6 @@ pub struct UnboundedVerifiersView {
 }
 
 impl Confirmation {
-    /// Reclassifies `count` verifiers as unbounded. Older verifiers acknowledge events that they
-    /// don't understand, so they may still accept the credentials.
-    pub(crate) fn with_older_verifiers(mut self, count: u64) -> Self {
-        let count = count.min(self.verifiers.acked);
-        self.verifiers.acked -= count;
-        self.verifiers.unbounded += count;
-        self
-    }
-
     fn new(local_id: NodeId, outcome: ConfirmOutcome) -> Self {
         let ConfirmOutcome {
             completed_early,

@@ -173,7 +173,8 @@ routes! {
         /// Merges claims into the selected sessions, or lowers their limits. Verifiers then reject
         /// the sessions' older JWTs, and clients get new ones.
         ///
-        /// A session that is already past a new limit, or whose claims no longer fit, is revoked.
+        /// A session that is already past a new limit is revoked. If the cluster is full, a change that adds
+        /// data fails before it starts, or waits for room.
         "Change many sessions": POST "/v1/sessions/change" BOTH Needs(SessionsWrite), Write, []
             => write::<sessions::ChangeSessions>, takes ChangeSessionsRequest, returns 200 SessionsChanged,
             or [ClaimsTooLarge AmbiguousUser];
@@ -219,8 +220,8 @@ routes! {
 
         /// Updates a session's attributes, claims, tags, or limits, or adds a factor.
         ///
-        /// If the update applies immediately, the response also includes `index`, `position`, `elapsed_ms`, and
-        /// `older_verifiers`. With `"confirm": "everywhere"`, it includes `confirmed` as well.
+        /// If the update applies immediately, the response also includes `index`, `position`, and `elapsed_ms`.
+        /// With `"confirm": "everywhere"`, it includes `confirmed` as well.
         "Update a session": PATCH "/v1/sessions/{session_id}" API Needs(SessionsWrite), Write, []
             => write::<sessions::UpdateSession>,
             takes ChangeRequest, returns 200 SessionResponse<'static>,

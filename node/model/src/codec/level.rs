@@ -72,23 +72,24 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
          browser IDs, the owners of declarations, several replaced secrets",
     ),
     (
-        SUSPENDED_KEYS_LEVEL,
+        27,
         "suspended API keys, typed revocation reasons, provisional sessions, tags, operations, \
          atomic configuration changes, disabled API keys and webhooks",
+    ),
+    (
+        28,
+        "writes that include overlapping changes, changes that wait for room, logins in flight \
+         during a revocation of an application, session limits for one tag",
     ),
 ];
 
 /// The newest format level that predates level tracking. Only higher levels are written to the
 /// cluster state and to record headers.
 pub const LAST_UNRECORDED_LEVEL: u32 = 14;
-/// From this level on, a restore can suspend API keys.
-pub const SUSPENDED_KEYS_LEVEL: u32 = 27;
-/// From this level on, a caller's reason is never mistaken for one of Curfew's own.
-pub const TYPED_REASONS_LEVEL: u32 = 27;
 /// The level of a record that uses no newer field.
 pub const OLDEST_LEVEL: u32 = 13;
 /// The previous release's level. Every peer supports it, and a node serves nothing below it.
-pub const OLDEST_SERVED_LEVEL: u32 = 26;
+pub const OLDEST_SERVED_LEVEL: u32 = 27;
 /// The newest level that this release supports.
 pub const NEWEST_LEVEL: u32 = LEVELS[LEVELS.len() - 1].0;
 

@@ -340,6 +340,9 @@ pub struct Start {
     pub max_age_ms: Option<u64>,
     #[serde(with = "Since::<27>")]
     pub request: Option<RequestGuard>,
+    /// Confines `sessions_per_user_max` to this application's sessions that have this tag.
+    #[serde(with = "Since::<28>")]
+    pub sessions_per_user_tag: Option<String>,
 }
 
 /// The restrictions of the API key that requested a login.
@@ -443,6 +446,9 @@ pub struct Revoke {
     pub reason: Option<String>,
     /// The name of the caller's API key.
     pub revoked_by: String,
+    /// The [`RequestGuard::id`] of a revocation of an application or of all sessions.
+    #[serde(with = "Since::<28>")]
+    pub request_id: Option<[u8; 16]>,
 }
 
 tagged! {
@@ -483,10 +489,6 @@ pub struct SessionVersion {
 /// The maximum number of sessions that one revocation can list. The feed reports them all in a
 /// single event.
 pub const LISTED_SESSIONS_MAX: usize = 250;
-
-/// The most sessions of a revoked application that a stream sends to a subscriber that doesn't
-/// support that scope. A verifier abandons a stream that takes too long between heartbeats.
-pub const EXPANDED_SESSIONS_MAX: usize = 10_000;
 
 /// All sessions of a user, with at most one exception.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -830,6 +832,8 @@ tagged! {
         50 => BrowserLoggedIn,
         /// Another request's operation selects the session that the write would produce.
         53 => Superseded(Overlap),
+        /// The claims don't fit together with the changes that the write has to include.
+        54 => ClaimsTooLarge,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Operations: revocations and changes of all sessions that match a selection. An operation takes
 //! effect as if it were atomic at its log index, although it may need several entries.
 
+use crate::codec::Since;
 use crate::domain::{ClusterId, LogIndex, SessionId, SessionLimits, Subject, Timestamp, TokenHash};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -18,8 +19,8 @@ pub struct Operation {
     pub replacement: Option<TokenReplacement>,
 }
 
-/// Selects the sessions that meet every condition. At least one of `user_id`, `tag`, and `provider`
-/// is set, so that an index leads to the sessions.
+/// Selects the sessions that meet every condition. In a command, at least one of `user_id`, `tag`,
+/// and `provider` is set, so that an index leads to the sessions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Selection {
     pub user_id: Option<String>,
@@ -34,6 +35,19 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Selects every session within `reach`.
+    pub fn all(reach: Reach) -> Self {
+        Self {
+            user_id: None,
+            tag: None,
+            provider: None,
+            application: None,
+            issued_before: None,
+            except_session_id: None,
+            reach,
+        }
+    }
+
     /// Returns the user if no tag or provider narrows the selection.
     #[must_use]
     pub fn whole_user(&self) -> Option<&str> {
@@ -86,17 +100,25 @@ pub struct RequestGuard {
     pub id: [u8; 16],
     /// The request began after the operations up to this index.
     pub after: LogIndex,
+    /// The earliest cluster time at which the request can have begun. If this is known, the write
+    /// includes the changes since then instead of being rejected.
+    #[serde(with = "Since::<28>")]
+    pub started_at: Option<Timestamp>,
 }
 
-/// The newest operation that a write may have overtaken.
+/// The operations that a write may have overtaken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Overlap {
     pub cluster: ClusterId,
+    /// The index of the last one.
     pub index: LogIndex,
-    /// The cluster time of the operation.
+    /// The latest cluster time at which one of them took effect.
     pub at: Timestamp,
     /// A time that the leader's clock has reached since.
     pub checked_at: Timestamp,
+    /// Whether that one is a change, which the write could include.
+    #[serde(with = "Since::<28>")]
+    pub is_change: bool,
 }
 
 impl Overlap {

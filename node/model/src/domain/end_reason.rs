@@ -1,7 +1,7 @@
 //! Why a session was revoked. The rules of the state machine depend on some reasons, so those are
 //! variants, which a caller's text can't imitate.
 
-use crate::codec::{TYPED_REASONS_LEVEL, require_level};
+use crate::codec::require_level;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Deref;
 
@@ -69,7 +69,7 @@ impl Serialize for EndReason {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Text(text) if Self::variant_for(text).is_some() => {
-                require_level(TYPED_REASONS_LEVEL);
+                require_level(27);
                 serializer.serialize_str(&format!("{ESCAPE}{text}"))
             }
             _ => serializer.serialize_str(self),

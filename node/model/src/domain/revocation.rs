@@ -48,21 +48,10 @@ pub struct ApplicationScope {
     pub rev_below: LogIndex,
     /// The applications that may see the reason and the user IDs.
     pub users: UserGroup,
-    /// Subscribers that don't support this scope receive a list of the sessions from this `rev` on.
+    /// Below level 28, the tombstones from this `rev` on are kept for as long as the revocation.
     pub list_from: LogIndex,
-    /// Whether those subscribers also receive a revocation of all sessions before `list_from`. If
-    /// so, no other application has an active session that old.
+    /// Unused, but part of the stored format.
     pub revokes_all_earlier: bool,
-}
-
-impl ApplicationScope {
-    /// Returns the scope that covers the revoked sessions before `list_from`, if there are any.
-    #[must_use]
-    pub fn unlisted_scope(&self) -> Option<RevocationScope> {
-        let rev_below = self.list_from;
-        self.revokes_all_earlier
-            .then_some(RevocationScope::All(AllScope { rev_below }))
-    }
 }
 
 /// All sessions with `rev` below a cutoff.
@@ -236,7 +225,7 @@ impl RevocationEntry {
         }
     }
 
-    /// Returns the most records that a current verifier stores for this entry. Redaction turns a
+    /// Returns the most records that a verifier stores for this entry. Redaction turns a
     /// user's revocation into one record per session.
     #[must_use]
     pub fn record_count(&self) -> usize {
@@ -244,28 +233,5 @@ impl RevocationEntry {
         revocations
             .map(|revocation| revocation.sessions.len().max(1))
             .sum()
-    }
-
-    /// Returns the entry for subscribers that don't support changes, if it contains any.
-    #[must_use]
-    pub fn without_changes(&self) -> Option<Self> {
-        let is_change =
-            |revocation: &Revocation| matches!(revocation.scope, RevocationScope::Change(_));
-        self.revocations.iter().any(is_change).then(|| Self {
-            revocations: (self.revocations.iter())
-                .filter(|revocation| !is_change(revocation))
-                .cloned()
-                .collect(),
-            ..*self
-        })
-    }
-
-    /// Returns whether the entry only revokes the outdated JWTs of sessions that stay active. Older
-    /// verifiers don't support such revocations.
-    #[must_use]
-    pub fn is_change(&self) -> bool {
-        self.revocations
-            .iter()
-            .all(|revocation| matches!(revocation.scope, RevocationScope::Change(_)))
     }
 }

@@ -55,7 +55,7 @@ use curfew_platform::random;
 use curfew_service::actors::Actors;
 use curfew_service::service::SigningKeySource;
 use curfew_state::View;
-use curfew_store::{Health, Log};
+use curfew_store::{Health, Identity, Log};
 use curfew_telemetry::{Telemetry, silence_raft};
 use data_dir::{DataDir, recover};
 use listeners::Listeners;
@@ -191,8 +191,13 @@ impl Node {
             clock.clone(),
             feed_settings(&config, connection_limits),
         );
-        let (keys, event_listener) =
-            load_signing_keys(&recovered.view, &data_dir.ring, &hub, &clock);
+        let (keys, event_listener) = load_signing_keys(
+            &recovered.view,
+            &data_dir.ring,
+            &hub,
+            &clock,
+            store.identity.clone(),
+        );
         progress.set("starting Raft");
         let raft = DedicatedRuntime::new("raft")?;
         let handshakes = DedicatedRuntime::new("handshakes")?;
@@ -355,13 +360,19 @@ fn load_signing_keys(
     ring: &Arc<SecretRing>,
     hub: &Hub,
     clock: &Clock,
+    identity: Identity,
 ) -> (SigningKeySource, Arc<EventListener>) {
     let keys: SigningKeySource = Arc::new(ArcSwapOption::empty());
     let watch = SigningKeyWatcher::new(view.clone(), ring.clone(), keys.clone());
     watch.reload();
     (
         keys,
-        Arc::new(EventListener::new(hub.clone(), watch, clock.clone())),
+        Arc::new(EventListener::new(
+            hub.clone(),
+            watch,
+            clock.clone(),
+            identity,
+        )),
     )
 }
 

@@ -14,33 +14,52 @@ use curfew_platform::clock::Clock;
 use curfew_service::actors::Actors;
 use curfew_service::service::SigningKeySource;
 use curfew_state::View;
+use curfew_store::Identity;
 use curfew_telemetry as telemetry;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 pub(crate) struct EventListener {
     hub: Hub,
     keys: SigningKeyWatcher,
     clock: Clock,
     actors: OnceLock<Actors>,
+    identity: Identity,
+    previous_release_excluded: Once,
 }
 
 impl EventListener {
-    pub(crate) fn new(hub: Hub, keys: SigningKeyWatcher, clock: Clock) -> Self {
+    pub(crate) fn new(hub: Hub, keys: SigningKeyWatcher, clock: Clock, identity: Identity) -> Self {
         Self {
             hub,
             keys,
             clock,
             actors: OnceLock::new(),
+            identity,
+            previous_release_excluded: Once::new(),
         }
     }
 
     pub(crate) fn set_actors(&self, actors: Actors) {
         let _ = self.actors.set(actors);
     }
+
+    /// Marks the data directory once the cluster has reached the newest format level. This blocks for
+    /// a single sync in the life of a directory.
+    fn exclude_previous_release(&self) {
+        let once = &self.previous_release_excluded;
+        if !once.is_completed() && self.keys.view.read().has_left_previous_release() {
+            once.call_once(|| {
+                if let Err(error) = self.identity.exclude_previous_release() {
+                    tracing::error!(%error, "the data directory's format was not updated; the node retries when it restarts");
+                }
+            });
+        }
+    }
 }
 
 impl Listener for EventListener {
     fn on_applied(&self, applied: LogIndex, events: &[Event]) {
+        self.exclude_previous_release();
         if events
             .iter()
             .any(|event| matches!(event, Event::SigningKeys | Event::SigningKeysRewrapped))
@@ -68,6 +87,7 @@ impl Listener for EventListener {
     }
 
     fn on_snapshot_installed(&self, applied: LogIndex) {
+        self.exclude_previous_release();
         self.keys.reload();
         self.hub.publish_snapshot(applied);
         if let Some(actors) = self.actors.get() {

@@ -141,11 +141,6 @@ fn update(
     if old.is_disabled && (is_blocked || declared.key.is_none()) {
         return plan.skip(&format!("key: {DISABLED}"));
     }
-    // Below level 27, an update would erase the only sign that an overlap began by hand.
-    let keeps_overlaps = declared.overlap_seconds != Some(0);
-    if is_blocked && keeps_overlaps && !plan.draft.state.versions_configuration() {
-        return Ok(());
-    }
     let new_hash = hash.filter(|_| !is_blocked).unwrap_or(old.hash);
     let is_rotated = new_hash != old.hash;
     let has_expired = |expires_at: Option<Timestamp>| expires_at.is_some_and(|at| at <= now);

@@ -125,7 +125,7 @@ impl ServiceCall<'_> {
         let is_empty = plan.command.settings.is_none() && plan.command.steps.is_empty();
         let write = if is_dry_run || is_empty {
             AppliedWrite::at_index(plan.draft.state.last_applied())
-        } else if plan.draft.state.versions_configuration() {
+        } else {
             // Contacting a provider may have taken a while.
             self.revalidate_caller()?;
             let command = Command::Configure(Box::new(plan.command));
@@ -134,12 +134,6 @@ impl ServiceCall<'_> {
                 Ok(applied) if is_outdated(&applied.outcome) => return Ok(None),
                 applied => AppliedWrite::from_applied(applied?)?.with_secret(plan.secret),
             }
-        } else {
-            let proposed = self.propose_separately(&plan.command, plan.secret, is_outdated);
-            let Some(write) = proposed.await? else {
-                return Ok(None);
-            };
-            write
         };
         let configured = Configured {
             result: plan.result,

@@ -15,7 +15,6 @@ mod draft;
 mod owners;
 mod plan;
 mod policy;
-mod previous_release;
 mod providers;
 mod setting_values;
 mod settings;

@@ -28,10 +28,9 @@ impl Claim {
     }
 
     /// The values are stored among the names, as one JSON array.
-    fn encode(&self, state: &State) -> BTreeSet<String> {
+    fn encode(&self) -> BTreeSet<String> {
         let has_values = !(self.original.is_empty() && self.overridden.is_empty());
-        let values = (has_values && state.versions_configuration())
-            .then(|| json!([self.original, self.overridden]).to_string());
+        let values = has_values.then(|| json!([self.original, self.overridden]).to_string());
         let created = self.is_created.then(|| CREATED.to_owned());
         (self.fields.iter().cloned().chain(created).chain(values)).collect()
     }
@@ -155,8 +154,7 @@ impl Owners {
     pub(super) fn steps(&self, state: &State) -> Vec<Step> {
         let stored: BTreeMap<_, _> = state.declaration_owners().collect();
         let owners = self.all.iter().map(|(name, claims)| {
-            let objects =
-                (claims.iter()).map(|(object, claim)| (object.clone(), claim.encode(state)));
+            let objects = (claims.iter()).map(|(object, claim)| (object.clone(), claim.encode()));
             (name.clone(), OwnedFields::from_iter(objects))
         });
         let changed = owners.filter(|(name, owned)| {

@@ -44,6 +44,17 @@ pub struct SupersededBy {
     pub position: String,
     /// The operation's age when the write was rejected.
     pub age_ms: u64,
+    /// The operation's cluster time, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    pub kind: OperationKind,
+}
+
+/// A write can include a change that overlaps its request, but a revocation rules the write out.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationKind {
+    Revocation,
+    Change,
 }
 
 /// The progress of a revocation or change.
@@ -73,6 +84,12 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
                 Some(SupersededBy {
                     position: Position { cluster, index }.to_string(),
                     age_ms: overlap.age_ms(),
+                    at_ms: overlap.at.0,
+                    kind: if overlap.is_change {
+                        OperationKind::Change
+                    } else {
+                        OperationKind::Revocation
+                    },
                 })
             }
             _ => None,

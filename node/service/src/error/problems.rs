@@ -396,9 +396,17 @@ fn describe_rejection(rejection: Rejection) -> Problem {
             "there is no such session, or its record has been deleted",
         ),
         Rejection::SessionEnded(session) => session_ended(session.id),
+        Rejection::Superseded(overlap) if overlap.is_change => Problem::new(
+            Kind::Superseded,
+            "another request has changed the sessions of this user, tag, or provider; no changes were made. Retry with Curfew-After if superseded_by.age_ms exceeds the age of your request, and with Curfew-Started otherwise",
+        ),
         Rejection::Superseded(_) => Problem::new(
             Kind::Superseded,
-            "another request has revoked or changed the sessions of this user, tag, or provider; no changes were made. If superseded_by.age_ms exceeds the age of your request, retry with its position in Curfew-After. Otherwise, the user must try again",
+            "another request has revoked sessions that include this one; no changes were made. If superseded_by.age_ms exceeds the age of your request, retry with its position in Curfew-After. Otherwise, the user must log in again",
+        ),
+        Rejection::ClaimsTooLarge => Problem::new(
+            Kind::ClaimsTooLarge,
+            "the claims are too large together with those that another request has just changed; no changes were made",
         ),
         Rejection::ImportExpired(ran_at) => Problem::new(
             Kind::Conflict,
@@ -491,7 +499,7 @@ fn describe_rejection(rejection: Rejection) -> Problem {
         ),
         Rejection::PreviousSecretValid => Problem::new(
             Kind::Conflict,
-            "a key cannot gain permissions while its previous secret is valid and a member runs an earlier release; finish the upgrade, or set overlap_seconds to 0",
+            "a key cannot gain permissions while its previous secret is valid; set overlap_seconds to 0",
         ),
         Rejection::EvictionDenied => {
             let scope = ApiScope::SessionsRevoke.name();

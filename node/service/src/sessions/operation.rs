@@ -1,20 +1,20 @@
 //! Revokes or changes all sessions that match a selector, and waits for the last batch.
 
 use super::revoke::RevokeOptions;
-use super::selection::{Purpose, SessionQuery};
+use super::selector::{Criteria, Purpose};
 use super::update::ensure_updatable;
 use crate::actors::AuditKind;
 use crate::call::ServiceCall;
 use crate::caller::Principal;
 use crate::consistency::ReadConsistency;
-use crate::error::Problem;
+use crate::error::{Kind, Problem};
 use crate::scope::ApiScope;
 use crate::write::{AppliedWrite, propose_as_node};
 use curfew_crypto::tokens::hash_session_secret;
 use curfew_model::command::{
     Action, Command, Operation, RequestGuard, Selection, SessionChange, TokenReplacement,
 };
-use curfew_model::domain::LogIndex;
+use curfew_model::domain::{CLAIMS_MAX_BYTES, LogIndex};
 use curfew_platform::clock::wait;
 use curfew_platform::random;
 use curfew_state::OperationTotals;
@@ -32,19 +32,13 @@ impl ServiceCall<'_> {
     /// Starts a revocation. See [`Self::finish_operation`].
     pub(super) async fn start_revocation(
         self,
-        query: &SessionQuery,
+        criteria: &Criteria,
         options: &RevokeOptions,
     ) -> Result<AppliedWrite, Problem> {
-        let selection = self.select(query, Purpose::Revoke).await?;
-        if !self.state().has_operations()
-            && let Some(user) = selection.whole_user().filter(|_| !options.replace_token)
-        {
-            let reason = options.reason.as_deref();
-            return Box::pin(self.revoke_user_during_upgrade(&selection, user, reason)).await;
-        }
+        let selection = self.select(criteria, Purpose::Revoke).await?;
         // An API key's request that is about to fail with `users_unknown` can't return a new token.
-        let replaces_token =
-            options.replace_token && (self.is_user() || self.ensure_users_found(query, 0).is_ok());
+        let replaces_token = options.replace_token
+            && (self.is_user() || self.ensure_users_found(criteria, 0).is_ok());
         let secret = replaces_token.then(random::token_bytes);
         let replacement = (secret.as_ref())
             .map(|secret| self.replace_kept_token(&selection, secret))
@@ -60,14 +54,17 @@ impl ServiceCall<'_> {
     /// If nothing was changed, or the outcome is unknown.
     pub async fn change_sessions(
         self,
-        query: &SessionQuery,
+        criteria: &Criteria,
         change: SessionChange,
         request: Option<RequestGuard>,
     ) -> Result<AppliedWrite, Problem> {
         self.audit.begin(AuditKind::Revocation, self.caller);
-        self.audit.set_target(Some(query.describe()), None);
+        self.audit.set_target(Some(criteria.describe()), None);
         self.authorize(change.limits.permission())?;
-        let selection = self.select(query, Purpose::Change).await?;
+        let selection = self.select(criteria, Purpose::Change).await?;
+        if let Some(patch) = &change.claims {
+            self.ensure_claims_fit(&selection, patch).await?;
+        }
         let command = self.build_operation(selection, Action::Change(change), request, None)?;
         self.write(command, None).await
     }
@@ -78,11 +75,11 @@ impl ServiceCall<'_> {
     /// If the selector is invalid, or this node can't guarantee the consistency.
     pub async fn preview_operation(
         self,
-        query: &SessionQuery,
+        criteria: &Criteria,
         purpose: Purpose,
         level: ReadConsistency,
     ) -> Result<(OperationTotals, LogIndex), Problem> {
-        let selection = self.select(query, purpose).await?;
+        let selection = self.select(criteria, purpose).await?;
         level.ensure_readable(self).await?;
         let index = self.state().last_applied();
         Ok((self.count_selected(&selection).await?, index))
@@ -112,13 +109,8 @@ impl ServiceCall<'_> {
                     None => record.totals.sessions(),
                 },
                 None if last_applied < index => 0,
-                // The operation is no longer retained, or the cluster is being upgraded.
-                None => {
-                    return Ok(write
-                        .totals
-                        .take()
-                        .unwrap_or_else(|| only_count(write, purpose)));
-                }
+                // The operation is no longer retained.
+                None => return Ok(only_count(write, purpose)),
             };
             if self.service.clock.boot().ms_since(self.arrival.since()) >= WAIT_MAX_MS {
                 return Err(Problem::in_progress(sessions));
@@ -139,12 +131,28 @@ impl ServiceCall<'_> {
         if !write.is_replay {
             metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(record.totals.revoked);
         }
+        if let skipped @ 1.. = record.totals.too_large {
+            return Err(claims_too_large(skipped, "The other sessions were changed"));
+        }
         write.count = Some(record.totals.revoked);
         if last_index > index {
             (write.first_index, write.index) = (Some(index), last_index);
             write.confirmable = None;
         }
         Ok(record.totals.clone())
+    }
+
+    async fn ensure_claims_fit(self, selection: &Selection, patch: &str) -> Result<(), Problem> {
+        self.catch_up().await?;
+        let mut too_large = 0;
+        self.scan_selected(selection, |state, session| {
+            too_large += u64::from(!state.can_merge_claims(session, patch));
+        })
+        .await?;
+        match too_large {
+            0 => Ok(()),
+            count => Err(claims_too_large(count, "No changes were made")),
+        }
     }
 
     fn build_operation(
@@ -195,6 +203,13 @@ impl ServiceCall<'_> {
             expected: self.caller.token.filter(|_| self.is_user()),
         })
     }
+}
+
+fn claims_too_large(count: u64, result: &str) -> Problem {
+    let detail = format!(
+        "in {count} of the selected sessions, the claims would exceed {CLAIMS_MAX_BYTES} bytes or session_data_max_bytes. {result}. Send smaller claims, or remove others in the same change"
+    );
+    Problem::new(Kind::ClaimsTooLarge, detail)
 }
 
 fn only_count(write: &AppliedWrite, purpose: Purpose) -> OperationTotals {

@@ -1,10 +1,10 @@
 //! Revokes sessions, selected by ID, credential, user, tag, provider, application, or start time.
 
 use super::browser::BrowserId;
-use super::selection::{Purpose, SessionQuery};
+use super::selector::{Purpose, SessionSelector};
 use super::versions::ExpectedVersions;
 use crate::actors::AuditKind;
-use crate::audit::{describe_session, redact_credential};
+use crate::audit::describe_session;
 use crate::call::ServiceCall;
 use crate::caller::Access;
 use crate::consistency::ReadConsistency;
@@ -14,28 +14,12 @@ use crate::jwt;
 use crate::lookup::{self, SessionWithStatus};
 use crate::scope::ApiScope;
 use crate::write::AppliedWrite;
-use curfew_crypto::tokens::{RefreshToken, unverified_session_id};
+use curfew_crypto::tokens::RefreshToken;
 use curfew_model::command::{BrowserLogout, Rejection, RequestGuard, Selector, SessionVersion};
 use curfew_model::command_rules::Permission;
-use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp, TokenHash};
+use curfew_model::domain::{LogIndex, Session, SessionId, SessionStatus, Timestamp};
 use curfew_state::{OperationTotals, State};
 use std::sync::Arc;
-
-/// The sessions to revoke.
-#[derive(Debug)]
-pub enum RevokeTarget {
-    Id(SessionId),
-    /// The session with this ID, but only if it is at one of the expected versions.
-    Version(SessionId, ExpectedVersions),
-    Token(TokenHash),
-    Jwt(String),
-    /// The sessions of a user, tag, or provider. See [`ServiceCall::finish_operation`].
-    Matching(SessionQuery),
-    IssuedBefore(Timestamp),
-    Application(String),
-    /// A browser's sessions, and the single session that it presented.
-    Browser(BrowserId, Option<Box<RevokeTarget>>),
-}
 
 #[derive(Debug, Default)]
 pub struct RevokeOptions {
@@ -51,15 +35,15 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// [`Kind::InsufficientScope`].
-    pub fn authorize_revocation(self, target: &RevokeTarget) -> Result<(), Problem> {
-        self.authorize(match target {
-            RevokeTarget::Id(_) | RevokeTarget::Matching(_) => Permission::RevokeSelected,
-            RevokeTarget::Application(name) => Permission::RevokeApplication(name),
-            RevokeTarget::IssuedBefore(_) => Permission::REVOKE_EVERYONE,
-            RevokeTarget::Version(..)
-            | RevokeTarget::Token(_)
-            | RevokeTarget::Jwt(_)
-            | RevokeTarget::Browser(..) => Permission::AllOf(&[ApiScope::SessionsRevoke]),
+    pub fn authorize_revocation(self, selector: &SessionSelector) -> Result<(), Problem> {
+        self.authorize(match selector {
+            SessionSelector::Id(_) | SessionSelector::Matching(_) => Permission::RevokeSelected,
+            SessionSelector::Application(name) => Permission::RevokeApplication(name),
+            SessionSelector::IssuedBefore(_) => Permission::REVOKE_EVERYONE,
+            SessionSelector::Version(..)
+            | SessionSelector::Token(_)
+            | SessionSelector::Jwt(_)
+            | SessionSelector::Browser(..) => Permission::AllOf(&[ApiScope::SessionsRevoke]),
         })
     }
 
@@ -70,29 +54,41 @@ impl ServiceCall<'_> {
     /// If nothing was revoked, or the outcome is unknown.
     pub async fn revoke_sessions(
         self,
-        target: &RevokeTarget,
+        selector: &SessionSelector,
         options: &RevokeOptions,
     ) -> Result<AppliedWrite, Problem> {
         let reason = options.reason.as_deref();
         self.audit.begin(AuditKind::Revocation, self.caller);
         let audit_target = || {
             self.audit
-                .set_target(Some(target.describe(&self.state())), reason)
+                .set_target(Some(selector.describe(&self.state())), reason)
         };
         audit_target();
-        self.authorize_revocation(target)?;
+        self.authorize_revocation(selector)?;
         self.ensure_within_deadline()?;
-        let result = match target {
-            RevokeTarget::Matching(query) => Box::pin(self.start_revocation(query, options)).await,
-            _ => async { self.revoke(self.to_selector(target).await?, reason).await }.await,
+        let result = match selector {
+            SessionSelector::Matching(criteria) => {
+                Box::pin(self.start_revocation(criteria, options)).await
+            }
+            SessionSelector::Application(_) | SessionSelector::IssuedBefore(_) => {
+                let request = options
+                    .request
+                    .filter(|_| self.state().includes_overlapping_changes());
+                async {
+                    self.revoke_for_request(self.to_selector(selector).await?, reason, request)
+                        .await
+                }
+                .await
+            }
+            _ => async { self.revoke(self.to_selector(selector).await?, reason).await }.await,
         };
         let may_have_revoked = match &result {
             Ok(write) => write.count > Some(0),
             Err(problem) => problem.kind() == Kind::OutcomeUnknown,
         };
         if !may_have_revoked {
-            self.omit_from_audit_if_unknown(target);
-        } else if target.session(&self.state()).is_some() {
+            self.omit_from_audit_if_unknown(selector);
+        } else if selector.session(&self.state()).is_some() {
             // This node may have learned of the session only now.
             audit_target();
         }
@@ -101,19 +97,19 @@ impl ServiceCall<'_> {
 
     /// Keeps a call that has changed nothing out of the audit log if its credential is unknown.
     /// Anyone can cause such calls by sending a cookie, and they would push out real revocations.
-    pub fn omit_from_audit_if_unknown(self, target: &RevokeTarget) {
-        let is_known = match target {
-            RevokeTarget::Browser(_, Some(presented)) => {
+    pub fn omit_from_audit_if_unknown(self, selector: &SessionSelector) {
+        let is_known = match selector {
+            SessionSelector::Browser(_, Some(presented)) => {
                 return self.omit_from_audit_if_unknown(presented);
             }
-            RevokeTarget::Token(_) | RevokeTarget::Jwt(_) | RevokeTarget::Browser(_, None) => {
-                target.session(&self.state()).is_some()
-            }
-            RevokeTarget::Id(_)
-            | RevokeTarget::Version(..)
-            | RevokeTarget::Matching(_)
-            | RevokeTarget::IssuedBefore(_)
-            | RevokeTarget::Application(_) => true,
+            SessionSelector::Token(_)
+            | SessionSelector::Jwt(_)
+            | SessionSelector::Browser(_, None) => selector.session(&self.state()).is_some(),
+            SessionSelector::Id(_)
+            | SessionSelector::Version(..)
+            | SessionSelector::Matching(_)
+            | SessionSelector::IssuedBefore(_)
+            | SessionSelector::Application(_) => true,
         };
         if !is_known {
             self.audit.discard();
@@ -126,14 +122,16 @@ impl ServiceCall<'_> {
     /// Same as [`Self::revoke_sessions`].
     pub async fn count_revocable(
         self,
-        target: &RevokeTarget,
+        selector: &SessionSelector,
         level: ReadConsistency,
     ) -> Result<(OperationTotals, LogIndex), Problem> {
-        self.authorize_revocation(target)?;
-        if let RevokeTarget::Matching(query) = target {
-            return self.preview_operation(query, Purpose::Revoke, level).await;
+        self.authorize_revocation(selector)?;
+        if let SessionSelector::Matching(criteria) = selector {
+            return self
+                .preview_operation(criteria, Purpose::Revoke, level)
+                .await;
         }
-        let selector = self.to_selector(target).await?;
+        let selector = self.to_selector(selector).await?;
         let query = level.run_query(self, |state, now| match selector {
             Selector::IssuedBefore(cutoff) if cutoff > now => {
                 Err(problems::from_rejection(Rejection::InFuture(now)))
@@ -208,28 +206,28 @@ impl ServiceCall<'_> {
     }
 
     /// Converts a target that a single `Revoke` command can express.
-    async fn to_selector(self, target: &RevokeTarget) -> Result<Selector, Problem> {
-        Ok(match target {
-            RevokeTarget::Application(name) => {
+    async fn to_selector(self, selector: &SessionSelector) -> Result<Selector, Problem> {
+        Ok(match selector {
+            SessionSelector::Application(name) => {
                 self.check_application(name).await?;
                 Selector::Application(name.clone())
             }
-            RevokeTarget::Matching(_) => return Err(problems::unexpected_outcome("revoke")),
-            RevokeTarget::IssuedBefore(cutoff) => Selector::IssuedBefore(*cutoff),
-            RevokeTarget::Version(id, expected) => self.select_by_version(*id, expected).await?,
-            RevokeTarget::Id(id) => self.select_by_id(*id).await?,
-            RevokeTarget::Jwt(jwt) => {
+            SessionSelector::Matching(_) => return Err(problems::unexpected_outcome("revoke")),
+            SessionSelector::IssuedBefore(cutoff) => Selector::IssuedBefore(*cutoff),
+            SessionSelector::Version(id, expected) => self.select_by_version(*id, expected).await?,
+            SessionSelector::Id(id) => self.select_by_id(*id).await?,
+            SessionSelector::Jwt(jwt) => {
                 let verified = jwt::verify(self.service, jwt).await;
                 self.select_by_id(verified.map_err(|problem| to_field_error(&problem))?.sid())
                     .await?
             }
-            RevokeTarget::Token(token) if self.caller.application_restriction().is_some() => {
+            SessionSelector::Token(token) if self.caller.application_restriction().is_some() => {
                 // Another node may have just created a new session with this token.
                 self.catch_up().await?;
                 self.select_if_accessible(self.state().session_to_revoke(token))
             }
-            RevokeTarget::Token(token) => Selector::Token(*token),
-            RevokeTarget::Browser(id, presented) => {
+            SessionSelector::Token(token) => Selector::Token(*token),
+            SessionSelector::Browser(id, presented) => {
                 Box::pin(self.select_browser(*id, presented.as_deref())).await?
             }
         })
@@ -238,15 +236,15 @@ impl ServiceCall<'_> {
     async fn select_browser(
         self,
         id: BrowserId,
-        presented: Option<&RevokeTarget>,
+        presented: Option<&SessionSelector>,
     ) -> Result<Selector, Problem> {
         let mut logout = BrowserLogout {
             browser: self.browser_hash(id),
             token: None,
             session_id: None,
         };
-        if let Some(target) = presented {
-            match self.to_selector(target).await? {
+        if let Some(selector) = presented {
+            match self.to_selector(selector).await? {
                 Selector::Token(token) => logout.token = Some(token),
                 Selector::SessionId(id) => logout.session_id = Some(id),
                 // The caller may not access the session, so it counts as unknown.
@@ -307,34 +305,5 @@ fn to_field_error(problem: &Problem) -> Problem {
     match problem.kind() {
         Kind::TokenInvalid => Problem::invalid_field(format!("session_jwt: {}", problem.detail())),
         kind => Problem::new(kind, problem.detail()),
-    }
-}
-
-impl RevokeTarget {
-    /// Returns the one session that the target identifies, if this node knows it.
-    fn session(&self, state: &State) -> Option<Arc<Session>> {
-        match self {
-            Self::Id(id) | Self::Version(id, _) => state.session(id),
-            Self::Token(hash) => state.session_to_revoke(hash),
-            Self::Jwt(jwt) => state.session(&unverified_session_id(jwt)?),
-            Self::Browser(_, presented) => presented.as_ref()?.session(state),
-            Self::Matching(_) | Self::IssuedBefore(_) | Self::Application(_) => None,
-        }
-    }
-
-    /// Describes the target for the audit log. A credential is replaced with its session.
-    pub fn describe(&self, state: &State) -> String {
-        if let Some(session) = self.session(state) {
-            return describe_session(&session);
-        }
-        match self {
-            Self::Id(id) | Self::Version(id, _) => format!("session_id {id}"),
-            Self::Token(_) | Self::Jwt(_) => "unknown credential".to_owned(),
-            Self::Matching(query) => query.describe(),
-            Self::Browser(_, None) => "browser".to_owned(),
-            Self::Browser(_, Some(presented)) => presented.describe(state),
-            Self::IssuedBefore(cutoff) => format!("issued_before {cutoff}"),
-            Self::Application(name) => format!("application {}", redact_credential(name)),
-        }
     }
 }

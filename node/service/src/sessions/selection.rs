@@ -1,72 +1,25 @@
-//! Selects sessions by user, tag, or identity provider. Lists, dry runs, revocations, and changes
-//! all use the same selector.
+//! Resolves a selector's criteria into the [`Selection`] that the log stores.
 
-use crate::audit::redact_credential;
+use super::selector::{Criteria, Purpose};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use crate::json::sanitize_name;
 use curfew_model::command::{LISTED_SESSIONS_MAX, Reach, Rejection, Selection};
-use curfew_model::domain::{SessionId, Subject, Timestamp};
-use curfew_state::OperationTotals;
-
-/// A selector as the caller sent it. At least one of `user_id`, `tag`, and `provider` is set.
-#[derive(Clone, Debug, Default)]
-pub struct SessionQuery {
-    pub user_id: Option<String>,
-    pub tag: Option<String>,
-    /// The name of an identity provider.
-    pub provider: Option<String>,
-    /// Matches this application and those that share its users.
-    pub application: Option<String>,
-    /// Whether the caller means every application, even unrelated ones.
-    pub all_applications: bool,
-    pub issued_before: Option<Timestamp>,
-    pub except_session_id: Option<SessionId>,
-}
-
-impl SessionQuery {
-    /// Describes the selector for the audit log.
-    #[must_use]
-    pub fn describe(&self) -> String {
-        let text = |name, value: &Option<String>| {
-            (value.as_deref()).map(|value| format!("{name} {}", redact_credential(value)))
-        };
-        let parts = [
-            text("user_id", &self.user_id),
-            text("tag", &self.tag),
-            text("provider", &self.provider),
-            self.except_session_id.map(|id| format!("except {id}")),
-            self.issued_before.map(|at| format!("issued_before {at}")),
-            text("application", &self.application),
-        ];
-        Vec::from_iter(parts.into_iter().flatten()).join(" ")
-    }
-}
-
-/// What the caller does with the selected sessions, which determines the applications it can reach.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    List,
-    Change,
-    Revoke,
-}
+use curfew_model::domain::{Session, Subject};
+use curfew_state::{OperationTotals, State};
 
 impl ServiceCall<'_> {
     /// Resolves the names in a selector, and limits it to the sessions that the caller may act on.
     ///
     /// # Errors
     /// If a name is unknown, or the selector is ambiguous.
-    pub async fn select(
-        self,
-        query: &SessionQuery,
-        purpose: Purpose,
-    ) -> Result<Selection, Problem> {
-        let mut selection = self.with_reach(query, purpose);
-        if let Some(name) = &query.provider {
+    pub async fn select(self, criteria: &Criteria, purpose: Purpose) -> Result<Selection, Problem> {
+        let mut selection = self.with_reach(criteria, purpose);
+        if let Some(name) = &criteria.provider {
             selection.provider = Some(self.find_provider(name).await?);
         }
         let has_choice = selection.reach == Reach::All && self.state().has_applications();
-        if let Some(name) = &query.application {
+        if let Some(name) = &criteria.application {
             self.check_application(name).await?;
             let is_other = matches!(&selection.reach, Reach::Application(own) if own != name);
             if is_other && purpose == Purpose::Change {
@@ -74,28 +27,32 @@ impl ServiceCall<'_> {
                     "application: this API key can change only the sessions of its own application",
                 ));
             }
-        } else if has_choice && !query.all_applications && purpose != Purpose::List {
+        } else if has_choice && !criteria.all_applications && purpose != Purpose::List {
             selection.application = Box::pin(self.choose_application(&selection)).await?;
         }
         Ok(selection)
     }
 
-    /// Converts a selector, except for its provider. A revocation also reaches the applications that
-    /// share the caller's users.
-    pub(super) fn with_reach(self, query: &SessionQuery, purpose: Purpose) -> Selection {
-        let own = || self.caller.application().to_owned();
+    /// Converts the criteria, except for the provider.
+    pub(super) fn with_reach(self, criteria: &Criteria, purpose: Purpose) -> Selection {
         Selection {
-            user_id: query.user_id.clone(),
-            tag: query.tag.clone(),
+            user_id: criteria.user_id.clone(),
+            tag: criteria.tag.clone(),
             provider: None,
-            application: query.application.clone(),
-            issued_before: query.issued_before,
-            except_session_id: query.except_session_id,
-            reach: match self.caller.scoped_application() {
-                _ if self.caller.can_access_all_sessions() => Reach::All,
-                Some(_) if purpose == Purpose::Revoke => Reach::UserGroup(own()),
-                _ => Reach::Application(own()),
-            },
+            application: criteria.application.clone(),
+            issued_before: criteria.issued_before,
+            except_session_id: criteria.except_session_id,
+            reach: self.reach(purpose),
+        }
+    }
+
+    /// A revocation also reaches the applications that share the caller's users.
+    pub(super) fn reach(self, purpose: Purpose) -> Reach {
+        let own = || self.caller.application().to_owned();
+        match self.caller.scoped_application() {
+            _ if self.caller.can_access_all_sessions() => Reach::All,
+            Some(_) if purpose == Purpose::Revoke => Reach::UserGroup(own()),
+            _ => Reach::Application(own()),
         }
     }
 
@@ -107,17 +64,32 @@ impl ServiceCall<'_> {
         self,
         selection: &Selection,
     ) -> Result<OperationTotals, Problem> {
+        let mut totals = OperationTotals::default();
+        self.scan_selected(selection, |_, session| totals.add_revoked(session))
+            .await?;
+        Ok(totals)
+    }
+
+    /// Visits the selected sessions in the state that this node has.
+    pub(super) async fn scan_selected(
+        self,
+        selection: &Selection,
+        mut visit: impl FnMut(&State, &Session),
+    ) -> Result<(), Problem> {
         let now = self.now();
         if selection.issued_before > Some(now) {
             return Err(problems::from_rejection(Rejection::InFuture(now)));
         }
-        let mut totals = OperationTotals::default();
         let mut revs = 0..self.state().last_applied() + 1;
         loop {
-            let (sessions, next) =
-                (self.state()).select_sessions(selection, revs.clone(), LISTED_SESSIONS_MAX, now);
-            (sessions.iter()).for_each(|session| totals.add_revoked(session));
-            let Some(next) = next else { return Ok(totals) };
+            let next = {
+                let state = self.state();
+                let (sessions, next) =
+                    state.select_sessions(selection, revs.clone(), LISTED_SESSIONS_MAX, now);
+                sessions.iter().for_each(|session| visit(&state, session));
+                next
+            };
+            let Some(next) = next else { return Ok(()) };
             revs.start = next;
             // Let other requests on this thread run.
             tokio::task::yield_now().await;

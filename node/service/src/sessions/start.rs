@@ -4,7 +4,7 @@
 use super::browser::BrowserId;
 use super::fields::policy_cap_error;
 use super::impersonation::NewActor;
-use super::revoke::RevokeTarget;
+use super::selector::SessionSelector;
 use crate::actors::AuditKind;
 use crate::call::ServiceCall;
 use crate::caller::Caller;
@@ -56,6 +56,8 @@ pub struct NewSession {
     pub rotation: bool,
     /// Lowers the policy's per-user session limit for this login.
     pub sessions_per_user_max: Option<u64>,
+    /// One of `tags`, to which that limit is confined.
+    pub sessions_per_user_tag: Option<String>,
     pub browser: Option<BrowserId>,
     pub is_provisional: bool,
     pub tags: Vec<String>,
@@ -88,7 +90,7 @@ impl ServiceCall<'_> {
             ));
         }
         let browser = request.browser.map(|id| self.browser_hash(id));
-        let replaced = request.replaced_token.map(RevokeTarget::Token);
+        let replaced = request.replaced_token.map(SessionSelector::Token);
         if let Some(target) = &replaced {
             self.audit.begin(AuditKind::Revocation, self.caller);
             let description = target.describe(&self.state());
@@ -118,7 +120,6 @@ impl ServiceCall<'_> {
             link,
             restrictions,
             browser,
-            request: self.readable_guard(request.request),
             ..build_start_command(request, generated_token, context, self.caller)
         };
         let data_bytes = Session::data_bytes_of(&start.attributes, &start.claims);
@@ -134,6 +135,7 @@ impl ServiceCall<'_> {
             started_at: context.now,
             factors: &start.factors,
             claims: &start.claims,
+            tags: &start.tags,
         };
         check_jwt_size(self.service, content, context)?;
         let applied = self
@@ -305,7 +307,8 @@ fn build_start_command(
         is_provisional: request.is_provisional,
         tags: request.tags,
         max_age_ms: request.max_age_ms,
-        request: None,
+        request: request.request,
+        sessions_per_user_tag: request.sessions_per_user_tag,
     }
 }
 

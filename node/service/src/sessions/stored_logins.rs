@@ -1,7 +1,6 @@
 //! The stored logins that a selector can't find, because their user or tags are unknown.
 
-use super::revoke::RevokeTarget;
-use super::selection::{Purpose, SessionQuery};
+use super::selector::{Criteria, Purpose, SessionSelector};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
 use curfew_model::command::Selection;
@@ -10,12 +9,8 @@ use std::collections::BTreeSet;
 
 impl ServiceCall<'_> {
     /// Returns the applications with stored data that a revocation covers.
-    pub fn covered_stores<'s>(self, state: &'s State, query: &SessionQuery) -> BTreeSet<&'s str> {
-        let selection = self.with_reach(query, Purpose::Revoke);
-        let names = (state.stored_counts().keys()).chain(state.all_non_session_counts().keys());
-        (names.map(String::as_str))
-            .filter(|name| state.selects_application(&selection, name))
-            .collect()
+    pub fn covered_stores<'s>(self, state: &'s State, criteria: &Criteria) -> BTreeSet<&'s str> {
+        selected_stores(state, &self.with_reach(criteria, Purpose::Revoke))
     }
 
     /// Fails while a reindex may still find the selected tag or provider in more sessions.
@@ -39,17 +34,23 @@ impl ServiceCall<'_> {
     ///
     /// # Errors
     /// [`Kind::UsersUnknown`], with the commands that fix it.
-    pub fn ensure_users_known(self, target: &RevokeTarget, revoked: u64) -> Result<(), Problem> {
-        let covered = match target {
-            RevokeTarget::Matching(query) => return self.ensure_users_found(query, revoked),
-            RevokeTarget::Application(name) => Some(name),
-            RevokeTarget::IssuedBefore(_) => None,
+    pub fn ensure_users_known(
+        self,
+        selector: &SessionSelector,
+        revoked: u64,
+    ) -> Result<(), Problem> {
+        let covered = match selector {
+            SessionSelector::Matching(criteria) => {
+                return self.ensure_users_found(criteria, revoked);
+            }
+            SessionSelector::Application(name) => Some(name),
+            SessionSelector::IssuedBefore(_) => None,
             _ => return Ok(()),
         };
         let state = self.state();
         let mut names = match covered {
             Some(name) => BTreeSet::from([name.as_str()]),
-            None => self.covered_stores(&state, &SessionQuery::default()),
+            None => selected_stores(&state, &Selection::all(self.reach(Purpose::Revoke))),
         };
         // Revoking all sessions needs no user, but it keeps the values that look like records.
         names.retain(|name| state.hides_its_users(name) && state.has_undeclared_records(name));
@@ -63,15 +64,15 @@ impl ServiceCall<'_> {
     /// Like [`Self::ensure_users_known`], for a selector. Only a session with a user has tags.
     pub(super) fn ensure_users_found(
         self,
-        query: &SessionQuery,
+        criteria: &Criteria,
         revoked: u64,
     ) -> Result<(), Problem> {
         let state = self.state();
-        let mut names = self.covered_stores(&state, query);
+        let mut names = self.covered_stores(&state, criteria);
         names.retain(|name| {
-            let needs_user = match query.tag {
+            let needs_user = match criteria.tag {
                 Some(_) => has_tag_fields(&state, name),
-                None => query.user_id.is_some(),
+                None => criteria.user_id.is_some(),
             };
             needs_user && state.hides_its_users(name)
         });
@@ -81,6 +82,13 @@ impl ServiceCall<'_> {
             )
         })
     }
+}
+
+fn selected_stores<'s>(state: &'s State, selection: &Selection) -> BTreeSet<&'s str> {
+    let names = (state.stored_counts().keys()).chain(state.all_non_session_counts().keys());
+    (names.map(String::as_str))
+        .filter(|name| state.selects_application(selection, name))
+        .collect()
 }
 
 fn has_tag_fields(state: &State, application: &str) -> bool {

@@ -30,7 +30,7 @@ pub struct SessionUpdate {
     pub limits: SessionLimits,
     pub request: Option<RequestGuard>,
     /// Whether verifiers must reject JWTs issued before the update. By default, they must if the
-    /// update changes or removes a claim, because those JWTs may grant what it takes away.
+    /// update changes the claims, because even an added claim may take a permission away.
     pub revoke_old_jwts: Option<bool>,
 }
 
@@ -43,7 +43,7 @@ impl ServiceCall<'_> {
     pub async fn update_session(
         self,
         id: SessionId,
-        mut update: SessionUpdate,
+        update: SessionUpdate,
         confirm: bool,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
@@ -57,7 +57,6 @@ impl ServiceCall<'_> {
             .then(random::token_bytes);
         let token =
             secret.map(|secret| hash_session_secret(&secret, current.session.rotation.is_some()));
-        update.request = self.readable_guard(update.request);
         let is_conditional = update.expected.is_specified();
         let service = self.service.clone();
         let build_patch = move |current: &Session| -> Result<Command, Problem> {
@@ -135,7 +134,8 @@ impl ServiceCall<'_> {
 pub enum ObjectUpdate {
     #[default]
     Keep,
-    Clear,
+    /// A whole new object.
+    Replace(Map<String, Value>),
     /// A JSON merge patch.
     Patch(Map<String, Value>),
 }
@@ -145,7 +145,7 @@ impl ObjectUpdate {
     fn apply_to(&self, current: &str) -> Option<Map<String, Value>> {
         match self {
             Self::Keep => None,
-            Self::Clear => Some(Map::new()),
+            Self::Replace(object) => Some(object.clone()),
             Self::Patch(patch) => {
                 let mut object = serde_json::from_str(current).unwrap_or_default();
                 merge_patch(&mut object, patch.clone());
@@ -199,13 +199,11 @@ impl SessionUpdate {
                 "only a session with a user can have tags, idle_timeout_seconds, or max_age_seconds changed",
             ));
         }
-        let claims = self.claims.apply_to(&current.claims);
-        let takes_away = |new: &Map<String, Value>| {
-            let old: Map<String, Value> = serde_json::from_str(&current.claims).unwrap_or_default();
-            old.iter().any(|(name, value)| new.get(name) != Some(value))
-        };
-        let revoke_old_jwts =
-            (self.revoke_old_jwts).unwrap_or_else(|| claims.as_ref().is_some_and(takes_away));
+        let claims = (self.claims.apply_to(&current.claims))
+            .map(|object| fields::validate_claims(&object))
+            .transpose()?;
+        let changes_claims = claims.as_ref().is_some_and(|new| *new != current.claims);
+        let revoke_old_jwts = self.revoke_old_jwts.unwrap_or(changes_claims);
         Ok(Patch {
             session_id: current.id,
             expected_version: current.version,
@@ -214,9 +212,7 @@ impl SessionUpdate {
                 .apply_to(&current.attributes)
                 .map(|object| fields::validate_attributes(&object))
                 .transpose()?,
-            claims: claims
-                .map(|object| fields::validate_claims(&object))
-                .transpose()?,
+            claims,
             add_factor: self.add_factor.clone(),
             token,
             revoke_old_jwts,
@@ -238,6 +234,7 @@ impl SessionUpdate {
         }
         draft.attributes = patch.attributes.clone().unwrap_or(draft.attributes);
         draft.claims = patch.claims.clone().unwrap_or(draft.claims);
+        draft.tags = patch.tags.clone().unwrap_or(draft.tags);
         if patch.revoke_old_jwts || patch.add_factor.is_some() {
             draft.changed_at = REV_MAX;
         }

@@ -41,9 +41,8 @@ impl StoredSessions<'_> {
             let change = NonSessionChange::Expire(lifetime.ms());
             return Ok(self.update_non_session(non_session_key, change).await? > 0);
         }
-        let is_reclassified = |user: Option<&String>, had_ttl: bool| {
-            user.is_none() && had_ttl != has_ttl && self.call.state().needs_no_store_settings()
-        };
+        let is_reclassified =
+            |user: Option<&String>, had_ttl: bool| user.is_none() && had_ttl != has_ttl;
         let draft_result = self.with_draft_entry(token, |draft| {
             let had_ttl = draft.value().map(|stored| stored.ttl_ms.is_some());
             draft.has_session().then(|| draft.renew(lifetime))?;

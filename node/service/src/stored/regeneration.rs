@@ -55,9 +55,7 @@ impl StoredSessions<'_> {
         };
         let is_php =
             (login.stored_key).is_some_and(|key| key.writer == SessionWriter::ReadsBeforeWrite);
-        if let Some(reads) =
-            (self.recent_reads).filter(|_| is_php && state.needs_no_store_settings())
-        {
+        if let Some(reads) = (self.recent_reads).filter(|_| is_php) {
             reads.borrow_mut().ended_login = Some(login.clone());
         }
         (service.actors.closed_keys()).awaits_read(login.rev, service.clock.boot())
@@ -114,10 +112,7 @@ impl StoredSessions<'_> {
     /// request logs in, and how a request regenerates its ID again.
     pub(super) async fn deleted_empty_key(self, token: &TokenHash, read: Read) {
         let (service, application) = (self.call.service, self.application());
-        let is_new = {
-            let state = self.call.state();
-            state.needs_no_store_settings() && state.last_login(token, application).is_none()
-        };
+        let is_new = self.call.state().last_login(token, application).is_none();
         let may_carry = is_new && (service.actors.closed_keys()).follows_login(application, read);
         let page = ClosedKey {
             application: application.to_owned(),
@@ -137,10 +132,8 @@ impl StoredSessions<'_> {
         let now = self.call.now();
         let login = {
             let state = self.call.state();
-            (state.session_by_rev(read.index)).filter(|login| {
-                state.needs_no_store_settings()
-                    && state.session_status(login, now) != SessionStatus::Active
-            })
+            (state.session_by_rev(read.index))
+                .filter(|login| state.session_status(login, now) != SessionStatus::Active)
         };
         if let Some(login) = login {
             let key = ClosedKey {
@@ -192,10 +185,7 @@ impl StoredSessions<'_> {
         let is_first_login = || state.last_login(token, self.application()).is_none();
         // A request that moves a login finds its new key empty.
         let read = self.last_read(token);
-        if !state.needs_no_store_settings()
-            || read.is_some_and(|read| read.found != Found::Nothing)
-            || !is_first_login()
-        {
+        if read.is_some_and(|read| read.found != Found::Nothing) || !is_first_login() {
             return None;
         }
         let is_copy =

@@ -29,8 +29,6 @@ static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user_paths: Arc<[String]>,
-    /// Whether every node can guess users and store records, as of level 27.
-    pub(super) needs_no_settings: bool,
     /// Whether the application has logins that aren't guesses, so that its sessions look different.
     has_known_logins: bool,
     /// The application's identity providers, if any, and the current time.
@@ -55,7 +53,6 @@ impl Service {
             has_known_logins: counts.with_user > counts.guessed,
             store: state.application_store(application).cloned(),
             default_user_paths: self.user_fields.clone(),
-            needs_no_settings: state.needs_no_store_settings(),
             providers: state
                 .application_providers(application)
                 .map(|providers| (providers.clone(), self.cluster.now())),
@@ -98,8 +95,7 @@ impl ValueReader {
         key: &[u8],
         parsed: &ParsedValue,
     ) -> bool {
-        self.needs_no_settings
-            && parsed.inspection.user.is_none()
+        parsed.inspection.user.is_none()
             && parsed.link.is_none()
             && !parsed.inspection.is_session_format
             && !is_credential_key(key)
@@ -121,7 +117,7 @@ impl ValueReader {
         value: &[u8],
         expires_at: Timestamp,
     ) -> Option<DatabaseCopy> {
-        let empty_value = empty_session(key, value).filter(|_| self.needs_no_settings)?;
+        let empty_value = empty_session(key, value)?;
         Some(DatabaseCopy {
             expires_at,
             empty_value,
@@ -133,7 +129,7 @@ impl ValueReader {
     }
 
     fn guesses_users(&self) -> bool {
-        self.needs_no_settings && self.configured_user_paths().is_none() && !self.has_no_logins()
+        self.configured_user_paths().is_none() && !self.has_no_logins()
     }
 
     fn fields(&self) -> Option<&SessionFields> {

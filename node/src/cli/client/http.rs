@@ -156,7 +156,7 @@ impl NodeClient {
     }
 
     pub(crate) fn get(&self, path: &str) -> Result<NodeResponse, CliError> {
-        self.get_with_headers(path, &[])
+        self.read_response(self.send(Method::GET, path, &[], None)?)
     }
 
     /// Returns the finding that says whether the user has a session, and which IDs exist otherwise.
@@ -168,14 +168,6 @@ impl NodeClient {
         let mut path = format!("/v1/findings?user_id={}", encode_segment(user));
         path.extend(application.map(|name| format!("&application={}", encode_segment(name))));
         Ok(self.get(&path)?.parse::<Checkup>()?.findings)
-    }
-
-    pub(crate) fn get_with_headers(
-        &self,
-        path: &str,
-        headers: &[(&str, &str)],
-    ) -> Result<NodeResponse, CliError> {
-        self.read_response(self.send(Method::GET, path, headers, None)?)
     }
 
     /// Checks that a GET request succeeds, without reading the body, which may be an endless

@@ -46,7 +46,7 @@ impl State {
 
     /// Returns each kind of tombstone with the age at which it can be deleted. A stored session's
     /// tombstone stops slow requests from undoing a logout, so it has a higher minimum age. Each
-    /// kind is deleted in order, so a kind is omitted while the feed needs its oldest tombstone.
+    /// kind is deleted in order, so a kind is omitted while a revocation retains its oldest tombstone.
     fn tombstone_queues(&self, age_ms: u64) -> impl Iterator<Item = (&Tombstones, u64)> {
         let stored_age_ms = age_ms.max(STORED_TOMBSTONE_RETENTION_MIN_MS);
         let is_listed = |(_, rev): &(Timestamp, LogIndex)| self.is_tombstone_listed(*rev);

@@ -12,15 +12,13 @@ use std::ops::Range;
 pub(crate) struct SessionSets {
     with_user: SessionBitmap,
     anonymous: SessionBitmap,
-    ended_with_user: SessionBitmap,
-    ended_anonymous: SessionBitmap,
+    ended: SessionBitmap,
 }
 
 impl SessionSets {
     fn set_for(&mut self, session: &Session) -> &mut SessionBitmap {
         match (&session.ended, &session.user_id) {
-            (Some(_), Some(_)) => &mut self.ended_with_user,
-            (Some(_), None) => &mut self.ended_anonymous,
+            (Some(_), _) => &mut self.ended,
             (None, Some(_)) => &mut self.with_user,
             (None, None) => &mut self.anonymous,
         }
@@ -43,25 +41,6 @@ impl SessionSets {
         merge(
             self.with_user.range(revs.start, revs.end),
             self.anonymous.range(revs.start, revs.end),
-        )
-    }
-
-    /// Returns the live and ended sessions in `revs`, oldest first.
-    pub(crate) fn all(
-        &self,
-        revs: Range<LogIndex>,
-        with_anonymous: bool,
-    ) -> impl Iterator<Item = LogIndex> {
-        let anonymous_end = if with_anonymous { revs.end } else { 0 };
-        merge(
-            merge(
-                self.with_user.range(revs.start, revs.end),
-                self.ended_with_user.range(revs.start, revs.end),
-            ),
-            merge(
-                self.anonymous.range(revs.start, anonymous_end),
-                self.ended_anonymous.range(revs.start, anonymous_end),
-            ),
         )
     }
 }

@@ -17,6 +17,9 @@ pub(crate) struct Label(u64);
 impl ChunkKey for (Label, LogIndex) {}
 
 impl Label {
+    /// Leads to the revocations of an application or of all sessions.
+    pub(crate) const EVERY_LOGIN: Self = Self(0);
+
     pub(crate) fn from_text(text: &str) -> Self {
         Self(key_prefix(digest(&SHA256, text.as_bytes()).as_ref()))
     }
@@ -29,8 +32,9 @@ impl Label {
     pub(crate) fn from_selection(selection: &Selection) -> Self {
         let text = selection.user_id.as_ref().or(selection.tag.as_ref());
         match (text, selection.provider) {
+            (Some(text), _) => Self::from_text(text),
             (None, Some(provider)) => Self::from_provider(provider),
-            (text, _) => Self::from_text(text.map_or("", String::as_str)),
+            (None, None) => Self::EVERY_LOGIN,
         }
     }
 

@@ -4,7 +4,6 @@
 
 use crate::table::Record;
 use crate::{EXACT_COUNT_MAX, State};
-use curfew_model::command::EXPANDED_SESSIONS_MAX;
 use curfew_model::domain::{
     Application, ApplicationScope, CONSOLE_CLIENT_ID, LogIndex, Session, SessionStatus, Timestamp,
     UserGroup,
@@ -95,50 +94,35 @@ impl State {
     /// Builds the scope with which the current entry revokes an application's `count` sessions.
     pub(crate) fn application_scope(&self, name: &str, count: u64) -> ApplicationScope {
         let rev_below = self.last_applied;
+        let scope = ApplicationScope {
+            name: name.to_owned(),
+            rev_below,
+            users: self.user_group(name),
+            list_from: rev_below,
+            revokes_all_earlier: false,
+        };
+        if self.has_one_feed_dialect() {
+            return scope;
+        }
         let oldest = |name| self.indexes.application_revs(name, rev_below).next();
         // Verifiers never see console sessions, which have no JWTs.
         let names = self.indexes.by_application.names();
         let others = names.filter(|other| ![name, CONSOLE_CLIENT_ID].contains(other));
         let oldest_other = others.filter_map(oldest).min().unwrap_or(rev_below);
         let oldest_own = oldest(name).unwrap_or(rev_below);
-        let revokes_all_earlier = count > EXPANDED_SESSIONS_MAX as u64 && oldest_own < oldest_other;
+        let revokes_all_earlier = count > 10_000 && oldest_own < oldest_other;
         ApplicationScope {
-            name: name.to_owned(),
-            rev_below,
-            users: self.user_group(name),
             list_from: if revokes_all_earlier {
                 oldest_other
             } else {
                 oldest_own
             },
             revokes_all_earlier,
+            ..scope
         }
     }
 
-    /// Lists the sessions that a retained revocation of an application ended, starting at `from`.
-    /// Reads at most `max` records, and also returns the `rev` to resume from.
-    #[must_use]
-    pub fn list_revoked_sessions(
-        &self,
-        scope: &ApplicationScope,
-        from: LogIndex,
-        max: usize,
-        with_anonymous: bool,
-    ) -> (Vec<Session>, Option<LogIndex>) {
-        let sessions = self.indexes.by_application.get(&scope.name);
-        let mut revs = sessions.all(from.max(scope.list_from)..scope.rev_below, with_anonymous);
-        let scanned = revs
-            .by_ref()
-            .take(max)
-            .filter_map(|rev| self.tables.sessions.get(rev));
-        let revoked = scanned.filter(|session| {
-            let status = self.session_status(session, self.last_applied_at());
-            matches!(status, SessionStatus::Ended(end) if end.index == scope.rev_below)
-        });
-        (revoked.collect(), revs.next())
-    }
-
-    /// Whether [`State::list_revoked_sessions`] still needs this tombstone (G3).
+    /// Whether an application's revocation retains this tombstone. See [`ApplicationScope::list_from`].
     pub(crate) fn is_tombstone_listed(&self, rev: LogIndex) -> bool {
         let end = self
             .tables

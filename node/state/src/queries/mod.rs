@@ -11,6 +11,7 @@ mod export;
 pub(crate) mod late_saves;
 mod old_late_saves;
 pub(crate) mod operations;
+mod overlaps;
 mod read;
 pub(crate) mod search;
 mod stored_sessions;

@@ -7,17 +7,19 @@ use crate::limits::REVOCATION_HEADROOM_PER_SESSION;
 use crate::rows::OperationRecord;
 use crate::{REQUEST_DURATION_MAX_MS, REVOCATIONS_MAX, State};
 use curfew_model::command::{
-    Action, LISTED_SESSIONS_MAX, Overlap, Reach, Rejection, RequestGuard, Selection, Selector,
-    UserSelector,
+    Action, LISTED_SESSIONS_MAX, Reach, Rejection, Selection, Selector, UserSelector,
 };
-use curfew_model::domain::{LogIndex, Session, SessionStatus, Subject, Timestamp};
+use curfew_model::domain::{
+    CLAIMS_MAX_BYTES, LogIndex, Session, SessionStatus, Subject, Timestamp, merge_patch,
+    to_canonical_string,
+};
 use curfew_model::paging::page_size;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// The maximum number of sessions or operations that one call reads, because it blocks writers.
-const SCAN_MAX: usize = 2_000;
+pub(super) const SCAN_MAX: usize = 2_000;
 /// Other writes wait while a batch is applied, so batches have this size unless they are behind schedule.
 const BATCH_MIN: u64 = 50;
 /// The schedule of an operation.
@@ -33,13 +35,16 @@ pub(crate) struct Candidate<'a> {
     pub(crate) tags: &'a [String],
     pub(crate) provider: Option<Subject>,
     pub(crate) application: &'a str,
-    pub(crate) started_at: Timestamp,
+    /// `None` for a login, which counts as issued when its request began.
+    pub(crate) started_at: Option<Timestamp>,
 }
 
 impl Candidate<'_> {
-    fn labels(self) -> impl Iterator<Item = Label> {
+    pub(super) fn labels(self) -> impl Iterator<Item = Label> {
         let texts = (self.user_id.into_iter()).chain(self.tags.iter().map(String::as_str));
-        (texts.map(Label::from_text)).chain(self.provider.map(Label::from_provider))
+        (texts.map(Label::from_text))
+            .chain(self.provider.map(Label::from_provider))
+            .chain(self.user_id.map(|_| Label::EVERY_LOGIN))
     }
 }
 
@@ -103,16 +108,20 @@ impl State {
             tags: &session.tags,
             provider: self.link(session.rev).map(|link| link.client),
             application: &session.client_id,
-            started_at: session.started_at,
+            started_at: Some(session.started_at),
         }
     }
 
     /// Ignores the selection's exception.
-    fn matches_candidate(&self, selection: &Selection, candidate: Candidate<'_>) -> bool {
+    pub(super) fn matches_candidate(
+        &self,
+        selection: &Selection,
+        candidate: Candidate<'_>,
+    ) -> bool {
         (selection.user_id.as_deref()).is_none_or(|user| candidate.user_id == Some(user))
             && (selection.tag.as_ref()).is_none_or(|tag| candidate.tags.contains(tag))
             && (selection.provider).is_none_or(|provider| candidate.provider == Some(provider))
-            && (selection.issued_before).is_none_or(|time| candidate.started_at < time)
+            && (selection.issued_before).is_none_or(|time| candidate.started_at < Some(time))
             && self.selects_application(selection, candidate.application)
     }
 
@@ -193,38 +202,27 @@ impl State {
             .collect()
     }
 
-    /// Rejects a write if another request's operation selects its result, unless the write's request
-    /// is known to have begun after that operation.
-    pub(crate) fn check_overlap(
+    /// Applies a merge patch to a session's claims. Returns `None` if that would make them too large.
+    pub(crate) fn merge_claims(
         &self,
-        request: Option<RequestGuard>,
-        result: Candidate<'_>,
-        now: Timestamp,
-    ) -> Result<(), Rejection> {
-        let Some((request, cluster)) = request.zip(self.cluster()) else {
-            return Ok(());
-        };
-        let newest_with = |label: Label| {
-            let keys = label.keys_from(request.after.saturating_add(1));
-            let records = (self.indexes.operations.retained.range(keys).rev())
-                .filter_map(|(_, index)| self.operation(*index));
-            // If there are too many to compare, assume that the next one matches.
-            let is_match = |(scanned, record): &(usize, &Arc<OperationRecord>)| {
-                *scanned == SCAN_MAX
-                    || record.request_id != Some(request.id)
-                        && self.matches_candidate(&record.selection, result)
-            };
-            records.enumerate().find(is_match).map(|(_, record)| record)
-        };
-        let newest = (result.labels().filter_map(newest_with)).max_by_key(|record| record.index);
-        newest.map_or(Ok(()), |record| {
-            Err(Rejection::Superseded(Overlap {
-                cluster: cluster.cluster_id,
-                index: record.index,
-                at: record.at,
-                checked_at: now,
-            }))
-        })
+        attributes: &str,
+        claims: &str,
+        patch: &str,
+    ) -> Option<String> {
+        let mut merged = serde_json::from_str(claims).unwrap_or_default();
+        merge_patch(&mut merged, serde_json::from_str(patch).unwrap_or_default());
+        let merged = to_canonical_string(&merged);
+        let fits = merged.len() <= CLAIMS_MAX_BYTES
+            && Session::data_bytes_of(attributes, &merged) <= self.policy().session_data_max_bytes;
+        (fits || merged.len() <= claims.len()).then_some(merged)
+    }
+
+    /// Whether the session's claims stay within their limits if this merge patch is applied.
+    pub fn can_merge_claims(&self, session: &Session, patch: &str) -> bool {
+        // Most sessions are far below the limits, so their claims need not be parsed.
+        let bytes_max = session.attributes.len() + session.claims.len() + patch.len();
+        bytes_max as u64 <= (self.policy().session_data_max_bytes).min(CLAIMS_MAX_BYTES as u64)
+            || (self.merge_claims(&session.attributes, &session.claims, patch)).is_some()
     }
 
     pub(crate) fn oldest_finished_operation(&self) -> Option<(LogIndex, Timestamp)> {

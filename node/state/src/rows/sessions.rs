@@ -260,12 +260,15 @@ pub struct OperationTotals {
     pub changed: u64,
     /// The revoked sessions by application.
     pub applications: BTreeMap<String, u64>,
+    /// The sessions that a change skipped, because their claims grew after the proposer checked them.
+    #[serde(with = "Since::<28>")]
+    pub too_large: u64,
 }
 
 impl OperationTotals {
     #[must_use]
     pub fn sessions(&self) -> u64 {
-        self.revoked + self.changed
+        self.revoked + self.changed + self.too_large
     }
 
     pub fn add_revoked(&mut self, session: &Session) {

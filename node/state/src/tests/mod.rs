@@ -207,6 +207,7 @@ fn start(user: &str, n: u8) -> Start {
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     }
 }
 
@@ -215,6 +216,7 @@ fn revoke(selector: Selector) -> Command {
         selector,
         reason: Some("logout".to_owned()),
         revoked_by: "root".to_owned(),
+        request_id: None,
     })
 }
 

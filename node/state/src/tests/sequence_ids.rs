@@ -108,6 +108,7 @@ fn late_attempt_of_no_op_revocation_does_not_revoke_new_session() {
         selector: Selector::Token(token(1)),
         reason: None,
         revoked_by: "shop".to_owned(),
+        request_id: None,
     };
     for command in [end_session(1).into(), Command::Revoke(revoke)] {
         let mut env = TestEnv::at_newest_level();

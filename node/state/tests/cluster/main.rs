@@ -26,6 +26,7 @@ fn revoking_many_sessions_writes_few_rows() {
         selector: Selector::IssuedBefore(REVOKED_AT),
         reason: Some("logout".to_owned()),
         revoked_by: "root".to_owned(),
+        request_id: None,
     });
     let ApplyResult { outcome, rows, .. } = apply(&mut state, REVOKED_AT, revoke);
     assert_eq!(outcome, Outcome::Count(SESSIONS));
@@ -108,5 +109,6 @@ fn start(number: u64) -> Command {
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! LOCK        held by the process that uses the directory
-//! FORMAT      curfew-store / format 4 / store <uuid>; written last, so a store with this file is complete
+//! FORMAT      curfew-store / format 5 / store <uuid>; written last, so a store with this file is complete
 //! history     this node's startups, and what it knows about other disks (history.rs)
 //! cluster     the cluster id, eight hexadecimal digits; written when the node forms or joins a cluster
 //! marker      what this disk must contain (marker.rs); marker.part is the spare file for the next write
@@ -33,7 +33,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::info;
 
-const FORMAT_VERSION: u16 = 4;
+const FORMAT_VERSION: u16 = 5;
+/// The same layout, which the previous release opens. A directory keeps this format for as long as
+/// its node can be rolled back.
+const PREVIOUS_FORMAT_VERSION: u16 = 4;
 /// The format that `log/old_formats.rs` converts.
 const OLD_FORMAT_VERSION: u16 = 3;
 const MAGIC_LINE: &str = "curfew-store";
@@ -280,6 +283,19 @@ impl Identity {
         self.0.store_id
     }
 
+    /// Makes the previous release refuse this directory before it writes anything. Blocking.
+    pub fn exclude_previous_release(&self) -> Result<(), StoreError> {
+        let IdentityInner {
+            directory,
+            store_id,
+            ..
+        } = &*self.0;
+        match read_header(&directory.format_path()) {
+            Ok(Some((FORMAT_VERSION, _))) => Ok(()),
+            _ => directory.write_current_format(*store_id),
+        }
+    }
+
     /// Returns the cluster ID, or `None` if the node has not formed or joined a cluster yet.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
@@ -463,7 +479,7 @@ fn read_header(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
         .and_then(|line| line.strip_prefix("format "))
         .unwrap_or_default()
         .to_owned();
-    let supported = [OLD_FORMAT_VERSION, FORMAT_VERSION];
+    let supported = [OLD_FORMAT_VERSION, PREVIOUS_FORMAT_VERSION, FORMAT_VERSION];
     let Some(format) = supported
         .into_iter()
         .find(|version| found == version.to_string())
@@ -515,7 +531,7 @@ mod tests {
         );
         assert_eq!(
             fs::read_to_string(settings.data_dir.join("FORMAT")).unwrap(),
-            "curfew-store\nformat 4\nstore abababab-abab-abab-abab-abababababab\n"
+            "curfew-store\nformat 5\nstore abababab-abab-abab-abab-abababababab\n"
         );
         drop(first_open);
         let second_open = Directory::open(&settings, StoreUuid([1; 16])).unwrap();

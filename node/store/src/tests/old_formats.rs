@@ -95,7 +95,7 @@ fn assert_conversion(create: impl Fn() -> TestDir, log: &[LogEntry], committed: 
         }
         let dir = test_dir.settings().data_dir;
         let header = fs::read_to_string(dir.join("FORMAT")).unwrap();
-        assert!(header.contains("format 4") && !dir.join("log/segments.part").exists());
+        assert!(header.contains("format 5") && !dir.join("log/segments.part").exists());
         let db =
             database::Database::open(&dir.join("log"), 1 << 20, STORE_ID, Arc::new(DataSyncer));
         let db = db.unwrap();

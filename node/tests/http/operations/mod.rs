@@ -2,6 +2,7 @@
 
 mod overlap;
 mod replaced_tokens;
+mod selectors;
 
 use crate::feed::EventStream;
 use crate::node::{HttpNode, HttpSession, node, start_node};

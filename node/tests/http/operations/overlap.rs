@@ -56,3 +56,23 @@ fn update_cannot_undo_a_change_or_switch_into_a_revoked_tag() {
     let response = update(json!({"attributes": {"theme": "dark"}})).expect(200, "");
     assert_eq!(response.body["session"]["claims"]["role"], "guest");
 }
+
+#[test]
+fn login_includes_a_change_once_it_says_when_its_request_began() {
+    let change = json!({"tag": "overlap:plan", "claims": {"plan": "free"}});
+    node().post(CHANGE, &change).expect(200, "");
+    let login =
+        json!({"user_id": "overlap-cy", "tags": ["overlap:plan"], "claims": {"plan": "pro"}});
+    let rejected = post("login", "/v1/sessions", &login).expect(409, "request_superseded");
+    assert_eq!(rejected.body["superseded_by"]["kind"], "change");
+    let at_ms = rejected.body["superseded_by"]["at_ms"].as_u64().unwrap();
+    let send = |started: &str| {
+        let headers = [("Curfew-Request", "login"), ("Curfew-Started", started)];
+        node().request_with_headers("POST", "/v1/sessions", &headers, Some(&login))
+    };
+    send("soon").expect(400, "invalid_request");
+    for (started_ms, plan) in [(at_ms, "free"), (at_ms + 1, "pro")] {
+        let response = send(&started_ms.to_string()).expect(201, "");
+        assert_eq!(response.body["session"]["claims"]["plan"], plan);
+    }
+}

@@ -34,8 +34,7 @@ fn one_entry_revokes_the_others_and_replaces_the_kept_token() {
         .expect(400, "invalid_field");
     expect_token(node, &other, 200, "");
 
-    let scopes = "Curfew-Scopes: session, user, all, key, change\r\n";
-    let streams = [scopes, ""].map(|header| EventStream::open(node, "", header));
+    let mut stream = EventStream::open(node, "", "");
     let [response, retry] = [(); 2].map(|()| {
         let key = [("Idempotency-Key", "a-key-for-a-password-change")];
         let response = node.request_with_headers("POST", REVOKE, &key, Some(&body(&kept)));
@@ -45,13 +44,11 @@ fn one_entry_revokes_the_others_and_replaces_the_kept_token() {
     assert_eq!(response["session_token"], retry["session_token"]);
     assert_replaced(node, &kept, &response);
     expect_token(node, &other, 401, "session_revoked");
-    let scopes = streams.map(|mut stream| {
-        let event = stream.next_named("revocation").data;
-        assert_eq!(event["index"], response["index"]);
-        let revocations = event["revocations"].as_array().unwrap().iter();
-        Value::from_iter(revocations.map(|revocation| revocation["scope"].clone()))
-    });
-    assert_eq!(scopes, [json!(["user", "change"]), json!(["user"])]);
+    let event = stream.next_named("revocation").data;
+    assert_eq!(event["index"], response["index"]);
+    let revocations = event["revocations"].as_array().unwrap().iter();
+    let scopes = Vec::from_iter(revocations.map(|revocation| &revocation["scope"]));
+    assert_eq!(scopes, ["user", "change"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::immediate_changes::{start_verifier, verify_when_fresh};
 use crate::node::start_with_default_timers;
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[test]
 fn every_consumer_learns_of_a_revoked_application() {
@@ -27,26 +27,13 @@ fn every_consumer_learns_of_a_revoked_application() {
     let later = node.create_session_with(&json!({"user_id": "ada"}));
     assert!(verify_when_fresh(&verifier, &later.jwt).is_ok());
 
-    let get = |path: &str, scopes| {
-        let response = node.request_with_headers("GET", path, &[("Curfew-Scopes", scopes)], None);
-        response.expect(200, "").body
-    };
-    let fields = |body: &Value, name: &str| -> Vec<Value> {
-        let revocations = body["revocations"].as_array().unwrap().iter();
-        revocations
-            .map(|revocation| revocation[name].clone())
-            .collect()
-    };
-    let ids = sessions.each_ref().map(|session| session.id.as_str());
     let export = format!("/v1/revocations/export?after={}", sessions[2].position);
     for path in ["/v1/revocations", &export] {
-        assert_eq!(fields(&get(path, "application"), "scope"), ["application"]);
-        assert_eq!(fields(&get(path, "change"), "session_id"), ids);
+        let body = node.get(path).expect(200, "").body;
+        let revocations = body["revocations"].as_array().unwrap();
+        assert_eq!(
+            Vec::from_iter(revocations.iter().map(|found| &found["scope"])),
+            ["application"]
+        );
     }
-    let first = get("/v1/revocations?limit=2", "change");
-    let next = format!(
-        "/v1/revocations?cursor={}",
-        first["next_cursor"].as_str().unwrap()
-    );
-    assert_eq!(fields(&get(&next, "change"), "session_id"), ids[2..]);
 }

@@ -10,8 +10,6 @@ use curfew_verifier::{Refused, Verified, Verifier};
 use serde_json::{Value, json};
 use test_support::wait_until;
 
-const CHANGE_SCOPE_HEADER: &str = "Curfew-Scopes: session, user, all, key, change\r\n";
-
 fn demote_to_guest(node: HttpNode, session: &HttpSession, extra_fields: &Value) -> Value {
     let mut body = json!({"claims": {"role": "guest"}, "apply": "now"});
     for (name, value) in extra_fields.as_object().expect("an object") {
@@ -110,58 +108,26 @@ fn update_replaces_a_jwt_that_cannot_be_exchanged() {
 }
 
 #[test]
-fn change_events_reach_only_subscribers_that_support_them() {
+fn change_reaches_the_stream_and_the_list() {
     let (node, _stopper) = start_node("http-change-feed");
     let session = create_admin_session(node, "ada");
-    let mut new_stream = EventStream::open(node, "?ack=1", CHANGE_SCOPE_HEADER);
-    let mut legacy_stream = EventStream::open(node, "?ack=1", "");
+    let live = EventStream::open(node, "?ack=1", "");
     let update = demote_to_guest(node, &session, &json!({}));
     assert_eq!(update["session"]["claims"], json!({"role": "guest"}));
-    assert_eq!(update["older_verifiers"], 1, "{update}");
-    let event = new_stream.next_named("revocation").data;
-    assert_eq!(
-        (&event["index"], &event["revocations"][0]["scope"]),
-        (&update["index"], &json!("change"))
+    let resumed = EventStream::open(
+        node,
+        "",
+        &format!("Last-Event-ID: {}\r\n", session.position),
     );
-    assert_eq!(event["revocations"][0]["session_id"], session.id.as_str());
-    let revocation = node
-        .post(
-            "/v1/sessions/revoke",
-            &json!({"session_id": session.id, "reason": "logout"}),
-        )
-        .expect(200, "");
-    let first = legacy_stream.next_named("revocation").data;
-    assert_eq!(
-        first["index"], revocation.body["index"],
-        "the change is omitted"
-    );
-
-    let count_entries = |headers: &[(&str, &str)]| {
-        let list = node.request_with_headers("GET", "/v1/revocations?limit=1000", headers, None);
-        let revocations = list.expect(200, "").body["revocations"].clone();
-        let entries = revocations.as_array().expect("a list").iter();
-        entries
-            .filter(|entry| entry["session_id"] == session.id.as_str())
-            .count()
-    };
-    assert_eq!(
-        (
-            count_entries(&[]),
-            count_entries(&[("Curfew-Scopes", "change")])
-        ),
-        (1, 2)
-    );
-    let resume_header = format!("Last-Event-ID: {}\r\n", session.position);
-    let mut stream = EventStream::open(node, "", &(resume_header.clone() + CHANGE_SCOPE_HEADER));
-    assert_eq!(
-        stream.next_named("revocation").data["index"],
-        update["index"]
-    );
-    let mut stream = EventStream::open(node, "", &resume_header);
-    assert_eq!(
-        stream.next_named("revocation").data["index"],
-        revocation.body["index"]
-    );
+    let events = [live, resumed].map(|mut stream| stream.next_named("revocation").data);
+    let list = node.get("/v1/revocations").expect(200, "").body;
+    for body in events.iter().chain([&list]) {
+        let fields = ["index", "scope", "session_id"].map(|name| &body["revocations"][0][name]);
+        assert_eq!(
+            json!(fields),
+            json!([update["index"], "change", session.id])
+        );
+    }
 }
 
 #[test]
@@ -204,7 +170,6 @@ fn verifier_rejects_outdated_jwt_after_confirmation() {
         verify(&session.jwt).as_ref().map_err(Refused::code),
         Err("session_changed")
     );
-    assert_eq!(update["older_verifiers"], 0);
     assert_eq!(update["confirmed"]["verifiers"]["unbounded"], 0, "{update}");
     let renewal = node
         .authenticate(&json!({"session_token": session.token}))
@@ -223,7 +188,7 @@ fn confirm_cannot_wait_for_the_next_jwt() {
         .expect(400, "invalid_field");
     change(json!({"claims": {"a": 1}, "apply": "soon"})).expect(400, "invalid_field");
     let response = change(json!({"claims": {"a": 1}, "apply": "next_jwt"})).expect(200, "");
-    assert!(response.body.get("older_verifiers").is_none());
+    assert!(response.body.get("elapsed_ms").is_none());
     node.authenticate(&json!({"session_jwt": session.jwt}))
         .expect(200, "");
 }

@@ -146,6 +146,7 @@ impl Cluster {
             selector,
             reason: None,
             revoked_by: "root".to_owned(),
+            request_id: None,
         }));
     }
 

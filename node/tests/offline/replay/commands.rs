@@ -137,6 +137,7 @@ impl<'a> Generator<'a> {
                 selector: Selector::Application(self.application()),
                 reason: None,
                 revoked_by: "root".to_owned(),
+                request_id: None,
             }),
             Kind::StartOperation => Command::StartOperation(Box::new(self.operation())),
             Kind::ContinueOperation => match state.operation_to_continue(self.now) {
@@ -278,6 +279,7 @@ impl Generator<'_> {
             tags: self.tags().unwrap_or_default(),
             max_age_ms: self.limits().max_age_ms,
             request: self.request_guard(),
+            sessions_per_user_tag: None,
         }
     }
 
@@ -337,6 +339,7 @@ impl Generator<'_> {
         self.one_in_at_27(4).then(|| RequestGuard {
             id: [self.one_of([1, 2]); 16],
             after: self.one_of([0, self.state.last_applied()]),
+            started_at: None,
         })
     }
 

@@ -614,6 +614,7 @@ impl LogBuilder {
                     selector,
                     reason: None,
                     revoked_by,
+                    request_id: None,
                 })
             }
             LogStep::RevokeVersion { pick, version } => {
@@ -625,6 +626,7 @@ impl LogBuilder {
                     }),
                     reason: None,
                     revoked_by,
+                    request_id: None,
                 })
             }
             LogStep::RevokeUser { user, except } => {
@@ -639,6 +641,7 @@ impl LogBuilder {
                     selector,
                     reason: Some("all".to_owned()),
                     revoked_by,
+                    request_id: None,
                 })
             }
             LogStep::RevokeBefore { ago_ms } => {
@@ -648,6 +651,7 @@ impl LogBuilder {
                     selector,
                     reason: None,
                     revoked_by,
+                    request_id: None,
                 })
             }
             LogStep::RevokeListed { picks } => {
@@ -661,6 +665,7 @@ impl LogBuilder {
                     selector,
                     reason: None,
                     revoked_by,
+                    request_id: None,
                 })
             }
             LogStep::FinalizeEndings { max } => {
@@ -886,5 +891,6 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     }
 }

@@ -616,18 +616,6 @@ impl Cluster {
         (&mut task.0).await.ok()
     }
 
-    /// Counts the verifiers that do not support session changes, and therefore accept a changed
-    /// session's older JWTs until they expire. Returns `None` if any member fails to respond.
-    pub async fn count_legacy_verifiers(&self) -> Option<u64> {
-        let confirmations = self.0.confirmations.clone();
-        let mut task = AbortOnDrop(
-            self.0
-                .runtime
-                .spawn(async move { confirmations.count_legacy_verifiers().await }),
-        );
-        (&mut task.0).await.ok().flatten()
-    }
-
     /// Builds a snapshot on this node and returns its last index. Waits at most a minute.
     ///
     /// # Errors

@@ -47,9 +47,7 @@ impl Handler for ClusterCore {
             PeerRequest::Info => PeerResponse::Info(self.status.node_info()),
             PeerRequest::Health => PeerResponse::Health(self.status.health()),
             PeerRequest::Confirm(query) => self.confirmations.handle_request(&query).await,
-            PeerRequest::OlderVerifiers => {
-                PeerResponse::OlderVerifiers(self.acks.hub.legacy_verifier_count())
-            }
+            PeerRequest::OlderVerifiers => PeerResponse::OlderVerifiers(0),
             PeerRequest::Redis => PeerResponse::Redis(self.redis.load().as_deref().cloned()),
             PeerRequest::Endpoints => {
                 PeerResponse::Endpoints(self.local.settings.endpoints.clone())

@@ -14,7 +14,7 @@ use curfew_model::command::{Command, Request};
 use curfew_state::State;
 
 /// The release that introduced [`OLDEST_SERVED_LEVEL`].
-pub(crate) const PREVIOUS_RELEASE: &str = "0.6.0";
+pub(crate) const PREVIOUS_RELEASE: &str = "0.7.0";
 
 pub(crate) fn is_closed(state: &State) -> bool {
     state.cluster().is_some() && !state.has_level(OLDEST_SERVED_LEVEL)

@@ -5,9 +5,9 @@ use super::handshake::lookup_member;
 use super::join::AdmissionResponse;
 use super::local_node::LocalNode;
 use super::wire::{
-    CallRejection, Envelope, FramedStream, Hello, InvitedNode, MemberFault, OLDEST_PROTOCOL,
-    PeerRequest, PeerResponse, PeerVoteRequest, PeerVoteResponse, Pong, REJECTED_NOT_MEMBER,
-    REJECTED_UNAVAILABLE, TransferRequest, WireError, write_queued,
+    CallRejection, Envelope, FramedStream, Hello, InvitedNode, PeerRequest, PeerResponse,
+    PeerVoteRequest, PeerVoteResponse, Pong, REJECTED_NOT_MEMBER, REJECTED_UNAVAILABLE,
+    TransferRequest, WireError, write_queued,
 };
 use crate::raft::engine::types::{to_log_id, to_log_pos, to_raft_vote, to_store_vote};
 use bytes::Bytes;
@@ -79,34 +79,12 @@ async fn read_requests<H: Handler>(
         let hello = hello.clone();
         let responses = responses.clone();
         tokio::spawn(async move {
-            let mut body = respond(&local, &*handler, &hello, body).await;
-            if hello.protocol == OLDEST_PROTOCOL {
-                downgrade(&mut body);
-            }
+            let body = respond(&local, &*handler, &hello, body).await;
             let _ = responses
                 .send(Bytes::from(codec::encode(&Envelope { request_id, body })))
                 .await;
             drop(permit);
         });
-    }
-}
-
-/// Removes what the previous release can't decode.
-fn downgrade(response: &mut PeerResponse) {
-    match response {
-        PeerResponse::Pong(Pong {
-            report: Some(report),
-            ..
-        }) => report.host = None,
-        PeerResponse::Members(members) => {
-            for member in members {
-                member.host = None;
-                if member.fault == Some(MemberFault::LowMemory) {
-                    member.fault = Some(MemberFault::Behind);
-                }
-            }
-        }
-        _ => {}
     }
 }
 

@@ -6,16 +6,15 @@
 //! single read of the state, so that nothing can be missed.
 
 use crate::request::call::{Call, HandlerResult};
-use crate::routes::revocations::{parse_position, supported_scopes};
+use crate::routes::revocations::parse_position;
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use curfew_backup::format::{
     ChangedSession, EarlyEnd, ExistingApiKey, ExportPart, ExportedPolicy, ExportedRevocation,
 };
-use curfew_consensus::feed::SupportedScopes;
 use curfew_model::domain::{
-    ClusterId, Fingerprint, LogIndex, Policy, Position, Revocation, RevocationEntry, Session,
-    SessionId, Timestamp,
+    ClusterId, Fingerprint, LogIndex, Policy, Position, RevocationEntry, Session, SessionId,
+    Timestamp,
 };
 use curfew_model::serde_string::AsText;
 use curfew_service::consistency::ReadConsistency;
@@ -28,8 +27,6 @@ use tokio::task::spawn_blocking;
 const REVOCATIONS_MAX: usize = 100_000;
 /// Maximum number of changed sessions per response (about 45 MB).
 const CHANGED_SESSIONS_MAX: usize = 500_000;
-/// Maximum number of session records to read for a caller that needs applications expanded.
-const EXPANSION_SCAN_MAX: usize = 500_000;
 const TOO_MANY_REVOCATIONS: &str = "too much has ended since that position";
 
 /// Returns everything that ended after the `after` position. The `until` parameter is that
@@ -58,12 +55,7 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
         .cluster
         .cluster_id()
         .ok_or_else(problems::not_formed)?;
-    let scopes = supported_scopes(call.headers())?;
-    let snapshot = {
-        let state = call.shared.cluster.view().read();
-        ExportSnapshot::capture(&state, cluster, after, since)?
-            .expand_applications(&state, scopes)?
-    };
+    let snapshot = ExportSnapshot::capture(&call.service().state(), cluster, after, since)?;
     let part = build_export(snapshot, until).await?;
     Ok(HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "no-store"))
@@ -134,34 +126,6 @@ enum ChangedSessions {
 }
 
 impl ExportSnapshot {
-    /// Replaces each revoked application with its sessions, unless the caller supports that scope.
-    fn expand_applications(
-        mut self,
-        state: &State,
-        scopes: SupportedScopes,
-    ) -> Result<Self, Problem> {
-        let mut remaining = EXPANSION_SCAN_MAX;
-        for entry in &mut self.revocations {
-            let Some(scope) = scopes.application_to_expand(entry) else {
-                continue;
-            };
-            let (sessions, None) = state.list_revoked_sessions(scope, 0, remaining, true) else {
-                return Err(gap_error(TOO_MANY_REVOCATIONS));
-            };
-            remaining -= sessions.len();
-            let mut revocations = entry.revocations[1..].to_vec();
-            revocations.extend(scope.unlisted_scope().map(|all| Revocation::new(all, None)));
-            for session in &sessions {
-                match Revocation::for_session(session, scope.users, None) {
-                    Some(revocation) => revocations.push(revocation),
-                    None => self.early_ends.push(early_end((session.id, entry.at))),
-                }
-            }
-            Arc::make_mut(entry).revocations = revocations;
-        }
-        Ok(self)
-    }
-
     fn capture(
         state: &State,
         cluster: ClusterId,

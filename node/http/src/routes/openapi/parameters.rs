@@ -86,6 +86,12 @@ pub(super) fn parameters(route: &Route) -> Vec<Value> {
                     POSITION_PATTERN,
                     "The position from `superseded_by`, if that operation is older than your request.",
                 ),
+                (
+                    "Curfew-Started",
+                    "^[0-9]{1,19}$",
+                    "The cluster time at which your request began, in milliseconds. The write then \
+                     includes the changes since that time.",
+                ),
             ]
         }
         _ if route.pattern == SESSION_DATA_ROUTE && route.effect.is_write() => &[(

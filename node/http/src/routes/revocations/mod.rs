@@ -6,17 +6,14 @@
 mod fan_out;
 
 use crate::format::cursor::{self, CursorKind};
-use crate::format::header::single_header;
 use crate::format::pagination::parse_limit;
 use crate::format::query::Query;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::consistency::catch_up_if_strict;
 use actix_web::HttpResponse;
-use actix_web::http::header::{CACHE_CONTROL, ContentType, HeaderMap, HeaderName};
+use actix_web::http::header::{CACHE_CONTROL, HeaderName};
 use bytes::Bytes;
-use curfew_consensus::feed::{
-    FreshnessFields, ListCursor, RevocationView, StaleMode, Stream, Subscription, SupportedScopes,
-};
+use curfew_consensus::feed::{FreshnessFields, RevocationView, StaleMode, Stream, Subscription};
 use curfew_consensus::raft::{CatchUpError, Cluster};
 use curfew_model::domain::{LogIndex, Position};
 use curfew_service::confirmation::{check_stale_acceptance_capacity, record_stale_acceptance};
@@ -34,8 +31,7 @@ use std::time::Duration;
 
 /// The header in which an SSE client sends the last position that it received.
 static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// The header in which a verifier lists the revocation scopes that it supports. A verifier that
-/// omits the header does not support the `change` and `application` scopes.
+/// The header in which a verifier lists the revocation scopes that it supports.
 static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
 const NONCE_MAX_BYTES: usize = 128;
 /// How long to spend checking whether the cluster's log has reached a client's position. If the
@@ -60,55 +56,28 @@ pub struct RevocationList<Revocation = RevocationView<'static>> {
 /// `GET /v1/revocations`. A stale node also responds, and reports that it is stale.
 pub(crate) async fn list(call: Call) -> HandlerResult {
     let limit = parse_limit(&call.query)?;
-    let cursor = call.query.get("cursor").map(decode_cursor).transpose()?;
+    let decode = |text| cursor::decode(CursorKind::Revocations, text);
+    let cursor = call.query.get("cursor").map(decode).transpose()?;
     let after = parse_position(call.query.get("after"), "after")?;
     let nonce = parse_nonce(call.query.get("nonce"))?;
     catch_up_if_strict(&call).await?;
     let cluster_id = call.shared.cluster.cluster_id();
     let after = cursor.or(after
         .filter(|after| Some(after.cluster) == cluster_id)
-        .map(|after| ListCursor::after(after.index)));
-    let scopes = supported_scopes(call.headers())?;
+        .map(|after| after.index));
+    check_scopes(&call, nonce.is_some())?;
     let users = call.service().visible_user_group()?;
-    let hub = call.shared.hub.clone();
-    let page = hub
-        .list(after, limit, scopes, users)
-        .ok_or_else(problems::not_formed)?;
-    if let Some(next) = page.next_cursor.filter(|next| next.expand_from > 0) {
-        // Fill the hub's cache with the next page while the client parses this one.
-        actix_web::rt::spawn(async move { drop(hub.list(Some(next), limit, scopes, users)) });
-    }
-    let response: RevocationList = RevocationList {
-        revocations: Vec::new(),
+    let page = (call.shared.hub.list(after, limit, users)).ok_or_else(problems::not_formed)?;
+    let response = RevocationList {
+        revocations: page.revocations().collect(),
         position: page.position.to_string(),
         nonce,
         freshness_fields: page.freshness_fields,
-        next_cursor: page.next_cursor.map(encode_cursor),
+        next_cursor: (page.next_cursor).map(|index| cursor::encode(CursorKind::Revocations, index)),
     };
     Ok(HttpResponse::Ok()
         .insert_header((CACHE_CONTROL, "no-store"))
-        .insert_header(ContentType::json())
-        .body(page.revocations.insert_into(&response)))
-}
-
-/// Encodes a cursor. It has a second part only in the middle of a revoked application's sessions.
-fn encode_cursor(cursor: ListCursor) -> String {
-    let after = cursor::encode(CursorKind::Revocations, cursor.after);
-    match cursor.expand_from {
-        0 => after,
-        rev => after + &cursor::encode(CursorKind::Sessions, rev),
-    }
-}
-
-fn decode_cursor(text: &str) -> Result<ListCursor, Problem> {
-    let (after, rev) = text.split_at_checked(cursor::LENGTH).unwrap_or((text, ""));
-    Ok(ListCursor {
-        after: cursor::decode(CursorKind::Revocations, after)?,
-        expand_from: match rev {
-            "" => 0,
-            rev => cursor::decode(CursorKind::Sessions, rev)?,
-        },
-    })
+        .json(response))
 }
 
 /// `GET /v1/revocations/stream`. Streams Server-Sent Events, even if the cluster has no leader.
@@ -127,10 +96,13 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
             .api_key_hash
             .ok_or_else(|| Problem::new(Kind::ApiKeyMissing, "send an API key to open a stream"))?,
         verifier: parse_stale_mode(&call.query)?,
-        scopes: supported_scopes(call.headers())?,
         users: call.service().visible_user_group()?,
         nonce: parse_nonce(call.query.get("nonce"))?,
     };
+    check_scopes(
+        &call,
+        subscription.verifier.is_some() || subscription.nonce.is_some(),
+    )?;
     let mut builder = HttpResponse::Ok();
     builder
         .content_type("text/event-stream")
@@ -267,13 +239,18 @@ impl AckRequest {
     }
 }
 
-pub(crate) fn supported_scopes(headers: &HeaderMap) -> Result<SupportedScopes, Problem> {
-    let scopes = single_header(headers, &SCOPES)?.unwrap_or_default();
-    let has = |name| scopes.split(',').any(|scope| scope.trim() == name);
-    Ok(SupportedScopes {
-        change: has("change"),
-        application: has("application"),
-    })
+/// Refuses a subscriber that would skip some revocations. One that asks for no lease, such as a log
+/// of logouts, need not declare its scopes.
+fn check_scopes(call: &Call, is_verifier: bool) -> Result<(), Problem> {
+    let declared = call.header(&SCOPES)?;
+    let has = |name| declared.is_some_and(|list| list.split(',').any(|scope| scope.trim() == name));
+    if has("change") && has("application") || declared.is_none() && !is_verifier {
+        return Ok(());
+    }
+    Err(Problem::new(
+        Kind::InvalidRequest,
+        "this subscriber would miss revocations; upgrade it to 0.4.0 or later, or handle every scope and send Curfew-Scopes: session, user, all, key, change, application",
+    ))
 }
 
 pub(crate) fn parse_position(text: Option<&str>, name: &str) -> Result<Option<Position>, Problem> {

@@ -19,16 +19,12 @@ pub struct ChangeReceipt {
     /// The nodes and verifiers that acknowledged the change. Included only with `confirm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmed: Option<Confirmation>,
-    /// The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs
-    /// until they expire. `null` if a node did not respond.
-    pub older_verifiers: Option<u64>,
     /// The time since the node received the request, in milliseconds.
     pub elapsed_ms: u64,
 }
 
 impl ChangeReceipt {
-    /// Waits for the requested confirmation level and counts the verifiers that didn't subscribe
-    /// to changes.
+    /// Waits for the requested confirmation level.
     ///
     /// # Errors
     /// See [`ConfirmLevel::wait`].
@@ -38,16 +34,10 @@ impl ChangeReceipt {
         confirm: ConfirmLevel,
     ) -> Result<Self, Problem> {
         let index = written.index;
-        let (confirmed, older_verifiers) = tokio::join!(
-            confirm.wait(call, written),
-            call.shared.cluster.count_legacy_verifiers()
-        );
         Ok(Self {
             index,
             position: position::from_index(&call.shared, index)?.to_string(),
-            confirmed: confirmed?
-                .map(|confirmed| confirmed.with_older_verifiers(older_verifiers.unwrap_or(0))),
-            older_verifiers,
+            confirmed: confirm.wait(call, written).await?,
             elapsed_ms: call.shared.clock.boot().ms_since(call.started),
         })
     }

@@ -6,7 +6,6 @@
 
 use super::device_info::{Attributes, DeviceActor};
 use super::operations::request_guard;
-use super::revoke::wrong_field::{SuspectValue, to_problem};
 use super::revoke::{finish_revocation, log_subject};
 use super::revoke_response::{RevocationSummary, confirm_and_respond};
 use super::user_agent::device_name;
@@ -20,9 +19,8 @@ use actix_web::HttpResponse;
 use curfew_model::domain::{Session, SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::fairness::LISTING_BYTES;
-use curfew_service::lookup;
-use curfew_service::sessions::revoke::{RevokeOptions, RevokeTarget};
-use curfew_service::sessions::selection::SessionQuery;
+use curfew_service::sessions::revoke::RevokeOptions;
+use curfew_service::sessions::selector::{Criteria, SessionSelector, not_null};
 use curfew_service::write::AppliedWrite;
 use curfew_state::State;
 use schemars::JsonSchema;
@@ -124,7 +122,7 @@ impl ReadRequest for ListDevices {
 
 /// `POST /v1/devices/end`
 pub(crate) struct RevokeDevices {
-    target: RevokeTarget,
+    selector: SessionSelector,
     options: RevokeOptions,
 }
 
@@ -133,6 +131,12 @@ pub(crate) struct RevokeDevices {
 #[serde(deny_unknown_fields)]
 pub(crate) struct EndDevicesRequest {
     /// A session ID from `GET /v1/devices`.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     session_id: Option<String>,
     /// If `true`, logs out every device except the caller's.
     others: Option<bool>,
@@ -154,22 +158,17 @@ impl WriteRequest for RevokeDevices {
                 "replace_token is allowed only with others",
             ));
         }
-        let target = match (session_id, others) {
-            (Some(id), None | Some(false)) if !id.is_empty() => {
-                if let Some(SuspectValue::Recognized(_)) = SuspectValue::find("session_id", &id) {
-                    return Err(to_problem("send a session ID from the list of devices"));
-                }
-                RevokeTarget::Id(lookup::parse_id_or_placeholder(&id))
-            }
+        let selector = match (session_id, others) {
+            (Some(id), None | Some(false)) => SessionSelector::Id(id.parse().map_err(|error| {
+                Problem::invalid_field(format!(
+                    "session_id: {error}; send a session ID from the list of devices"
+                ))
+            })?),
             (None, Some(true)) => {
                 let service = call.service();
                 let now = call.shared.cluster.now();
                 let current = service.calling_session(&service.state(), now)?;
-                RevokeTarget::Matching(SessionQuery {
-                    user_id: Some(current.user().to_owned()),
-                    except_session_id: Some(current.id),
-                    ..SessionQuery::default()
-                })
+                SessionSelector::Matching(Criteria::other_devices(&current))
             }
             _ => {
                 return Err(Problem::invalid_field(
@@ -177,25 +176,25 @@ impl WriteRequest for RevokeDevices {
                 ));
             }
         };
-        let description = target.describe(&call.service().state());
+        let description = selector.describe(&call.service().state());
         call.set_audit_target(Some(description), None);
         let options = RevokeOptions {
             reason: Some(REVOCATION_REASON.to_owned()),
             request: request_guard(call)?,
             replace_token,
         };
-        Ok(Self { target, options })
+        Ok(Self { selector, options })
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         Ok(call
             .service()
-            .revoke_sessions(&self.target, &self.options)
+            .revoke_sessions(&self.selector, &self.options)
             .await?)
     }
 
     async fn respond(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
-        let totals = finish_revocation(call, &self.target, &mut written).await?;
+        let totals = finish_revocation(call, &self.selector, &mut written).await?;
         let summary = RevocationSummary {
             revoked: totals.revoked,
             ..RevocationSummary::default()
@@ -205,7 +204,7 @@ impl WriteRequest for RevokeDevices {
             written,
             summary,
             ConfirmLevel::Quorum,
-            &log_subject(&self.target),
+            &log_subject(&self.selector),
             None,
         )
         .await

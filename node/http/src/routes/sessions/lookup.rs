@@ -1,6 +1,6 @@
 //! Routes to get a session or list sessions.
 
-use super::operations::{log_subject, parse_exception, validate_query};
+use super::operations::log_subject;
 use super::response::{SessionResponse, SessionView};
 use super::store_report::StoreReport;
 use crate::format::cursor::{self, CursorKind};
@@ -15,7 +15,7 @@ use curfew_model::domain::{LogIndex, SessionId, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::fairness::LISTING_BYTES;
 use curfew_service::lookup::{self, SessionListPage, SessionWithStatus};
-use curfew_service::sessions::selection::{Purpose, SessionQuery};
+use curfew_service::sessions::selector::{Criteria, Purpose, SelectorFields};
 use curfew_state::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ impl ReadRequest for ShowSession {
 
 /// `GET /v1/sessions`, `GET /v1/users/{user_id}/sessions`, and `GET /v1/users/sessions?user_id=`
 pub(crate) struct ListSessions {
-    query: SessionQuery,
+    criteria: Criteria,
     selection: Selection,
     active_only: bool,
     limit: usize,
@@ -74,26 +74,23 @@ impl ReadRequest for ListSessions {
     const RESPONSE_BYTES: usize = LISTING_BYTES;
 
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
-        let text = |name| call.query.get(name).map(str::to_owned);
-        let user_id = match call.has_path_param("user_id") {
-            true => Some(call.path_param("user_id")?),
-            false => text("user_id"),
+        let path_user = (call.has_path_param("user_id"))
+            .then(|| call.path_param("user_id"))
+            .transpose()?;
+        let fields = SelectorFields {
+            user_id: path_user.as_deref().or(call.query.get("user_id")),
+            tag: call.query.get("tag"),
+            provider: call.query.get("provider"),
+            application: call.query.get("application"),
+            issued_before: (call.query.get("issued_before").map(str::parse).transpose())
+                .map_err(|error| Problem::invalid_field(format!("issued_before: {error}")))?,
+            except_session_id: call.query.get("except_session_id"),
+            ..SelectorFields::default()
         };
-        let issued_before = (call.query.get("issued_before").map(str::parse).transpose())
-            .map_err(|error| Problem::invalid_field(format!("issued_before: {error}")))?;
-        let query = SessionQuery {
-            user_id,
-            tag: text("tag"),
-            provider: text("provider"),
-            application: text("application"),
-            all_applications: false,
-            issued_before,
-            except_session_id: parse_exception(call.query.get("except_session_id"))?,
-        };
-        if query.user_id.is_none() && call.pattern().starts_with("/v1/users/") {
+        if fields.user_id.is_none() && call.pattern().starts_with("/v1/users/") {
             return Err(Problem::invalid_field("the parameter user_id is missing"));
         }
-        let query = validate_query(query)?;
+        let criteria = fields.parse_criteria()?;
         let active_only = match call.query.get("status") {
             None | Some("active") => true,
             Some("all") => false,
@@ -101,8 +98,8 @@ impl ReadRequest for ListSessions {
         };
         let (limit, after) = parse_page_params(&call.query, CursorKind::Sessions)?;
         Ok(Self {
-            selection: call.service().select(&query, Purpose::List).await?,
-            query,
+            selection: call.service().select(&criteria, Purpose::List).await?,
+            criteria,
             active_only,
             limit,
             after,
@@ -116,7 +113,12 @@ impl ReadRequest for ListSessions {
         now: Timestamp,
     ) -> Result<SessionListPage, Problem> {
         let (service, page) = (call.service(), (self.limit, self.after));
-        match self.query.user_id.as_deref().filter(|_| !self.active_only) {
+        match self
+            .criteria
+            .user_id
+            .as_deref()
+            .filter(|_| !self.active_only)
+        {
             Some(user) => service.list_user_sessions(state, user, page, now),
             None => service.list_active_sessions(state, &self.selection, page, now),
         }
@@ -125,7 +127,7 @@ impl ReadRequest for ListSessions {
     fn respond(&self, call: &Call, page: SessionListPage) -> HandlerResult {
         let mut stored_sessions = Vec::new();
         let is_empty = page.sessions.is_empty() && self.after.or(page.next_after).is_none();
-        if is_empty && self.query.user_id.is_some() {
+        if is_empty && self.criteria.user_id.is_some() {
             let state = call.service().state();
             let applications = (state.stored_counts().keys()).filter(|application| {
                 call.caller
@@ -147,7 +149,7 @@ impl ReadRequest for ListSessions {
             next_cursor,
             stored_sessions,
         });
-        set_log_subject(&mut response, log_subject(&self.query));
+        set_log_subject(&mut response, log_subject(&self.criteria));
         Ok(response)
     }
 }

@@ -5,14 +5,14 @@ use super::device_info::DeviceInfo;
 use crate::request::call::Call;
 use crate::request::confirm::ConfirmResult;
 use crate::request::context::ApiContext;
+use curfew_crypto::tokens::unverified_session_id;
 use curfew_model::codec;
 use curfew_model::domain::{
-    EndReason, LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, RevocationDetails,
-    Session, SessionId, TokenHash,
+    EndReason, LogIndex, Position, Receipt, ReceiptDevice, ReceiptScope, RevocationDetails, Session,
 };
 use curfew_platform::clock::BootTime;
 use curfew_service::confirmation::store_receipt;
-use curfew_service::sessions::selection::SessionQuery;
+use curfew_service::sessions::selector::SessionSelector;
 use curfew_service::write::AppliedWrite;
 use curfew_state::{RECEIPT_MAX_BYTES, State};
 use std::sync::Arc;
@@ -20,19 +20,10 @@ use std::sync::Arc;
 const DEVICE_FIELD_MAX_CHARS: usize = 128;
 /// The lengths to which a receipt's lists are successively truncated until the receipt fits.
 const LIST_LENGTHS: [usize; 4] = [usize::MAX, 16, 4, 0];
-/// The target and reason of a revocation.
+/// The selector and reason of a revocation.
 pub(super) struct ReceiptSubject {
-    pub(super) target: ReceiptTarget,
+    pub(super) selector: SessionSelector,
     pub(super) reason: Option<String>,
-}
-
-/// The sessions that a revocation selects.
-pub(super) enum ReceiptTarget {
-    Id(SessionId),
-    Token(TokenHash),
-    Matching(SessionQuery),
-    Application(String),
-    All,
 }
 
 /// The receipt fields that are known before the confirmation completes.
@@ -50,12 +41,15 @@ pub(super) struct ReceiptDraft {
 }
 
 impl ReceiptDraft {
-    /// Returns `None` if no sessions were revoked.
+    /// Returns `None` if no sessions were revoked, or if a browser presented none.
     pub(super) fn new(
         call: &Call,
         written: &AppliedWrite,
-        subject: ReceiptSubject,
+        mut subject: ReceiptSubject,
     ) -> Option<Self> {
+        if let SessionSelector::Browser(_, presented) = subject.selector {
+            subject.selector = *presented?;
+        }
         Some(Self {
             sessions: written.count.filter(|count| *count > 0)?,
             shared: call.shared.clone(),
@@ -100,11 +94,18 @@ impl ReceiptDraft {
 
     /// Builds the receipt, leaving the confirmation fields empty.
     fn into_receipt(self, state: &State, Position { cluster, index }: Position) -> Receipt {
-        let ReceiptSubject { target, reason } = self.subject;
+        let ReceiptSubject { selector, reason } = self.subject;
         let (mut tag, mut provider) = (None, None);
-        let (scope, session, user_id, application) = match target {
-            ReceiptTarget::Id(id) => (ReceiptScope::Session, state.session(&id), None, None),
-            ReceiptTarget::Token(token) => {
+        let (scope, session, user_id, application) = match selector {
+            SessionSelector::Id(id) | SessionSelector::Version(id, _) => {
+                (ReceiptScope::Session, state.session(&id), None, None)
+            }
+            SessionSelector::Jwt(jwt) => {
+                let session = unverified_session_id(&jwt).and_then(|id| state.session(&id));
+                (ReceiptScope::Session, session, None, None)
+            }
+            SessionSelector::Browser(..) => (ReceiptScope::Session, None, None, None),
+            SessionSelector::Token(token) => {
                 // A newer session may have reused the token.
                 let session = state
                     .sessions_by_token(&token)
@@ -112,17 +113,24 @@ impl ReceiptDraft {
                     .find(|session| session.rev < index);
                 (ReceiptScope::Session, session, None, None)
             }
-            ReceiptTarget::Matching(query) => {
-                let scope = match (&query.user_id, &query.tag) {
+            SessionSelector::Matching(criteria) => {
+                let scope = match (&criteria.user_id, &criteria.tag) {
                     (Some(_), _) => ReceiptScope::User,
                     (None, Some(_)) => ReceiptScope::Tag,
                     (None, None) => ReceiptScope::Provider,
                 };
-                (tag, provider) = (query.tag, query.provider);
-                (scope, None, query.user_id, self.application_restriction)
+                (tag, provider) = (criteria.tag, criteria.provider);
+                (
+                    scope,
+                    None,
+                    criteria.user_id,
+                    self.application_restriction.or(criteria.application),
+                )
             }
-            ReceiptTarget::Application(name) => (ReceiptScope::Application, None, None, Some(name)),
-            ReceiptTarget::All => (ReceiptScope::All, None, None, None),
+            SessionSelector::Application(name) => {
+                (ReceiptScope::Application, None, None, Some(name))
+            }
+            SessionSelector::IssuedBefore(_) => (ReceiptScope::All, None, None, None),
         };
         let entry = state
             .last_revocation_up_to(index)

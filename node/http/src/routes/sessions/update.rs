@@ -103,7 +103,7 @@ impl WriteRequest for UpdateSession {
 /// Deserializes a merge patch. `null` clears all fields.
 fn deserialize_merge<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectUpdate, D::Error> {
     Option::deserialize(deserializer)
-        .map(|patch| patch.map_or(ObjectUpdate::Clear, ObjectUpdate::Patch))
+        .map(|patch| patch.map_or(ObjectUpdate::Replace(Map::new()), ObjectUpdate::Patch))
 }
 
 /// When services must see the new claims.
@@ -131,6 +131,9 @@ pub(crate) struct ChangeRequest {
     #[serde(default, deserialize_with = "deserialize_merge")]
     #[schemars(with = "Option<Map<String, Value>>")]
     claims: ObjectUpdate,
+    /// If `true`, `claims` replaces all of the session's claims instead of being merged. Use it to switch
+    /// organizations. Requires both `claims` and `tags`.
+    replace_claims: Option<bool>,
     /// Replaces all of the session's tags. Like the next two fields, it applies immediately.
     #[schemars(length(max = TAGS_MAX))]
     tags: Option<Vec<String>>,
@@ -151,8 +154,8 @@ pub(crate) struct ChangeRequest {
     /// A JWT of this session. Unless it has expired, the response contains a JWT with the new
     /// claims and no later expiry. Not allowed with `add_factor`.
     replaces_jwt: Option<String>,
-    /// When the change takes effect for JWTs. The default is `now` if the update changes or removes
-    /// a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`.
+    /// When the change takes effect for JWTs. The default is `now` if the update adds, changes, or
+    /// removes a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`.
     apply: Option<Apply>,
     /// How far the change must propagate before the node responds. The default is `quorum`, which
     /// is the only value that `"apply": "next_jwt"` allows.
@@ -174,6 +177,7 @@ fn validate_change(
     let ChangeRequest {
         attributes,
         claims,
+        replace_claims,
         tags,
         idle_timeout_seconds,
         max_age_seconds,
@@ -187,6 +191,17 @@ fn validate_change(
             "replaces_jwt is not allowed with add_factor; use the new token to get a JWT",
         ));
     }
+    let claims = match (claims, replace_claims) {
+        (claims, None | Some(false)) => claims,
+        (ObjectUpdate::Patch(claims), Some(true)) if tags.is_some() => {
+            ObjectUpdate::Replace(claims)
+        }
+        _ => {
+            return Err(Problem::invalid_field(
+                "send replace_claims with both claims and tags",
+            ));
+        }
+    };
     let limits = validate_limits(idle_timeout_seconds, max_age_seconds)?;
     let must_apply_now = tags.is_some() || !limits.is_empty();
     if must_apply_now && apply == Some(Apply::NextJwt) {

@@ -88,7 +88,15 @@ pub(crate) fn validate_create_request(
             "tags and max_age_seconds apply only to a login; send them with user_id",
         ));
     }
+    if let Some(tag) = &request.sessions_per_user_tag
+        && (request.sessions_per_user_max.is_none() || !tags.contains(tag))
+    {
+        return Err(Problem::invalid_field(
+            "sessions_per_user_tag must be one of the login's tags; send it with sessions_per_user_max",
+        ));
+    }
     let session = NewSession {
+        sessions_per_user_tag: request.sessions_per_user_tag,
         tags,
         max_age_ms: validate_lifetime("max_age_seconds", request.max_age_seconds, None)?,
         request: None,
@@ -247,7 +255,7 @@ pub struct StartRequest<Object = Map<String, Value>> {
     #[schemars(range(min = 1))]
     pub max_age_seconds: Option<u64>,
     /// Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has
-    /// up to 128 bytes. Tags are not included in JWTs.
+    /// up to 128 bytes. JWTs contain only a digest of the tags, in `curfew_tags`.
     #[schemars(length(max = TAGS_MAX))]
     pub tags: Option<Vec<String>>,
     /// If `true`, `ttl_seconds` and `idle_timeout_seconds` are lowered to the policy's maximums
@@ -261,6 +269,10 @@ pub struct StartRequest<Object = Map<String, Value>> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub sessions_per_user_max: Option<u64>,
+    /// One of `tags`. `sessions_per_user_max` then counts and evicts only this application's sessions
+    /// that have this tag, such as those in one organization.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions_per_user_tag: Option<String>,
     /// Data that your application stores with the session, up to 4,096 bytes. Attributes are not
     /// included in JWTs.
     pub attributes: Option<Object>,

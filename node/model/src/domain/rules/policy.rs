@@ -267,12 +267,19 @@ impl AcrTable {
 /// those count only in a set that has nothing else.
 fn satisfied_at(set: &[String], factors: &[Factor]) -> Option<Timestamp> {
     let verified_at = |method: &String| {
-        let same = factors.iter().filter(|factor| factor.method == *method);
+        let same = factors
+            .iter()
+            .filter(|factor| counts_as(&factor.method, method));
         same.map(|factor| factor.at).max()
     };
     let oldest = set.iter().map(verified_at).min()??;
     let repeated = (set.iter()).filter(|method| !matches!(method.as_str(), "pwd" | "pin" | "user"));
     repeated.filter_map(verified_at).min().or(Some(oldest))
+}
+
+/// RFC 8176 defines `otp` to include the one-time passwords of TOTP and HOTP.
+fn counts_as(method: &str, required: &str) -> bool {
+    method == required || required == "otp" && matches!(method, "totp" | "hotp")
 }
 
 impl Default for AcrTable {
@@ -317,6 +324,8 @@ mod tests {
         assert_eq!(table.level(&factors(&["pwd"])), Acr::Aal1);
         assert_eq!(table.level(&factors(&["otp"])), Acr::Aal1);
         assert_eq!(table.level(&factors(&["otp", "pwd"])), Acr::Aal2);
+        assert_eq!(table.level(&factors(&["totp", "pwd"])), Acr::Aal2);
+        assert_eq!(table.level(&factors(&["hotp", "totp"])), Acr::Aal1);
         assert_eq!(table.level(&factors(&["pwd", "hwk"])), Acr::Aal3);
     }
 

@@ -285,6 +285,7 @@ fn start_command(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         tags: Vec::new(),
         max_age_ms: None,
         request: None,
+        sessions_per_user_tag: None,
     }
 }
 
@@ -407,6 +408,7 @@ async fn bulk_revocation_stops_actors_on_every_thread() {
         }),
         reason: None,
         revoked_by: "app".into(),
+        request_id: None,
     }));
     fixture.actors.run_registry_round(fixture.now()).await;
     let stats = fixture.actors.stats();
@@ -602,6 +604,7 @@ async fn actor_stops_when_its_session_is_revoked() {
         selector,
         reason: None,
         revoked_by: "app".into(),
+        request_id: None,
     };
     fixture
         .actors
@@ -924,6 +927,7 @@ async fn touch_near_idle_expiry_waits_for_commit() {
         selector: Selector::SessionId(session.id),
         reason: None,
         revoked_by: "app".into(),
+        request_id: None,
     }));
     assert_eq!(
         fixture.actors.touch(&session, near_expiry).await,
@@ -962,6 +966,7 @@ async fn only_the_leader_expires_sessions_and_deletes_records() {
         selector: Selector::SessionId(fixture.start_session().id),
         reason: None,
         revoked_by: "app".into(),
+        request_id: None,
     }));
     fixture.advance_clock(86_400_000 * 3);
     fixture.actors.run_maintenance_round().await;

@@ -14,11 +14,11 @@ use crate::queries::operations::SelectedPage;
 use crate::rows::{OperationRecord, OperationTotals, StoredOutcome};
 use crate::{State, USER_EXACT_COUNT_MAX};
 use curfew_model::command::{
-    Action, ExclusionTarget, Operation, Rejection, SessionChange, TokenReplacement, UserSelector,
+    Action, ExclusionTarget, Operation, Rejection, Selection, SessionChange, TokenReplacement,
+    UserSelector,
 };
 use curfew_model::domain::{
-    CLAIMS_MAX_BYTES, EndReason, LogIndex, RevocationDetails, Session, SessionStatus, StateLimit,
-    Timestamp, merge_patch, to_canonical_string,
+    EndReason, LogIndex, RevocationDetails, Session, SessionStatus, StateLimit, Timestamp,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,6 +115,29 @@ impl State {
         Ok(count)
     }
 
+    /// Records a revocation that needs no batches, so that the logins in flight can't overtake it.
+    pub(super) fn stop_logins_in_flight(
+        &mut self,
+        entry: Entry,
+        selection: Selection,
+        request_id: Option<[u8; 16]>,
+    ) {
+        if self.includes_overlapping_changes() {
+            self.put_operation(OperationRecord {
+                index: entry.index,
+                at: entry.at,
+                selection,
+                action: Action::Revoke(None),
+                by: String::new(),
+                request_id,
+                resume_from: entry.index,
+                finished: Some((entry.index, entry.at)),
+                totals: OperationTotals::default(),
+            });
+            self.enforce_operation_limit();
+        }
+    }
+
     fn run_first_batch(&mut self, entry: Entry, record: OperationRecord) -> Result<u64, Rejection> {
         let batch = self.next_batch(&record, entry.at)?;
         if let (Action::Revoke(_), Some(user)) = (&record.action, record.selection.whole_user()) {
@@ -124,6 +147,7 @@ impl State {
         {
             return Err(Rejection::Overloaded(StateLimit::Operations));
         }
+        self.ensure_room_for_batch(entry, &record, &batch.0)?;
         self.put_operation(record.clone());
         Ok(self.run_batch(entry, record, batch))
     }
@@ -135,9 +159,32 @@ impl State {
             return 0;
         };
         match self.next_batch(&record, entry.at) {
-            Ok(batch) => self.run_batch(entry, record, batch),
-            Err(_) => 0,
+            Ok(batch) if self.ensure_room_for_batch(entry, &record, &batch.0).is_ok() => {
+                self.run_batch(entry, record, batch)
+            }
+            _ => 0,
         }
+    }
+
+    /// Fails if the cluster has no room for the claims that a change adds to these sessions.
+    fn ensure_room_for_batch(
+        &mut self,
+        entry: Entry,
+        record: &OperationRecord,
+        sessions: &[Arc<Session>],
+    ) -> Result<(), Rejection> {
+        let patch = match &record.action {
+            Action::Change(change) if self.changes_wait_for_room() => change.claims.as_deref(),
+            Action::Change(_) | Action::Revoke(_) => None,
+        };
+        let Some((patch, first)) = patch.zip(sessions.first()) else {
+            return Ok(());
+        };
+        let growth = sessions.iter().filter_map(|session| {
+            let claims = self.merge_claims(&session.attributes, &session.claims, patch)?;
+            claims.len().checked_sub(session.claims.len())
+        });
+        self.ensure_room_to_grow(entry, first, growth.sum())
     }
 
     /// Returns the number of sessions in the batch.
@@ -210,6 +257,10 @@ impl State {
                             record.totals.changed += 1;
                             continue;
                         }
+                        Err(REASON_CLAIMS_TOO_LARGE) if self.changes_wait_for_room() => {
+                            record.totals.too_large += 1;
+                            continue;
+                        }
                         Err(reason) => RevocationDetails {
                             by: record.by.clone(),
                             reason: Some(reason.into()),
@@ -225,7 +276,7 @@ impl State {
         }
     }
 
-    /// Returns the changed session, or the reason for which it must be revoked instead.
+    /// Returns the changed session, or the reason why it can't be changed.
     fn change_session(
         &mut self,
         entry: Entry,
@@ -241,14 +292,11 @@ impl State {
             return Err(REASON_PAST_LIMIT);
         }
         if let Some(patch) = &change.claims {
-            let mut claims = serde_json::from_str(&old.claims).unwrap_or_default();
-            merge_patch(&mut claims, serde_json::from_str(patch).unwrap_or_default());
-            new.claims = to_canonical_string(&claims);
+            let claims = self.merge_claims(&old.attributes, &old.claims, patch);
+            new.claims = claims.ok_or(REASON_CLAIMS_TOO_LARGE)?;
         }
-        let has_grown = new.claims.len() > old.claims.len();
-        let is_too_large = new.claims.len() > CLAIMS_MAX_BYTES
-            || new.data_bytes() > self.policy().session_data_max_bytes;
-        if has_grown && (is_too_large || self.ensure_room_to_grow(entry, old, &new).is_err()) {
+        let growth = new.claims.len().saturating_sub(old.claims.len());
+        if !self.changes_wait_for_room() && self.ensure_room_to_grow(entry, old, growth).is_err() {
             return Err(REASON_CLAIMS_TOO_LARGE);
         }
         Ok(new)

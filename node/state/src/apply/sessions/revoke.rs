@@ -9,7 +9,8 @@ use crate::capacity::share::Share;
 use crate::limits::{EMERGENCY_REVOCATIONS_MAX, REVOCATION_HEADROOM_PER_SESSION, REVOCATIONS_MAX};
 use crate::rows::{Cutoff, CutoffScope, StoredOutcome, UserCutoff};
 use curfew_model::command::{
-    ExclusionTarget, LISTED_SESSIONS_MAX, Rejection, Revoke, Selector, SessionVersion, UserSelector,
+    ExclusionTarget, LISTED_SESSIONS_MAX, Reach, Rejection, Revoke, Selection, Selector,
+    SessionVersion, UserSelector,
 };
 use curfew_model::domain::{
     AllScope, EndCause, EndReason, LogIndex, Revocation, RevocationDetails, RevocationScope,
@@ -28,6 +29,7 @@ impl State {
             selector,
             reason,
             revoked_by,
+            request_id,
         } = revoke;
         let revoked = RevocationDetails {
             by: revoked_by,
@@ -59,10 +61,24 @@ impl State {
                 Ok(CommandResult::applied(StoredOutcome::Count(count)))
             }
             Selector::IssuedBefore(issued_before) => {
-                self.revoke_issued_before(entry, issued_before, revoked)
+                let result = self.revoke_issued_before(entry, issued_before, revoked)?;
+                let selection = Selection {
+                    issued_before: Some(issued_before),
+                    ..Selection::all(Reach::All)
+                };
+                self.stop_logins_in_flight(entry, selection, request_id);
+                Ok(result)
             }
             Selector::Listed(revs) => self.revoke_listed(entry, &revs, revoked),
-            Selector::Application(name) => self.revoke_application(entry, &name, revoked),
+            Selector::Application(name) => {
+                let result = self.revoke_application(entry, &name, revoked)?;
+                self.stop_logins_in_flight(
+                    entry,
+                    Selection::all(Reach::Application(name)),
+                    request_id,
+                );
+                Ok(result)
+            }
             Selector::Browser(logout) => self.log_out_browser(entry, &logout, revoked),
         }
     }

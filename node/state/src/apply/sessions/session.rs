@@ -11,7 +11,9 @@ use crate::limits::{REPLACED_TOKENS_MAX, TOMBSTONE_EVICTIONS_PER_START};
 use crate::queries::operations::Candidate;
 use crate::rows::StoredOutcome;
 use crate::{FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
-use curfew_model::command::{Event, Extend, Outcome, Patch, Rejection, Start, Touch};
+use curfew_model::command::{
+    Event, Extend, Outcome, Patch, Rejection, SessionChange, Start, Touch,
+};
 use curfew_model::domain::{
     Blob, ChangeScope, EndCause, EndReason, EvictionDetails, LogIndex, Revocation,
     RevocationDetails, RevocationScope, Rotation, Session, SessionEnd, SessionLimits, SessionScope,
@@ -23,7 +25,7 @@ impl State {
     pub(crate) fn start_session(
         &mut self,
         entry: Entry,
-        start: Start,
+        mut start: Start,
     ) -> Result<Arc<Session>, Rejection> {
         if let Some(existing) = self.session(&start.session_id) {
             return resolve_duplicate_start(existing, &start);
@@ -37,9 +39,13 @@ impl State {
             tags: &start.tags,
             provider: link.map(|link| link.client),
             application: &start.client_id,
-            started_at: entry.at,
+            started_at: (!self.includes_overlapping_changes()).then_some(entry.at),
         };
-        self.check_overlap(start.request, candidate, entry.at)?;
+        let changes =
+            self.overlapping_changes(start.request, (start.session_id, candidate), entry.at)?;
+        for change in changes {
+            self.include_in_login(&mut start, &change)?;
+        }
         let anonymous = self.find_replaced_anonymous_session(entry, &start)?;
         self.check_lifetimes(&start)?;
         let ends_both = self.ends_both_replaced_sessions();
@@ -87,6 +93,25 @@ impl State {
             return Ok(self.session_by_rev(session.rev).unwrap_or(session));
         }
         Ok(session)
+    }
+
+    /// Gives a login the claims and limits that it would have had after the change.
+    fn include_in_login(&self, start: &mut Start, change: &SessionChange) -> Result<(), Rejection> {
+        if let Some(patch) = &change.claims {
+            let claims = self.merge_claims(&start.attributes, &start.claims, patch);
+            start.claims = claims.ok_or(Rejection::ClaimsTooLarge)?;
+        }
+        if let Some(limit_ms) = change.limits.idle_timeout_ms {
+            let policy = self.policy();
+            let own_ms = start
+                .idle_timeout_ms
+                .or(policy.idle_timeout_ms)
+                .or(policy.idle_timeout_max_ms);
+            start.idle_timeout_ms = cap_idle_timeout(own_ms, Some(limit_ms));
+        }
+        let ages = [start.max_age_ms, change.limits.max_age_ms];
+        start.max_age_ms = ages.into_iter().flatten().min();
+        Ok(())
     }
 
     /// Returns the data of a new session, given the active sessions that its login ends.
@@ -417,16 +442,19 @@ impl State {
         // A stored session keeps its key at a step-up, but its earlier JWTs still end.
         let is_step_up = patch.add_factor.is_some() && self.policy().rotate_on_reauthentication;
         let ends_credentials = (patch.token.is_some() || is_step_up) && self.has_operations();
-        if ends_credentials || patch.claims.is_some() || patch.tags.is_some() {
-            let tags = patch.tags.as_ref().unwrap_or(&old.tags);
-            let result = Candidate {
-                tags,
-                ..self.candidate(&old)
-            };
+        let result = Candidate {
+            tags: patch.tags.as_ref().unwrap_or(&old.tags),
+            ..self.candidate(&old)
+        };
+        let mut changes = Vec::new();
+        if patch.claims.is_some() || patch.tags.is_some() {
+            changes = self.overlapping_changes(patch.request, (old.id, result), entry.at)?;
+        } else if ends_credentials {
             self.check_overlap(patch.request, result, entry.at)?;
         }
         // Anonymous sessions have no JWTs.
-        let revokes_jwts = (patch.revoke_old_jwts || ends_credentials) && old.user_id.is_some();
+        let revokes_jwts = (patch.revoke_old_jwts || ends_credentials || !changes.is_empty())
+            && old.user_id.is_some();
         if revokes_jwts {
             self.check_revocation_share(&old.client_id, Share::Normal)?;
         }
@@ -449,6 +477,13 @@ impl State {
             new = self.with_new_token(new, token);
         }
         self.lower_limits(entry, &mut new, patch.limits);
+        for change in &changes {
+            self.lower_limits(entry, &mut new, change.limits);
+            if let Some(patch) = &change.claims {
+                let claims = self.merge_claims(&new.attributes, &new.claims, patch);
+                new.claims = claims.ok_or(Rejection::ClaimsTooLarge)?;
+            }
+        }
         if new.status_from_record(entry.at) != SessionStatus::Active {
             let details = RevocationDetails {
                 by: old.client_id.clone(),
@@ -458,7 +493,8 @@ impl State {
             let ended = self.session_by_rev(old.rev).unwrap_or(old);
             return Err(Rejection::SessionEnded(ended));
         }
-        self.ensure_room_to_grow(entry, &old, &new)?;
+        let growth = patchable_bytes(&new).saturating_sub(patchable_bytes(&old));
+        self.ensure_room_to_grow(entry, &old, growth)?;
         match (revokes_jwts, ends_credentials) {
             (true, true) => self.end_earlier_credentials(entry, &old, new),
             (true, false) => self.update_and_revoke_jwts(entry, &old, new),
@@ -471,9 +507,8 @@ impl State {
         &mut self,
         entry: Entry,
         old: &Session,
-        new: &Session,
+        bytes: usize,
     ) -> Result<(), Rejection> {
-        let bytes = patchable_bytes(new).saturating_sub(patchable_bytes(old));
         if bytes > 0 {
             self.ensure_share(entry, &old.client_id, Resource::SessionBytes, 1)?;
             self.check_session_byte_limits(&old.client_id)?;

@@ -1,7 +1,8 @@
 //! Limits the number of sessions per user.
 //!
 //! The policy's limit applies to all applications that share users. A login can request a lower
-//! limit, which applies only to the sessions that its caller could revoke directly.
+//! limit, which applies only to the sessions that its caller could revoke directly, or only to its own
+//! application's sessions that have one of its tags.
 
 use crate::apply::Entry;
 use crate::capacity::share::Share;
@@ -33,15 +34,21 @@ impl State {
             .sessions_per_user_max
             .filter(|max| policy_max.is_none_or(|policy_max| *max < policy_max));
         // The requested limit comes first, because its evictions may satisfy the policy too.
-        for (max, restrictions) in [
-            (requested_max, start.restrictions),
-            (policy_max, LoginRestrictions::default()),
+        let tag = start.sessions_per_user_tag.as_ref();
+        let restrictions = LoginRestrictions {
+            own_sessions: start.restrictions.own_sessions || tag.is_some(),
+            ..start.restrictions
+        };
+        for (max, restrictions, tag) in [
+            (requested_max, restrictions, tag),
+            (policy_max, LoginRestrictions::default(), None),
         ] {
             let Some(max) = max.map(|max| max.max(1)) else {
                 continue;
             };
             let is_counted = |session: &Session| {
                 session.is_provisional == start.is_provisional
+                    && tag.is_none_or(|tag| session.tags.contains(tag))
                     && !previous_logins.contains(&session.rev)
                     && evicted.iter().all(|other| other.rev != session.rev)
             };

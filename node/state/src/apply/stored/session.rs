@@ -429,6 +429,7 @@ impl State {
             tags: tags.unwrap_or_default(),
             max_age_ms: None,
             request: None,
+            sessions_per_user_tag: None,
         };
         let key = StoredSessionKey {
             writer: put.writer,

@@ -12,13 +12,8 @@ use curfew_model::domain::{CLAIMS_MAX_BYTES, Factor, SessionLimits};
 
 fn tagged(tag: &str) -> Selection {
     Selection {
-        user_id: None,
         tag: Some(tag.to_owned()),
-        provider: None,
-        application: None,
-        issued_before: None,
-        except_session_id: None,
-        reach: Reach::All,
+        ..Selection::all(Reach::All)
     }
 }
 
@@ -65,7 +60,11 @@ fn claims_change(tag: &str, claims: &str) -> Operation {
 )]
 fn guard(id: u8, after: LogIndex) -> Option<RequestGuard> {
     let id = [id; 16];
-    Some(RequestGuard { id, after })
+    Some(RequestGuard {
+        id,
+        after,
+        started_at: None,
+    })
 }
 
 fn superseded_by(outcome: Outcome) -> LogIndex {
@@ -260,17 +259,204 @@ fn change_lowers_limits_and_revokes_sessions_that_are_past_them() {
     env.state.assert_consistent();
 }
 
+fn half_of_the_claims(name: &str) -> String {
+    format!(r#"{{"{name}":"{}"}}"#, "x".repeat(CLAIMS_MAX_BYTES / 2))
+}
+
 #[test]
-fn session_whose_claims_no_longer_fit_is_revoked() {
+fn session_whose_claims_do_not_fit_is_revoked_only_in_old_entries() {
+    for (level, is_kept) in [(27, false), (28, true)] {
+        let mut env = TestEnv::new();
+        env.run(Command::RaiseLevel(level));
+        env.run(Command::Start(Start {
+            claims: half_of_the_claims("a"),
+            ..member("ann", 1, "org")
+        }));
+        env.run(Command::Start(member("bob", 2, "org")));
+        env.operate(claims_change("org", &half_of_the_claims("b")));
+        assert!(env.is_active(1) == is_kept && env.is_active(2));
+        let totals = &env.state.operation(env.index).unwrap().totals;
+        assert_eq!((totals.changed, totals.too_large), (1, is_kept.into()));
+    }
+}
+
+#[test]
+fn change_fails_or_waits_while_the_cluster_is_full() {
+    let mut env = TestEnv::with_large_organization();
+    env.operate(claims_change("org", r#"{"a":1}"#));
+    let unfinished = env.index;
+    env.run(Command::SetMemory(1));
+    expect_rejection(env.operate(claims_change("org", r#"{"b":1}"#)));
+    assert_eq!(
+        env.run(Command::ContinueOperation(unfinished)),
+        Outcome::Count(0)
+    );
+    assert_eq!(env.session(1).claims, "{}");
+    let removal = Operation {
+        selection: of_user("user-0"),
+        ..claims_change("", r#"{"a":null}"#)
+    };
+    assert_eq!(env.operate(removal), Outcome::Count(1));
+    env.run(Command::SetMemory(1 << 40));
+    env.finish_operations();
+    assert_eq!(env.session(1).claims, r#"{"a":1}"#);
+    assert_eq!(env.state.operation(unfinished).unwrap().totals.revoked, 0);
+}
+
+fn started_at(time: Timestamp) -> Option<RequestGuard> {
+    guard(1, 0).map(|guard| RequestGuard {
+        started_at: Some(time),
+        ..guard
+    })
+}
+
+#[test]
+fn login_and_update_include_exactly_the_changes_since_their_request_began() {
     let mut env = TestEnv::at_newest_level();
-    let half = |name| format!(r#"{{"{name}":"{}"}}"#, "x".repeat(CLAIMS_MAX_BYTES / 2));
+    env.run(Command::Start(member("ann", 1, "org")));
+    env.operate(claims_change("org", r#"{"early":true}"#));
+    env.advance(SECOND);
+    let request = started_at(env.now);
+    env.operate(claims_change("org", r#"{"plan":"pro","role":null}"#));
+    env.operate(claims_change("other", r#"{"other":true}"#));
+    let limits = SessionLimits {
+        idle_timeout_ms: Some(20 * MINUTE),
+        max_age_ms: Some(DAY),
+    };
+    env.operate(change("org", Some(r#"{"plan":"free"}"#), limits));
+    let mut others = claims_change("org", r#"{"new":1}"#);
+    others.selection.except_session_id = Some(id(1));
+    env.operate(others);
+
+    let claims = r#"{"plan":"max","role":"admin"}"#.to_owned();
     env.run(Command::Start(Start {
-        claims: half("a"),
-        ..member("ann", 1, "org")
+        claims: claims.clone(),
+        request,
+        ..member("bob", 2, "org")
     }));
-    env.run(Command::Start(member("bob", 2, "org")));
-    env.operate(claims_change("org", &half("b")));
-    assert!(!env.is_active(1) && env.is_active(2));
+    let login = env.session(2);
+    assert_eq!(login.claims, r#"{"new":1,"plan":"free"}"#);
+    assert_eq!(
+        (login.idle_timeout_ms, login.limits.max_age_ms),
+        (limits.idle_timeout_ms, limits.max_age_ms)
+    );
+    env.run(Command::Patch(Patch {
+        claims: Some(claims),
+        request,
+        ..patch(&env.session(1))
+    }));
+    assert_eq!(env.session(1).claims, r#"{"plan":"free"}"#);
+    assert_eq!(env.session(1).changed_at, env.index);
+    env.state.assert_consistent();
+}
+
+#[test]
+fn write_is_rejected_if_an_overlapping_change_does_not_fit() {
+    let mut env = TestEnv::at_newest_level();
+    let request = started_at(env.now);
+    env.operate(claims_change("org", &half_of_the_claims("b")));
+    let login = Start {
+        claims: half_of_the_claims("a"),
+        request,
+        ..member("ann", 1, "org")
+    };
+    assert_eq!(
+        expect_rejection(env.run(Command::Start(login))),
+        Rejection::ClaimsTooLarge
+    );
+}
+
+#[test]
+fn later_change_or_old_cutoff_does_not_hide_a_revocation() {
+    let mut env = TestEnv::at_newest_level();
+    let began = env.now;
+    env.advance(SECOND);
+    env.operate(revocation(of_user("ann")));
+    let revoked_at = env.now;
+    env.advance(SECOND);
+    env.run(revoke(Selector::IssuedBefore(Timestamp(1))));
+    let mut rejection = |request| {
+        let overlap = match expect_rejection(env.run(Command::Start(Start {
+            request,
+            ..member("ann", 1, "org")
+        }))) {
+            Rejection::Superseded(overlap) => overlap,
+            other => panic!("expected an overlap, got {other:?}"),
+        };
+        env.operate(claims_change("org", r#"{"a":1}"#));
+        (overlap.at, overlap.is_change)
+    };
+    assert_eq!(rejection(guard(1, 0)), (revoked_at, false));
+    assert!(rejection(guard(1, 0)).1);
+    assert_eq!(rejection(started_at(began)), (revoked_at, false));
+}
+
+#[test]
+fn login_counts_as_issued_when_its_request_began() {
+    let mut env = TestEnv::at_newest_level();
+    let before = env.now;
+    env.advance(SECOND);
+    let cutoff = env.now;
+    env.advance(SECOND);
+    env.run(revoke(Selector::IssuedBefore(cutoff)));
+    let index = env.index;
+    env.reload();
+    let mut log_in = |login, request| env.run(Command::Start(Start { request, ..login }));
+    assert_eq!(
+        superseded_by(log_in(start("ann", 1), started_at(before))),
+        index
+    );
+    let visitor = Start {
+        user_id: None,
+        ..start("", 2)
+    };
+    for outcome in [
+        log_in(start("ann", 1), started_at(cutoff.plus_ms(1))),
+        log_in(visitor, guard(1, 0)),
+    ] {
+        assert!(matches!(outcome, Outcome::Session(_)), "{outcome:?}");
+    }
+}
+
+#[test]
+fn change_does_not_stop_a_step_up_or_a_token_replacement() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(Command::Start(member("sam", 1, "org")));
+    env.operate(claims_change("org", r#"{"plan":"free"}"#));
+    let factor = Factor {
+        method: "otp".to_owned(),
+        at: env.now,
+    };
+    env.run(Command::Patch(Patch {
+        token: Some(token(8)),
+        add_factor: Some(factor),
+        request: guard(1, 0),
+        ..patch(&env.session(1))
+    }));
+    assert_eq!(env.session(1).token, token(8));
+    env.operate(replace_token(1, 9, guard(2, 0)));
+    assert_eq!(env.session(1).token, token(9));
+    assert_eq!(env.session(1).claims, r#"{"plan":"free"}"#);
+}
+
+#[test]
+fn login_can_confine_its_limit_to_a_tag_in_its_own_application() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(Command::Start(member("ann", 1, "employer")));
+    env.run(Command::Start(Start {
+        client_id: "blog".to_owned(),
+        ..member("ann", 2, "trial")
+    }));
+    env.run(Command::Start(member("ann", 3, "trial")));
+    env.run(Command::Start(Start {
+        sessions_per_user_max: Some(1),
+        sessions_per_user_tag: Some("trial".to_owned()),
+        ..member("ann", 4, "trial")
+    }));
+    assert_eq!(
+        [1, 2, 3, 4].map(|n| env.is_active(n)),
+        [true, true, false, true]
+    );
 }
 
 #[test]

@@ -120,6 +120,7 @@ fn deleting_anonymous_session_always_records_early_expiry() {
         selector: Selector::SessionId(sessions[3].id),
         reason: None,
         revoked_by: "shop".to_owned(),
+        request_id: None,
     }));
     env.run(Command::DropVisitors(vec![sessions[0].rev]));
     env.save_with_ttl(2, "ada", ONE_DAY);

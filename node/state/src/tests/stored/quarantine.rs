@@ -221,6 +221,7 @@ fn remember_me_login_is_flagged_only_after_revocation() {
                 selector,
                 reason: None,
                 revoked_by: "root".to_owned(),
+                request_id: None,
             }));
         } else {
             env.delete_key(2);

@@ -54,8 +54,6 @@ const REPORT_INTERVAL_MS: u64 = 500;
 /// The report interval while a caller is watching the confirmation's progress.
 const WATCHED_REPORT_INTERVAL_MS: u64 = 100;
 const RETRY_DELAY_MS: u64 = 50;
-/// The timeout for querying a member's legacy verifier count.
-const COUNT_TIMEOUT_MS: u64 = 500;
 const REPORT_QUEUE_MAX: usize = 64;
 
 /// A permit to run one of at most [`CONFIRMS_MAX`] confirmations. Acquire it before proposing the
@@ -464,25 +462,6 @@ impl ConfirmCoordinator {
             let _ = timeout(sleep_duration(now, deadline), self.applied.wait_for(index)).await;
         }
         true
-    }
-
-    /// Counts the cluster's verifiers that do not support session changes. Returns `None` if any
-    /// member fails to respond.
-    pub(crate) async fn count_legacy_verifiers(&self) -> Option<u64> {
-        let local_id = self.local.node_id();
-        let members = self.member_history().members().clone();
-        let peers = members.into_iter().filter(|id| *id != local_id);
-        let counts = join_all(peers.map(async |id| {
-            let call = self
-                .calls
-                .request(id, PeerRequest::OlderVerifiers, COUNT_TIMEOUT_MS);
-            match call.await {
-                Ok(PeerResponse::OlderVerifiers(count)) => Some(count),
-                _ => None,
-            }
-        }));
-        let remote_count: Option<u64> = counts.await.into_iter().sum();
-        remote_count.map(|count| count.saturating_add(self.hub.legacy_verifier_count()))
     }
 
     /// Handles another member's request for this node's report.

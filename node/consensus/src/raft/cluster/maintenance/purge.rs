@@ -144,6 +144,7 @@ mod tests {
                 selector,
                 reason: Some("x".repeat(1 << 20)),
                 revoked_by: String::new(),
+                request_id: None,
             };
             node.propose(Command::Revoke(revoke)).await.unwrap();
         }

@@ -966,7 +966,7 @@ mod tests {
             ..node_2()
         };
         assert!(rejection(&older).ends_with(
-            "upgrade every node to 0.6.0 first, or stop all nodes and start them with the new binary"
+            "upgrade every node to 0.7.0 first, or stop all nodes and start them with the new binary"
         ));
         assert_eq!(
             rejection(&newer),

@@ -45,7 +45,7 @@ const RETRY_DELAY_MS: u64 = 500;
 /// The domain separation label for the member's proof.
 const PROOF_LABEL: &[u8] = b"curfew join v1";
 /// The releases whose peer protocol is too old.
-const OUTDATED_RELEASES: [&str; 5] = ["0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
+const OUTDATED_RELEASES: [&str; 6] = ["0.1.", "0.2.", "0.3.", "0.4.", "0.5.", "0.6."];
 
 /// The new node's first message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

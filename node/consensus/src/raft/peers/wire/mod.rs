@@ -724,7 +724,7 @@ tagged! {
         /// Requests the receiver's clock readings, so that the leader can confirm the time after an
         /// outage.
         24 => Clock,
-        /// Asks how many of the receiver's verifiers don't support change events.
+        /// Only 0.7.0 sends this. Failing to decode it would close the connection during an upgrade.
         25 => OlderVerifiers,
         /// Requests the receiver's Redis endpoint.
         26 => Redis,

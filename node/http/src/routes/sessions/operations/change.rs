@@ -1,6 +1,6 @@
 //! Changes the claims or limits of all sessions that match a selector.
 
-use super::{log_subject, parse_exception, request_guard, validate_limits, validate_query};
+use super::{log_subject, request_guard, validate_limits};
 use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{EarlyReturn, WriteRequest};
@@ -13,7 +13,7 @@ use curfew_service::error::Problem;
 use curfew_service::json::DateTime;
 use curfew_service::scope::ApiScope;
 use curfew_service::sessions::fields::validate_claims;
-use curfew_service::sessions::selection::{Purpose, SessionQuery};
+use curfew_service::sessions::selector::{Criteria, Purpose, SelectorFields, not_null};
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,22 +26,59 @@ use serde_json::{Map, Value};
 #[serde(deny_unknown_fields)]
 pub struct ChangeSessionsRequest<Object = Map<String, Value>> {
     /// Selects this user's sessions.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub user_id: Option<String>,
     /// Selects the sessions with this tag.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub tag: Option<String>,
     /// Selects the sessions that are linked to the identity provider with this name.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub provider: Option<String>,
     /// Narrows the selection to this application and, if the API key may change their sessions, those
     /// that share its users.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub application: Option<String>,
     /// If `true`, the selection may span applications that don't share their users. Otherwise, that
     /// fails with 409 `user_ambiguous`.
     pub all_applications: Option<bool>,
     /// Narrows the selection to the sessions created before this time.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "DateTime")]
     pub issued_before: Option<DateTime>,
     /// A session to leave unchanged.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub except_session_id: Option<String>,
-    /// A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim.
+    /// A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim. If
+    /// the result would be too large for any of the sessions, the node changes none.
     pub claims: Option<Object>,
     /// Lowers the idle timeout. Requires the additional scope `sessions:revoke`.
     #[schemars(range(min = 1))]
@@ -60,8 +97,7 @@ pub struct ChangeSessionsRequest<Object = Map<String, Value>> {
 pub struct SessionsChanged {
     /// The number of sessions that were changed or, in a dry run, are selected.
     pub changed: u64,
-    /// The number of sessions that were revoked instead, because they were past a new limit or their
-    /// claims no longer fit.
+    /// The number of sessions that were revoked instead, because they were past a new limit.
     pub revoked: u64,
     #[serde(flatten)]
     pub receipt: ChangeReceipt,
@@ -72,7 +108,7 @@ pub struct SessionsChanged {
 
 /// `POST /v1/sessions/change`
 pub(crate) struct ChangeSessions {
-    query: SessionQuery,
+    criteria: Criteria,
     change: SessionChange,
     confirm: ConfirmLevel,
     dry_run: bool,
@@ -81,15 +117,17 @@ pub(crate) struct ChangeSessions {
 impl WriteRequest for ChangeSessions {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let body: ChangeSessionsRequest = call.body().await?.deserialize()?;
-        let query = validate_query(SessionQuery {
-            user_id: body.user_id,
-            tag: body.tag,
-            provider: body.provider,
-            application: body.application,
+        let fields = SelectorFields {
+            user_id: body.user_id.as_deref(),
+            tag: body.tag.as_deref(),
+            provider: body.provider.as_deref(),
+            application: body.application.as_deref(),
             all_applications: body.all_applications == Some(true),
             issued_before: body.issued_before.map(|DateTime(at)| at),
-            except_session_id: parse_exception(body.except_session_id.as_deref())?,
-        })?;
+            except_session_id: body.except_session_id.as_deref(),
+            ..SelectorFields::default()
+        };
+        let criteria = fields.parse_criteria()?;
         let change = SessionChange {
             claims: body.claims.as_ref().map(validate_claims).transpose()?,
             limits: validate_limits(body.idle_timeout_seconds, body.max_age_seconds)?,
@@ -106,9 +144,9 @@ impl WriteRequest for ChangeSessions {
             ));
         }
         let suffix = if dry_run { " (dry run)" } else { "" };
-        call.set_audit_target(Some(query.describe() + suffix), None);
+        call.set_audit_target(Some(criteria.describe() + suffix), None);
         Ok(Self {
-            query,
+            criteria,
             change,
             confirm,
             dry_run,
@@ -120,13 +158,13 @@ impl WriteRequest for ChangeSessions {
         if !self.dry_run {
             let (change, request) = (self.change.clone(), request_guard(call)?);
             return Ok(service
-                .change_sessions(&self.query, change, request)
+                .change_sessions(&self.criteria, change, request)
                 .await?);
         }
         call.mark_read_only();
         call.caller.require_scope(ApiScope::SessionsRead)?;
         let preview =
-            service.preview_operation(&self.query, Purpose::Change, ReadConsistency::Strict);
+            service.preview_operation(&self.criteria, Purpose::Change, ReadConsistency::Strict);
         let (selected, index) = preview.await?;
         let body = SessionsChanged {
             changed: selected.sessions(),
@@ -153,7 +191,7 @@ impl WriteRequest for ChangeSessions {
             &mut response,
             position::from_index(&call.shared, written.index)?,
         );
-        set_log_subject(&mut response, log_subject(&self.query));
+        set_log_subject(&mut response, log_subject(&self.criteria));
         Ok(response)
     }
 }

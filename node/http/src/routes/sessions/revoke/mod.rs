@@ -1,10 +1,10 @@
 //! Revokes sessions, selected by ID, credential, user, tag, provider, application, or creation
 //! time.
 
-pub(super) mod wrong_field;
+mod wrong_field;
 
-use super::operations::{self, parse_exception, request_guard, validate_query};
-use super::revocation_receipt::{ReceiptSubject, ReceiptTarget};
+use super::operations::{self, request_guard};
+use super::revocation_receipt::ReceiptSubject;
 use super::revoke_response::{
     RevocationSummary, confirm_and_respond, confirm_silently, respond_without_confirmation,
 };
@@ -13,21 +13,20 @@ use crate::format::etag;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::ConfirmLevel;
 use crate::request::handler::{EarlyReturn, WriteRequest};
-use curfew_crypto::tokens::{RefreshToken, hash_presented_token, unverified_session_id};
-use curfew_model::domain::{SESSION_TOKEN_PREFIX, check_reason};
+use curfew_crypto::tokens::unverified_session_id;
+use curfew_model::domain::check_reason;
 use curfew_service::consistency::ReadConsistency;
-use curfew_service::credential::{JWT_IN_TOKEN_FIELD, TOKEN_IN_JWT_FIELD};
 use curfew_service::error::Problem;
-use curfew_service::json::{DateTime, JsonObject, is_jwt};
-use curfew_service::lookup;
-use curfew_service::sessions::browser::BrowserId;
-use curfew_service::sessions::revoke::{RevokeOptions, RevokeTarget};
-use curfew_service::sessions::selection::{Purpose, SessionQuery};
+use curfew_service::json::{DateTime, JsonObject};
+use curfew_service::sessions::revoke::RevokeOptions;
+use curfew_service::sessions::selector::{
+    Purpose, SelectorFields, SessionSelector, not_null, parse_id,
+};
 use curfew_service::write::AppliedWrite;
 use curfew_state::OperationTotals;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use wrong_field::SuspectValue;
+use wrong_field::find_wrong_field;
 
 /// `POST /v1/sessions/revoke`
 pub(crate) struct RevokeSessions(RevokeParams);
@@ -36,14 +35,14 @@ impl WriteRequest for RevokeSessions {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let mut request = RevokeParams::parse(call.body().await?)?;
         request.options.request = request_guard(call)?;
-        let target = request.target.describe(&call.service().state());
+        let description = request.selector.describe(&call.service().state());
         let suffix = if request.dry_run { " (dry run)" } else { "" };
-        call.set_audit_target(Some(target + suffix), request.options.reason.as_ref());
+        call.set_audit_target(Some(description + suffix), request.options.reason.as_ref());
         if request.dry_run {
             call.mark_read_only();
-            call.service().omit_from_audit_if_unknown(&request.target);
+            call.service().omit_from_audit_if_unknown(&request.selector);
         }
-        call.service().authorize_revocation(&request.target)?;
+        call.service().authorize_revocation(&request.selector)?;
         if !request.dry_run && call.query.get("consistency").is_some() {
             return Err(Problem::invalid_field(
                 "consistency is allowed only with dry_run; a revocation is always strict",
@@ -67,18 +66,18 @@ pub(crate) struct DeleteSession(RevokeParams);
 impl WriteRequest for DeleteSession {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let id = call.path_param("session_id")?;
-        let suspect = SuspectValue::find("session_id", &id);
-        let id = lookup::parse_id_or_placeholder(&id);
-        let target = match etag::if_match(call.headers())? {
-            expected if expected.is_specified() => RevokeTarget::Version(id, expected),
-            _ => RevokeTarget::Id(id),
+        let id =
+            parse_id(&id).map_err(|error| find_wrong_field("session_id", &id).unwrap_or(error))?;
+        let selector = match etag::if_match(call.headers())? {
+            expected if expected.is_specified() => SessionSelector::Version(id, expected),
+            _ => SessionSelector::Id(id),
         };
         let EndRequest {
             reason,
             confirm: body_confirm,
         } = call.optional_body().await?.deserialize()?;
         let query_confirm = call
-            .query
+            .criteria
             .get("confirm")
             .map(|text| ConfirmLevel::parse(Some(text)))
             .transpose()?;
@@ -93,14 +92,14 @@ impl WriteRequest for DeleteSession {
         let reason = validate_reason(reason)?;
         call.set_audit_target(None, reason.as_ref());
         Ok(Self(RevokeParams {
-            target,
+            selector,
             options: RevokeOptions {
                 reason,
                 ..RevokeOptions::default()
             },
             confirm: body_confirm.or(query_confirm).unwrap_or_default(),
             dry_run: false,
-            suspect,
+            wrong_field: None,
         }))
     }
 
@@ -116,29 +115,35 @@ impl WriteRequest for DeleteSession {
 impl RevokeParams {
     async fn execute(&self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
         let service = call.service();
-        if let Some(suspect) = &self.suspect {
-            suspect.check(service, &self.target).await?;
+        if let Some(problem) = &self.wrong_field {
+            let count = Box::pin(service.count_revocable(&self.selector, ReadConsistency::Strict));
+            if count.await?.0.revoked == 0 {
+                return Err(problem.clone().into());
+            }
         }
         if !self.dry_run {
-            return Ok(service.revoke_sessions(&self.target, &self.options).await?);
+            return Ok(service
+                .revoke_sessions(&self.selector, &self.options)
+                .await?);
         }
         call.wait_for_position().await?;
         let consistency =
             ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Strict)?;
-        let (totals, index) = service.count_revocable(&self.target, consistency).await?;
+        let (totals, index) = service.count_revocable(&self.selector, consistency).await?;
         Err(respond_without_confirmation(call, self.summarize(call, totals), index, true)?.into())
     }
 
     async fn respond(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
-        let subject = receipt_target(&self.target).map(|target| ReceiptSubject {
-            target,
+        let subject = Some(ReceiptSubject {
+            selector: self.selector.clone(),
             reason: self.options.reason.clone(),
         });
-        let totals = finish_revocation(call, &self.target, &mut written).await?;
+        let totals = finish_revocation(call, &self.selector, &mut written).await?;
         let summary = self.summarize(call, totals);
         // The users were known when the token was replaced, and the caller must receive that token.
         if written.secret.is_none()
-            && let Err(problem) = (call.service()).ensure_users_known(&self.target, summary.revoked)
+            && let Err(problem) =
+                (call.service()).ensure_users_known(&self.selector, summary.revoked)
         {
             confirm_silently(call, written, self.confirm).await?;
             return Err(problem);
@@ -148,7 +153,7 @@ impl RevokeParams {
             written,
             summary,
             self.confirm,
-            &log_subject(&self.target),
+            &log_subject(&self.selector),
             subject,
         )
         .await
@@ -156,7 +161,7 @@ impl RevokeParams {
 
     fn summarize(&self, call: &Call, totals: OperationTotals) -> RevocationSummary {
         let revoked = totals.revoked;
-        let RevokeTarget::Matching(query) = &self.target else {
+        let SessionSelector::Matching(criteria) = &self.selector else {
             return RevocationSummary {
                 revoked,
                 ..RevocationSummary::default()
@@ -164,8 +169,8 @@ impl RevokeParams {
         };
         let service = call.service();
         let state = service.state();
-        let covered = service.covered_stores(&state, query).into_iter();
-        let affected_apps = covered.filter(|_| query.user_id.is_some());
+        let covered = service.covered_stores(&state, criteria).into_iter();
+        let affected_apps = covered.filter(|_| criteria.user_id.is_some());
         let may_have_missed_sessions = |report: &StoreReport| {
             state.hides_its_users(&report.application)
                 || report.reading_again
@@ -185,11 +190,11 @@ impl RevokeParams {
 /// Waits until the revocation has reached all of its sessions.
 pub(super) async fn finish_revocation(
     call: &Call,
-    target: &RevokeTarget,
+    selector: &SessionSelector,
     written: &mut AppliedWrite,
 ) -> Result<OperationTotals, Problem> {
-    match target {
-        RevokeTarget::Matching(_) => {
+    match selector {
+        SessionSelector::Matching(_) => {
             call.service()
                 .finish_operation(written, Purpose::Revoke)
                 .await
@@ -203,32 +208,20 @@ pub(super) async fn finish_revocation(
 
 /// Returns the bytes that identify the target in the request log, which records only their keyed
 /// hash.
-pub(super) fn log_subject(target: &RevokeTarget) -> Vec<u8> {
-    match target {
-        RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => id.0.to_vec(),
-        RevokeTarget::Token(hash) => hash.0.to_vec(),
-        RevokeTarget::Jwt(jwt) => unverified_session_id(jwt)
+pub(super) fn log_subject(selector: &SessionSelector) -> Vec<u8> {
+    match selector {
+        SessionSelector::Id(id) | SessionSelector::Version(id, _) => id.0.to_vec(),
+        SessionSelector::Token(hash) => hash.0.to_vec(),
+        SessionSelector::Jwt(jwt) => unverified_session_id(jwt)
             .map(|id| id.0.to_vec())
             .unwrap_or_default(),
-        RevokeTarget::Matching(query) => operations::log_subject(query).to_vec(),
-        RevokeTarget::IssuedBefore(timestamp) => timestamp.0.to_be_bytes().to_vec(),
-        RevokeTarget::Application(application) => application.as_bytes().to_vec(),
-        RevokeTarget::Browser(_, presented) => {
+        SessionSelector::Matching(criteria) => operations::log_subject(criteria).to_vec(),
+        SessionSelector::IssuedBefore(timestamp) => timestamp.0.to_be_bytes().to_vec(),
+        SessionSelector::Application(application) => application.as_bytes().to_vec(),
+        SessionSelector::Browser(_, presented) => {
             presented.as_deref().map(log_subject).unwrap_or_default()
         }
     }
-}
-
-fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
-    Some(match target {
-        RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => ReceiptTarget::Id(*id),
-        RevokeTarget::Token(hash) => ReceiptTarget::Token(*hash),
-        RevokeTarget::Jwt(jwt) => ReceiptTarget::Id(unverified_session_id(jwt)?),
-        RevokeTarget::Matching(query) => ReceiptTarget::Matching(query.clone()),
-        RevokeTarget::IssuedBefore(_) => ReceiptTarget::All,
-        RevokeTarget::Application(application) => ReceiptTarget::Application(application.clone()),
-        RevokeTarget::Browser(_, presented) => receipt_target(presented.as_deref()?)?,
-    })
 }
 
 /// Options for revoking a session.
@@ -247,26 +240,74 @@ pub(crate) struct EndRequest {
 pub struct RevokeRequest {
     /// Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`,
     /// `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`,
-    /// which you can narrow with the last two. A session must then meet every condition.
+    /// which you can narrow with the last two. A session must then meet every condition. Omit the fields
+    /// that you don't use, because a null or empty one is an error.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub session_id: Option<String>,
     /// Revokes the session that this token belongs to.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub session_token: Option<String>,
     /// Revokes the session that this JWT belongs to.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub session_jwt: Option<String>,
     /// Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this
     /// ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or
     /// `session_jwt`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub browser_id: Option<String>,
     /// Revokes all of this user's sessions. If your API key reaches several applications that don't
     /// share their users, and the ID has sessions in more than one of them, also send `application`
     /// or `all_applications`. Otherwise, the node returns 409 `user_ambiguous`.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub user_id: Option<String>,
     /// Revokes the sessions with this tag. As for `user_id`, the selection must be unambiguous.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub tag: Option<String>,
     /// Revokes the sessions that are linked to the identity provider with this name.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub provider: Option<String>,
     /// With `user_id`, `tag`, or `provider`, a session to keep active.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub except_session_id: Option<String>,
     /// If `true`, the same write replaces the token of the session in `except_session_id`, so that no
     /// copy of its token or JWTs survives. Store the new token from the response. Requires `user_id`
@@ -279,6 +320,12 @@ pub struct RevokeRequest {
     /// When combined with `user_id`, `tag`, or `provider`, those sessions are revoked in that application and in the
     /// applications that share its users. If no application, API key, or session has this name, the
     /// node returns 400.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub application: Option<String>,
     /// With `user_id` or `tag`, revokes that name in every application that your API key reaches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -286,6 +333,12 @@ pub struct RevokeRequest {
     /// Revokes all sessions created before this time, which also requires `admin:write`. When
     /// combined with `user_id`, `tag`, or `provider`, it only narrows them and does not require
     /// `admin:write`.
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "DateTime")]
     pub issued_before: Option<DateTime>,
     /// The reason for the revocation, which verifiers receive in the revocation feed.
     pub reason: Option<String>,
@@ -311,11 +364,12 @@ pub struct RevokeRequest {
 /// A validated [`RevokeRequest`].
 #[derive(Debug)]
 pub(crate) struct RevokeParams {
-    target: RevokeTarget,
+    selector: SessionSelector,
     options: RevokeOptions,
     confirm: ConfirmLevel,
     dry_run: bool,
-    suspect: Option<SuspectValue>,
+    /// The error to return if the selector matches nothing.
+    wrong_field: Option<Problem>,
 }
 
 impl RevokeParams {
@@ -336,17 +390,28 @@ impl RevokeParams {
                 "send replace_token with user_id and except_session_id, and without dry_run",
             ));
         }
-        let fields = [
-            ("session_id", &body.session_id),
-            ("session_token", &body.session_token),
-            ("session_jwt", &body.session_jwt),
-            ("user_id", &body.user_id),
-        ];
-        let suspect = (fields.into_iter())
-            .find_map(|(field, value)| SuspectValue::find(field, value.as_deref()?));
+        let fields = SelectorFields {
+            session_id: body.session_id.as_deref(),
+            session_token: body.session_token.as_deref(),
+            session_jwt: body.session_jwt.as_deref(),
+            browser_id: body.browser_id.as_deref(),
+            user_id: body.user_id.as_deref(),
+            tag: body.tag.as_deref(),
+            provider: body.provider.as_deref(),
+            application: body.application.as_deref(),
+            all_applications: body.all_applications == Some(true),
+            issued_before: body.issued_before.map(|DateTime(at)| at),
+            except_session_id: body.except_session_id.as_deref(),
+        };
+        let check = |field, value: Option<&str>| find_wrong_field(field, value?);
+        if let Some(problem) = check("session_id", fields.session_id) {
+            return Err(problem);
+        }
         Ok(Self {
-            suspect,
-            target: parse_with_browser(body)?,
+            selector: fields.parse()?,
+            wrong_field: check("session_token", fields.session_token)
+                .or_else(|| check("session_jwt", fields.session_jwt))
+                .or_else(|| check("user_id", fields.user_id)),
             options: RevokeOptions {
                 reason,
                 request: None,
@@ -366,84 +431,6 @@ fn validate_reason(reason: Option<String>) -> Result<Option<String>, Problem> {
         .map_or(Ok(()), check_reason)
         .map_err(|error| Problem::invalid_field(error.to_string()))?;
     Ok(reason)
-}
-
-fn parse_with_browser(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
-    let is_query = body.user_id.is_some() || body.tag.is_some() || body.provider.is_some();
-    if !is_query && (body.all_applications == Some(true) || body.except_session_id.is_some()) {
-        return Err(Problem::invalid_field(
-            "all_applications and except_session_id are allowed only with user_id, tag, or provider",
-        ));
-    }
-    let Some(browser) = BrowserId::parse(body.browser_id.as_deref())? else {
-        return parse_target(body);
-    };
-    if is_query || body.issued_before.is_some() || body.application.is_some() {
-        return Err(Problem::invalid_field(
-            "browser_id can be combined only with session_id, session_token, or session_jwt",
-        ));
-    }
-    let credentials = [&body.session_id, &body.session_token, &body.session_jwt];
-    let has_session = credentials.into_iter().any(Option::is_some);
-    let presented = has_session.then(|| parse_target(body)).transpose()?;
-    Ok(RevokeTarget::Browser(browser, presented.map(Box::new)))
-}
-
-fn parse_target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
-    let query = SessionQuery {
-        user_id: body.user_id,
-        tag: body.tag,
-        provider: body.provider,
-        application: body.application,
-        all_applications: body.all_applications == Some(true),
-        issued_before: body.issued_before.map(|DateTime(at)| at),
-        except_session_id: parse_exception(body.except_session_id.as_deref())?,
-    };
-    let is_query = query.user_id.is_some() || query.tag.is_some() || query.provider.is_some();
-    let session = (body.session_id, body.session_token, body.session_jwt);
-    match (
-        session,
-        is_query,
-        query.application.clone(),
-        query.issued_before,
-    ) {
-        ((Some(id), None, None), false, None, None) => require_non_empty("session_id", id)
-            .map(|id| RevokeTarget::Id(lookup::parse_id_or_placeholder(&id))),
-        ((None, Some(token), None), false, None, None) if is_jwt(&token) => {
-            Err(Problem::invalid_field(JWT_IN_TOKEN_FIELD))
-        }
-        ((None, None, Some(jwt)), false, None, None) if jwt.starts_with(SESSION_TOKEN_PREFIX) => {
-            Err(Problem::invalid_field(TOKEN_IN_JWT_FIELD))
-        }
-        ((None, Some(token), None), false, None, None) => {
-            let token = require_non_empty("session_token", token)?;
-            let hash = RefreshToken::session_hash(&token);
-            Ok(RevokeTarget::Token(
-                hash.unwrap_or_else(|| hash_presented_token(&token)),
-            ))
-        }
-        ((None, None, Some(jwt)), false, None, None) => Ok(RevokeTarget::Jwt(jwt)),
-        ((None, None, None), true, ..) => validate_query(query).map(RevokeTarget::Matching),
-        ((None, None, None), false, Some(application), None) => {
-            require_non_empty("application", application).map(RevokeTarget::Application)
-        }
-        ((None, None, None), false, None, Some(before)) => Ok(RevokeTarget::IssuedBefore(before)),
-        _ => Err(Problem::invalid_field(
-            "send exactly one of session_id, session_token, session_jwt, user_id, tag, provider, \
-             application and issued_before; user_id, tag and provider can also be combined with \
-             each other and with the last two",
-        )),
-    }
-}
-
-/// Rejects an empty selector, which indicates a bug in the caller. An unknown selector is not an
-/// error, because there is simply nothing to revoke.
-fn require_non_empty(field: &str, text: String) -> Result<String, Problem> {
-    if text.is_empty() {
-        Err(Problem::invalid_field(format!("{field} must not be empty")))
-    } else {
-        Ok(text)
-    }
 }
 
 #[cfg(test)]
@@ -492,35 +479,17 @@ mod tests {
     }
 
     #[test]
-    fn malformed_session_id_is_treated_as_unknown() {
-        let inputs = [
-            "ses_x",
-            "ses_AAAAAAAAAAAAAAAAAAAAAB",
-            "9b0f3c5e-7b1b-4d38-9b3e-0c8f1c0f8a11",
-            "unknown",
-        ];
-        let ids: Vec<_> = inputs
-            .iter()
-            .map(|input| {
-                match parse(&json!({"session_id": input}))
-                    .expect("valid request")
-                    .target
-                {
-                    RevokeTarget::Id(id) => id,
-                    other => panic!("{other:?}"),
-                }
-            })
-            .collect();
-        assert!(
-            ids.iter().enumerate().all(|(i, id)| !ids[..i].contains(id)),
-            "{ids:?}"
-        );
-        assert!(matches!(
-            parse(&json!({"session_token": "cft_x"}))
-                .expect("valid request")
-                .target,
-            RevokeTarget::Token(_)
-        ));
+    fn malformed_session_id_is_rejected_but_unknown_token_is_not() {
+        for id in ["ses_x", "ses_AAAAAAAAAAAAAAAAAAAAAB", "undefined", "7"] {
+            assert!(
+                parse_err(&json!({"session_id": id}))
+                    .1
+                    .starts_with("session_id"),
+                "{id}"
+            );
+        }
+        let request = parse(&json!({"session_token": "cft_x"})).expect("valid request");
+        assert!(matches!(request.selector, SessionSelector::Token(_)));
     }
 
     #[test]
@@ -530,7 +499,7 @@ mod tests {
             parse(&json!({"user_id": "u", "except_session_id": id, "reason": "logout", "confirm": "quorum", "dry_run": true})).expect("valid request");
         assert!(request.dry_run && request.options.reason.as_deref() == Some("logout"));
         assert!(
-            matches!(request.target, RevokeTarget::Matching(user) if user.except_session_id == Some(SessionId([1; 16])))
+            matches!(request.selector, SessionSelector::Matching(user) if user.except_session_id == Some(SessionId([1; 16])))
         );
         assert!(
             parse_err(&json!({"session_id": id, "except_session_id": id}))
