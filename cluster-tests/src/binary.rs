@@ -34,7 +34,6 @@ pub fn spawn_lock() -> MutexGuard<'static, ()> {
 }
 
 /// Returns the path of the fault-injecting node binary, unless `CURFEW_TEST_BIN` overrides it.
-#[must_use]
 pub fn with_faults() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
     PATH.get_or_init(|| {
@@ -43,17 +42,14 @@ pub fn with_faults() -> &'static Path {
 }
 
 /// Returns the path of the regular `curfew` binary, built with the test profile.
-#[must_use]
 pub fn without_faults() -> PathBuf {
     find_binary("curfew")
 }
 
-#[must_use]
 pub fn example(name: &str) -> PathBuf {
     find_binary(&format!("examples/{name}"))
 }
 
-#[must_use]
 pub fn target_dir() -> PathBuf {
     let target = profile_dir().parent().map(PathBuf::from);
     target.expect("a profile is in the target directory")

@@ -24,7 +24,6 @@ pub struct NodeAddresses {
 }
 
 /// Parses the log index from a position of the form `<cluster>.<index>`.
-#[must_use]
 pub fn parse_index(position: &str) -> Option<u64> {
     position.rsplit_once('.')?.1.parse().ok()
 }
@@ -91,12 +90,10 @@ pub enum ReadOutcome {
 }
 
 impl ReadOutcome {
-    #[must_use]
     pub fn is_active(&self) -> bool {
         matches!(self, Self::Active(_))
     }
 
-    #[must_use]
     pub fn is_rejected_with(&self, code: &str) -> bool {
         matches!(self, Self::Rejected(actual) if actual == code)
     }
@@ -113,7 +110,6 @@ pub enum ReadLevel {
 
 impl ReadLevel {
     /// Returns the value for the API's `consistency` parameter.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -315,7 +311,6 @@ impl RecordingClient {
 
     /// Sends a token authentication request without waiting for the response. On return, the
     /// request is in the node's socket buffer.
-    #[must_use]
     pub fn begin_authenticate(
         &self,
         node: u64,
@@ -331,7 +326,6 @@ impl RecordingClient {
     }
 
     /// Like [`Self::begin_authenticate`], but uses the session's initial JWT.
-    #[must_use]
     pub fn begin_authenticate_jwt(
         &self,
         node: u64,
@@ -801,7 +795,6 @@ pub struct PendingRead {
 
 impl PendingRead {
     /// Waits for the response, and records it in the history.
-    #[must_use]
     pub fn finish(mut self) -> ReadOutcome {
         let response = self
             .socket

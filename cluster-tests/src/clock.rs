@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 /// Returns the monotonic time in microseconds.
-#[must_use]
 pub fn now_us() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let seconds = u64::try_from(now.tv_sec).expect("the monotonic clock is never negative");

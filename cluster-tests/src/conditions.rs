@@ -211,7 +211,6 @@ fn fetch_findings(cluster: &TestCluster, node: u64) -> Result<Vec<Value>, String
 }
 
 /// Returns whether the node is reachable and reports the named finding.
-#[must_use]
 pub fn has_finding(cluster: &TestCluster, node: u64, name: &str) -> bool {
     fetch_findings(cluster, node)
         .is_ok_and(|findings| findings.iter().any(|finding| finding["name"] == name))

@@ -29,13 +29,11 @@ pub struct ReceivedEvent {
 
 impl ReceivedEvent {
     /// Returns the log index from the event ID.
-    #[must_use]
     pub fn index(&self) -> Option<u64> {
         self.id.as_deref().and_then(crate::client::parse_index)
     }
 
     /// Parses the payload, or returns null if it is not valid JSON.
-    #[must_use]
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.data).unwrap_or(serde_json::Value::Null)
     }
@@ -78,12 +76,10 @@ impl FeedSubscriber {
         Self { shared }
     }
 
-    #[must_use]
     pub fn received(&self) -> Vec<ReceivedEvent> {
         lock(&self.shared.received).clone()
     }
 
-    #[must_use]
     pub fn revocations(&self) -> Vec<ReceivedEvent> {
         self.received()
             .into_iter()

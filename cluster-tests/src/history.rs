@@ -87,7 +87,6 @@ pub struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    #[must_use]
     pub fn is_acknowledged(&self) -> bool {
         matches!(
             self.ending,
@@ -126,7 +125,6 @@ impl Recorder {
     }
 
     /// Returns all entries so far, sorted by start time.
-    #[must_use]
     pub fn entries(&self) -> Vec<HistoryEntry> {
         let mut entries = self
             .entries
@@ -138,7 +136,6 @@ impl Recorder {
     }
 
     /// Returns the start time of the client's most recent operation.
-    #[must_use]
     pub fn last_start_us(&self, client: &str) -> Option<u64> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         Some(entries.iter().rfind(|entry| entry.client == client)?.t0)

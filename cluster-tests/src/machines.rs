@@ -36,9 +36,6 @@ const PLAINTEXT_MARKER: &str = "a text in the clear";
 
 impl VirtualNetwork {
     /// Creates and connects the machines.
-    ///
-    /// # Errors
-    /// If the host lacks the required privileges or tools.
     pub fn start(count: u64) -> Result<Self, String> {
         // Tests in one process run concurrently, so each needs a unique prefix.
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -93,13 +90,11 @@ impl VirtualNetwork {
         self
     }
 
-    #[must_use]
     pub fn address(machine: u64) -> String {
         format!("10.74.2.{machine}")
     }
 
     /// Returns a machine's working directory, creating it if necessary.
-    #[must_use]
     pub fn home(&self, machine: u64) -> PathBuf {
         let home = self.home.path().join(machine.to_string());
         std::fs::create_dir_all(&home).expect("a directory");
@@ -107,7 +102,6 @@ impl VirtualNetwork {
     }
 
     /// Builds a command that runs in a machine's namespace and working directory.
-    #[must_use]
     pub fn command(&self, machine: u64, program: &Path, arguments: &[&str]) -> Command {
         let mut command = self.namespace_command(&self.namespace(machine), program, arguments);
         command.current_dir(self.home(machine));
@@ -115,7 +109,6 @@ impl VirtualNetwork {
     }
 
     /// Runs a command on a machine and waits for it to exit.
-    #[must_use]
     pub fn run(&self, machine: u64, program: &Path, arguments: &[&str]) -> Output {
         let mut command = self.command(machine, program, arguments);
         let child = binary::spawn(
@@ -235,7 +228,6 @@ impl VirtualNetwork {
     }
 
     /// Runs `curfew` on a machine and waits for it to exit.
-    #[must_use]
     pub fn curfew(&self, machine: u64, arguments: &[&str]) -> Output {
         self.run(machine, binary::with_faults(), arguments)
     }
@@ -265,7 +257,6 @@ impl VirtualNetwork {
     }
 
     /// Returns the output of the last process that [`Self::spawn`] started on a machine.
-    #[must_use]
     pub fn log(&self, machine: u64) -> String {
         std::fs::read_to_string(self.home(machine).join("log")).unwrap_or_default()
     }
@@ -373,7 +364,6 @@ impl Drop for VirtualNetwork {
     }
 }
 
-#[must_use]
 pub fn contains_text(bytes: &[u8], text: &str) -> bool {
     bytes
         .windows(text.len())
@@ -381,7 +371,6 @@ pub fn contains_text(bytes: &[u8], text: &str) -> bool {
 }
 
 /// Returns stdout followed by stderr.
-#[must_use]
 pub fn combined_output(output: &Output) -> String {
     format!(
         "{}{}",

@@ -91,7 +91,6 @@ pub struct ProxyLink {
 
 impl ProxyLink {
     /// Listens on `bind_address` and forwards to `target`, which does not have to be running yet.
-    #[must_use]
     pub fn open(bind_address: SocketAddr, target: SocketAddr) -> Self {
         let listener = TcpListener::bind(bind_address)
             .unwrap_or_else(|e| panic!("the proxy cannot listen on {bind_address}: {e}"));
@@ -113,7 +112,6 @@ impl ProxyLink {
         Self { address, shared }
     }
 
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -7,7 +7,6 @@ pub struct Rng(u64);
 impl Rng {
     /// Uses the seed in `CURFEW_TEST_SEED`, or a fixed seed by default. Prints the seed with the
     /// name of the test.
-    #[must_use]
     pub fn from_env(scenario: &str) -> Self {
         let seed = std::env::var("CURFEW_TEST_SEED").map_or(1, |seed| {
             seed.parse().expect("CURFEW_TEST_SEED must be a number")
@@ -16,13 +15,11 @@ impl Rng {
         Self(seed)
     }
 
-    #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self(seed)
     }
 
     /// Derives an independent generator without advancing this one.
-    #[must_use]
     pub fn fork(&self, stream: u64) -> Self {
         Self(Self(self.0 ^ (stream + 1).wrapping_mul(0xd134_2543_de82_ef95)).next_u64())
     }

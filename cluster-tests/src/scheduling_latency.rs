@@ -22,7 +22,6 @@ pub struct LatencyMonitor {
 }
 
 impl LatencyMonitor {
-    #[must_use]
     pub fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let max_delay_us = Arc::new(AtomicU64::new(0));
@@ -45,7 +44,6 @@ impl LatencyMonitor {
     }
 
     /// Stops measuring and returns the longest delay observed.
-    #[must_use]
     pub fn finish(mut self) -> Duration {
         self.stop.store(true, Ordering::SeqCst);
         if let Some(thread) = self.thread.take() {

@@ -47,14 +47,12 @@ impl SecretTracker {
         }
     }
 
-    #[must_use]
     pub fn count(&self) -> usize {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
     /// Scans files and directories, and returns a message for each file that contains a secret.
     /// Messages reveal only the first 6 bytes of the secret.
-    #[must_use]
     pub fn find_leaks(&self, paths: &[PathBuf]) -> Vec<String> {
         let secrets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let index = SecretIndex::new(&secrets);

@@ -30,7 +30,6 @@ impl ServiceProcess {
     /// Starts a service with the cluster's root key in `CURFEW_API_KEY`, and waits until it prints
     /// its listen address.
     #[track_caller]
-    #[must_use]
     pub fn start(
         cluster: &TestCluster,
         name: &str,
@@ -64,13 +63,11 @@ impl ServiceProcess {
         }
     }
 
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     #[track_caller]
-    #[must_use]
     pub fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
         let request = headers.iter().fold(
             self.agent.get(format!("http://{}{path}", self.address)),
@@ -80,7 +77,6 @@ impl ServiceProcess {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.expect_response(
             self.agent
@@ -133,7 +129,6 @@ impl ServiceProcess {
     }
 
     /// Returns the output of the process so far.
-    #[must_use]
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }

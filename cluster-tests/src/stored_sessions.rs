@@ -20,20 +20,17 @@ fn next_id() -> u64 {
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }
 
-#[must_use]
 pub fn new_key() -> String {
     format!("{KEY_PREFIX}GzQoI0jwT5yQ2bLkXv7nPd{:010}", next_id())
 }
 
 /// Builds the value that Express stores for a logged-in user. `save_id` makes the value unique.
-#[must_use]
 pub fn login_value(user: &str, save_id: u64) -> Value {
     let cookie = json!({"originalMaxAge": null, "httpOnly": true, "path": "/"});
     json!({"cookie": cookie, "passport": {"user": user}, "save": save_id})
 }
 
 /// Returns whether the session is accessible through the `redis` listener.
-#[must_use]
 pub fn is_stored(session: &StartedSession) -> bool {
     session.token.starts_with(KEY_PREFIX)
 }
@@ -49,7 +46,6 @@ pub struct StoredSessionClient<'a> {
 
 impl<'a> StoredSessionClient<'a> {
     /// Creates a client whose operations are recorded under `name`.
-    #[must_use]
     pub fn new(cluster: &'a TestCluster, name: &str) -> Self {
         Self {
             cluster,

@@ -15,7 +15,6 @@ pub struct JwksVerifier {
 
 impl JwksVerifier {
     /// Parses a JWKS, which must contain only ES256 keys.
-    #[must_use]
     pub fn from_jwks(jwks: &Value) -> Self {
         let coordinate = |key: &Value, name: &str| {
             URL_SAFE_NO_PAD
@@ -38,7 +37,6 @@ impl JwksVerifier {
         }
     }
 
-    #[must_use]
     pub fn key_ids(&self) -> Vec<&str> {
         self.keys.keys().map(String::as_str).collect()
     }
@@ -61,7 +59,6 @@ impl JwksVerifier {
 }
 
 /// Returns the `kid` from a JWT's header.
-#[must_use]
 pub fn jwt_key_id(jwt: &str) -> String {
     let header = jwt
         .split('.')

@@ -25,7 +25,6 @@ pub struct HttpResponse {
 
 impl HttpResponse {
     /// Assembles a response. The header names must be lowercase.
-    #[must_use]
     pub fn new(status: u16, headers: Vec<(String, String)>, body: &[u8]) -> Self {
         let position = headers.iter().find(|(name, _)| name == "curfew-position");
         Self {
@@ -38,26 +37,22 @@ impl HttpResponse {
     }
 
     /// Returns a header value. `name` must be lowercase.
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         let header = self.headers.iter().find(|(key, _)| key == name);
         header.map(|(_, value)| value.as_str())
     }
 
     /// Returns the problem document's `code`, or an empty string.
-    #[must_use]
     pub fn problem_code(&self) -> &str {
         self.body["code"].as_str().unwrap_or_default()
     }
 
     /// Returns the problem document's `detail`, or an empty string.
-    #[must_use]
     pub fn detail(&self) -> &str {
         self.body["detail"].as_str().unwrap_or_default()
     }
 
     /// Returns the problem document's `code`, falling back to `status_<status>`.
-    #[must_use]
     pub fn code(&self) -> String {
         match self.problem_code() {
             "" => format!("status_{}", self.status),
@@ -66,14 +61,12 @@ impl HttpResponse {
     }
 
     /// Formats the status and any problem code, such as `401 session_revoked` or `200`.
-    #[must_use]
     pub fn verdict(&self) -> String {
         let verdict = format!("{} {}", self.status, self.problem_code());
         verdict.trim_end().to_owned()
     }
 
     /// Returns the log index from the `Curfew-Position` header or the body's `position` field.
-    #[must_use]
     pub fn index(&self) -> Option<u64> {
         let position = self.position.as_deref();
         let position = position.or_else(|| self.body["position"].as_str())?;
@@ -81,7 +74,6 @@ impl HttpResponse {
     }
 
     /// Returns the string at a JSON pointer in the body. Panics if there is none.
-    #[must_use]
     #[track_caller]
     pub fn json_string(&self, pointer: &str) -> String {
         match self.body.pointer(pointer).and_then(Value::as_str) {
@@ -158,7 +150,6 @@ pub fn send_raw(address: SocketAddr, bytes: &[u8]) -> HttpResponse {
 }
 
 /// Encodes a request with these headers, plus `Content-Length` if it has a body.
-#[must_use]
 pub fn encode(method: &str, target: &str, headers: Headers<'_>, body: &[u8]) -> Vec<u8> {
     let mut head = format!("{method} {target} HTTP/1.1\r\n");
     for (name, value) in headers {

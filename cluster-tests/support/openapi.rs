@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 /// Replaces every `$ref` with its target, except for references to schemas.
-#[must_use]
 pub fn inline_refs(document: &Value) -> Value {
     inline(document, document)
 }

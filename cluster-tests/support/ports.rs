@@ -14,13 +14,11 @@ const PORTS: Range<u16> = 12_000..22_000;
 const BLOCK_SIZE: u16 = 100;
 
 /// Returns an unused loopback address that no other test will receive.
-#[must_use]
 pub fn free_address() -> SocketAddr {
     loopback(free_ports(1))
 }
 
 /// Reserves `count` consecutive ports and returns the first.
-#[must_use]
 pub fn free_ports(count: u16) -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
     let mut unused = UNUSED.lock().expect("the lock is not poisoned");

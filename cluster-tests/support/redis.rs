@@ -30,7 +30,6 @@ pub enum RedisReply {
 
 impl RedisReply {
     /// Returns the content without framing. Array items are separated by spaces, and nil is empty.
-    #[must_use]
     pub fn text(&self) -> String {
         match self {
             Self::Simple(text) | Self::Error(text) => text.clone(),
@@ -49,7 +48,6 @@ pub struct RedisClient(BufReader<TcpStream>);
 
 impl RedisClient {
     /// Connects without logging in.
-    #[must_use]
     #[track_caller]
     pub fn open(address: SocketAddr) -> Self {
         Self(BufReader::new(
@@ -58,7 +56,6 @@ impl RedisClient {
     }
 
     /// Connects and logs in with an API key, which must be accepted.
-    #[must_use]
     #[track_caller]
     pub fn log_in(address: SocketAddr, key: &str) -> Self {
         let mut client = Self::open(address);
@@ -144,7 +141,6 @@ impl RedisClient {
     }
 
     /// Returns whether the server has closed this idle connection, without blocking.
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
         let peeked = recv(self.0.get_ref(), &mut [0_u8], flags);
@@ -203,14 +199,12 @@ impl RedisClient {
 }
 
 /// Encodes a command.
-#[must_use]
 pub fn encode(args: &[&str]) -> Vec<u8> {
     let items: String = args.iter().map(|arg| bulk(arg)).collect();
     format!("*{}\r\n{items}", args.len()).into_bytes()
 }
 
 /// Encodes a bulk string.
-#[must_use]
 pub fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }

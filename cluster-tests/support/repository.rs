@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 /// Directories that contain build output or downloads.
 const GENERATED_DIRS: &[&str] = &["target", "node_modules", "dist", "build", "venv"];
 
-#[must_use]
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// Returns all file paths relative to [`root`], except hidden and generated ones.
-#[must_use]
 pub fn files() -> Vec<String> {
     let mut files = Vec::new();
     let mut dirs = vec![String::new()];
@@ -31,7 +29,6 @@ pub fn files() -> Vec<String> {
 }
 
 /// Returns the paths of all documentation pages, relative to [`root`].
-#[must_use]
 pub fn pages() -> Vec<String> {
     let is_page =
         |file: &String| file.ends_with(".md") && (file.contains("docs/") || file == "README.md");

@@ -31,7 +31,6 @@ pub fn skip(reason: &str) {
 }
 
 /// Calls [`skip`] and returns `true` if one of these programs is not installed.
-#[must_use]
 #[track_caller]
 pub fn skip_unless_installed(programs: &[&str]) -> bool {
     let is_missing = |program: &&&str| Command::new(program).arg("--version").output().is_err();
@@ -42,7 +41,6 @@ pub fn skip_unless_installed(programs: &[&str]) -> bool {
     true
 }
 
-#[must_use]
 pub fn is_skip_forbidden() -> bool {
     std::env::var_os(FORBID_SKIPS_VAR).is_some_and(|value| !value.is_empty())
 }

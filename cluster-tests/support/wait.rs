@@ -61,9 +61,6 @@ pub fn wait_until<C: Condition>(description: &str, mut check: impl FnMut() -> C)
 
 /// Calls `attempt` until it succeeds. The polling interval grows with the elapsed time, so short
 /// waits end promptly and long waits use little CPU.
-///
-/// # Errors
-/// Returns the last error once [`DEADLINE`] has elapsed.
 pub fn retry_until_ok<T, E>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     retry_with_timeout(DEADLINE, attempt)
 }

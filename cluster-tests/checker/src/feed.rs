@@ -6,7 +6,6 @@ use crate::rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks feed streams against each other and against the log indexes of acknowledged revocations.
-#[must_use]
 pub fn check_feed(
     streams: &[Vec<FeedEvent>],
     acknowledged: impl IntoIterator<Item = u64>,

@@ -27,7 +27,6 @@ impl Time {
     };
 
     /// Milliseconds since the origin.
-    #[must_use]
     pub fn ms(self) -> u64 {
         self.us / 1_000
     }
@@ -144,7 +143,6 @@ pub enum Request {
 
 impl Request {
     /// Returns whether the request proposes a log entry.
-    #[must_use]
     pub fn is_write(&self) -> bool {
         !matches!(
             self,
@@ -229,7 +227,6 @@ pub struct Call {
 
 impl Call {
     /// Returns the log index of an acknowledged write.
-    #[must_use]
     pub fn index(&self) -> Option<u64> {
         match self.response {
             Response::Applied { index, .. } => Some(index),
@@ -237,7 +234,6 @@ impl Call {
         }
     }
 
-    #[must_use]
     pub fn is_acknowledged(&self) -> bool {
         matches!(
             self.response,
@@ -246,7 +242,6 @@ impl Call {
     }
 
     /// Returns whether the write was acknowledged or has an unknown outcome.
-    #[must_use]
     pub fn may_be_applied(&self) -> bool {
         self.is_acknowledged() || self.response == Response::Unknown
     }

@@ -28,13 +28,11 @@ use history::{Call, History};
 use report::Report;
 
 /// Returns all violations in a history.
-#[must_use]
 pub fn check(history: &History) -> Vec<Violation> {
     check_with(history, &Call::to_string)
 }
 
 /// Like [`check`], but uses `describe` to format the calls in each violation.
-#[must_use]
 pub fn check_with(history: &History, describe: &dyn Fn(&Call) -> String) -> Vec<Violation> {
     let mut report = Report::new(history, describe);
     log::check_digests(history, &mut report);

@@ -119,7 +119,7 @@ impl<'a> Report<'a> {
             Request::Revoke(
                 RevokeScope::Before(_) | RevokeScope::Tag(_) | RevokeScope::SigningKey(_),
             )
-| Request::ChangeTag(_)
+            | Request::ChangeTag(_)
             | Request::Other("RotateSigningKey") => Subject::AllUsers,
             Request::Confirm(write) => self.subject(&self.history.calls[write]),
             Request::Increment => Subject::Counter,

@@ -30,12 +30,10 @@ pub fn with<T>(f: impl FnOnce(&mut Network) -> T) -> T {
 }
 
 /// Returns the time since the simulation started, unaffected by clock skew.
-#[must_use]
 pub fn now_ms() -> u64 {
     with(|network| network.now_ms)
 }
 
-#[must_use]
 pub fn address(host: Host, port: u16) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 0, host), port).into()
 }
@@ -112,7 +110,6 @@ impl Network {
     }
 
     /// Returns a hash of the time and destination of every delivery so far.
-    #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.trace.finish()
     }
@@ -152,7 +149,6 @@ impl Network {
     }
 
     /// Returns the open endpoints on both sides of the host's connections.
-    #[must_use]
     pub fn local_and_remote_endpoints(&self, host: Host) -> Vec<u64> {
         let open = self
             .endpoints
@@ -163,7 +159,6 @@ impl Network {
     }
 
     /// Returns the host's open endpoints.
-    #[must_use]
     pub fn local_endpoints(&self, host: Host) -> Vec<u64> {
         let open = self
             .endpoints
@@ -211,7 +206,6 @@ impl Network {
     }
 
     /// Returns the round-trip time in milliseconds and whether `to` is currently reachable.
-    #[must_use]
     pub fn probe(&self, from: Host, to: Host) -> (u64, bool) {
         let outbound = self.link(from, to);
         let inbound = self.link(to, from);

@@ -24,7 +24,6 @@ pub fn randomize_page_sizes() {
 }
 
 /// Returns the size of a page or batch, which stays the same throughout a run.
-#[must_use]
 pub fn page_size(max: usize) -> usize {
     let generate = || rng::log_uniform(1..=max as u64) as usize;
     PAGE_SIZES.with_borrow_mut(|sizes| match sizes {
@@ -43,13 +42,11 @@ pub fn spawn_blocking<T: Send + 'static>(
     })
 }
 
-#[must_use]
 pub fn peer_connections_max() -> usize {
     256
 }
 
 /// Does nothing, because simulated sockets have no options.
-#[must_use]
 pub fn prepare(stream: TcpStream) -> TcpStream {
     stream
 }

@@ -4,19 +4,16 @@ use curfew_platform::random;
 use std::ops::RangeInclusive;
 
 /// Returns a random number in `0..count`. `count` must not be zero.
-#[must_use]
 pub fn below(count: u64) -> u64 {
     u64::from_le_bytes(random::bytes()) % count
 }
 
 /// Returns a uniformly distributed number in `range`.
-#[must_use]
 pub fn uniform(range: RangeInclusive<u64>) -> u64 {
     range.start() + below(range.end() - range.start() + 1)
 }
 
 /// Returns a roughly log-uniformly distributed number in `range`, which must not include zero.
-#[must_use]
 pub fn log_uniform(range: RangeInclusive<u64>) -> u64 {
     let (min, max) = range.into_inner();
     let bucket_start = min << below(u64::from((max / min).ilog2()) + 1);
@@ -24,13 +21,11 @@ pub fn log_uniform(range: RangeInclusive<u64>) -> u64 {
 }
 
 /// Returns true with probability `1 / count`.
-#[must_use]
 pub fn one_in(count: u64) -> bool {
     below(count) == 0
 }
 
 /// Returns a random item, or `None` if the slice is empty.
-#[must_use]
 pub fn pick<T>(items: &[T]) -> Option<&T> {
     items.get(below(items.len().max(1) as u64) as usize)
 }

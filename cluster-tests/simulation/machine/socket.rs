@@ -23,7 +23,6 @@ pub struct TcpListener(SocketAddr);
 
 impl TcpListener {
     /// Listens on a port of the current host.
-    #[must_use]
     pub fn bind(port: u16) -> Self {
         network::with(|network| {
             let address = network::address(network.current_host, port);

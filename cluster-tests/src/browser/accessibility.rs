@@ -24,7 +24,6 @@ pub struct PageChecker {
 
 impl PageChecker {
     /// Loads axe, or reports its checks as skipped if `AXE_CORE` is not set.
-    #[must_use]
     pub fn load() -> Self {
         let path = std::env::var_os(AXE_ENV_VAR);
         if path.is_none() {

@@ -31,7 +31,6 @@ pub struct DemoProcess {
 
 impl DemoProcess {
     /// Starts the demo and waits until it is ready. Also returns the two URLs that it prints.
-    #[must_use]
     pub fn start() -> (Self, [String; 2]) {
         let program = binary::without_faults();
         let home = tempfile::tempdir().expect("a temporary directory");
@@ -183,7 +182,6 @@ impl DemoPage<'_> {
     }
 
     /// Fetches the scenario state that the page displays.
-    #[must_use]
     pub fn scenario(self) -> Value {
         self.0
             .run("return fetch('/story').then((answer) => answer.json())")

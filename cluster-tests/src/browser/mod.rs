@@ -25,9 +25,6 @@ pub struct Browser {
 
 impl Browser {
     /// Starts a browser.
-    ///
-    /// # Errors
-    /// If `chromium` or `chromedriver` is not installed.
     pub fn start() -> Result<Self, String> {
         for program in ["chromium", "chromedriver"] {
             let version = Command::new(program)
@@ -162,7 +159,6 @@ impl Browser {
     }
 
     /// Captures the viewport as a base64-encoded PNG.
-    #[must_use]
     pub fn screenshot(&self) -> String {
         self.get("/screenshot")
             .ok()
@@ -171,7 +167,6 @@ impl Browser {
     }
 
     /// Runs a script in the page and returns its result, awaiting it if it is a promise.
-    #[must_use]
     pub fn run(&self, script: &str) -> Value {
         self.command("/execute/sync", &json!({"script": script, "args": []}))
     }
@@ -235,7 +230,6 @@ impl Browser {
     }
 
     /// Returns the console warnings and errors logged since the last call.
-    #[must_use]
     pub fn console_errors(&self) -> Vec<String> {
         let lines = self.command("/se/log", &json!({"type": "browser"}));
         lines
@@ -247,7 +241,6 @@ impl Browser {
     }
 
     /// Returns the URLs that the page requested from other origins.
-    #[must_use]
     pub fn cross_origin_requests(&self) -> Value {
         self.run("return performance.getEntriesByType('resource').map(({ name }) => name).filter((name) => new URL(name).origin !== location.origin)")
     }

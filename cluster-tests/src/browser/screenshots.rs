@@ -9,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use std::path::Path;
 
-#[must_use]
 pub fn is_enabled() -> bool {
     std::env::var_os("CURFEW_MAKE_PICTURES").is_some()
 }

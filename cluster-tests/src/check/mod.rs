@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 
 /// Checks history entries, which may be in any order, against the policy's `max_staleness_ms`.
 /// Verifiers are held to the same rules as `local` reads.
-#[must_use]
 pub fn history_violations(entries: &[HistoryEntry], max_staleness_ms: u64) -> Vec<Violation> {
     let conversion = Conversion::new(entries, max_staleness_ms);
     history_checker::check_with(&conversion.history, &|call| conversion.describe(call))
@@ -23,7 +22,6 @@ pub fn history_violations(entries: &[HistoryEntry], max_staleness_ms: u64) -> Ve
 
 /// Checks the events of each subscriber against the log indexes of all acknowledged revocations. All
 /// connections of a subscriber form one stream, until a `resync`.
-#[must_use]
 pub fn feed_violations(
     subscribers: &[Vec<ReceivedEvent>],
     acknowledged: &BTreeSet<u64>,

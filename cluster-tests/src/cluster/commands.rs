@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 
 impl TestCluster {
     /// Builds a CLI command that targets node 1 with the root key.
-    #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary::with_faults());
         binary::clear_curfew_env(&mut command)
@@ -40,7 +39,6 @@ impl TestCluster {
     }
 
     /// Returns a path for a file next to node 1's data directory.
-    #[must_use]
     pub fn scratch_path(&self, extension: &str) -> String {
         let path = self.data_dir(1).with_extension(extension);
         path.display().to_string()

@@ -32,7 +32,6 @@ pub struct ClusterPlan {
 
 impl ClusterPlan {
     /// Creates a plan for a cluster of `members` nodes. `scenario` is the test name.
-    #[must_use]
     pub fn new(scenario: &str, members: u64) -> Self {
         Self {
             scenario: scenario.to_owned(),

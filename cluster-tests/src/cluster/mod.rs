@@ -45,13 +45,11 @@ pub struct TestCluster {
 
 impl TestCluster {
     /// Starts a cluster of `nodes` nodes, and waits until all are fresh.
-    #[must_use]
     pub fn launch(scenario: &str, nodes: u64) -> Self {
         Self::launch_with(ClusterPlan::new(scenario, nodes))
     }
 
     /// Starts all non-spare nodes in `plan`, and waits until they are fresh.
-    #[must_use]
     pub fn launch_with(plan: ClusterPlan) -> Self {
         let cluster = Self::prepare(plan);
         cluster.start_all();
@@ -60,7 +58,6 @@ impl TestCluster {
     }
 
     /// Creates the directories and configuration files without starting any nodes.
-    #[must_use]
     pub fn prepare(plan: ClusterPlan) -> Self {
         let layout = Layout::create(plan);
         let nodes = layout
@@ -156,7 +153,6 @@ impl TestCluster {
         self.with_node(id, NodeProcess::resume);
     }
 
-    #[must_use]
     pub fn pid(&self, id: u64) -> u32 {
         self.with_node(id, |node| node.pid())
     }
@@ -166,7 +162,6 @@ impl TestCluster {
         self.with_node(id, |node| node.wipe());
     }
 
-    #[must_use]
     pub fn data_dir(&self, id: u64) -> &Path {
         &self.layout.node(id).data_dir
     }
@@ -185,23 +180,19 @@ impl TestCluster {
         self.layout.write_cluster_secrets(id, secrets);
     }
 
-    #[must_use]
     pub fn config_file(&self, id: u64) -> &Path {
         &self.layout.node(id).config_file
     }
 
-    #[must_use]
     pub fn log_file(&self, id: u64) -> &Path {
         &self.layout.node(id).log_file
     }
 
-    #[must_use]
     pub fn log(&self, id: u64) -> String {
         std::fs::read_to_string(self.log_file(id)).unwrap_or_default()
     }
 
     /// Returns the IDs of the nodes that are running and not paused.
-    #[must_use]
     pub fn running(&self) -> Vec<u64> {
         let mut nodes = self.nodes.lock().expect("the lock is not poisoned");
         nodes
@@ -211,41 +202,34 @@ impl TestCluster {
     }
 
     /// Returns the address of a node's `api` listener.
-    #[must_use]
     pub fn api(&self, id: u64) -> String {
         self.layout.node(id).api.to_string()
     }
 
     /// Returns the address of a node's `admin` listener.
-    #[must_use]
     pub fn admin(&self, id: u64) -> String {
         self.layout.node(id).admin.to_string()
     }
 
     /// Returns the address of a node's `peer` listener, bypassing the proxies.
-    #[must_use]
     pub fn peer(&self, id: u64) -> String {
         self.layout.node(id).peer.to_string()
     }
 
     /// Returns the address reserved for a node's `redis` listener.
-    #[must_use]
     pub fn redis(&self, id: u64) -> SocketAddr {
         self.layout.node(id).redis
     }
 
     /// Returns the address reserved for a node's Sentinel listener.
-    #[must_use]
     pub fn sentinel(&self, id: u64) -> SocketAddr {
         self.layout.node(id).sentinel
     }
 
-    #[must_use]
     pub fn has_redis(&self) -> bool {
         self.layout.has_redis()
     }
 
-    #[must_use]
     pub fn root_key(&self) -> &str {
         &self.layout.root_key
     }
@@ -269,7 +253,6 @@ impl TestCluster {
 
     /// Creates a client that records its operations in the history. It retries requests that were
     /// not applied, unless the cluster uses [production timers](ClusterPlan::production_timers).
-    #[must_use]
     pub fn client(&self, name: &str) -> RecordingClient {
         let client = RecordingClient::new(
             name,
@@ -285,14 +268,12 @@ impl TestCluster {
     }
 
     /// Returns the cluster's initial `max_staleness_ms`.
-    #[must_use]
     pub fn max_staleness_ms(&self) -> u64 {
         timers::max_staleness_ms(&self.layout.plan().all_settings())
     }
 
     /// Subscribes to the feed on node `id`, failing over to other nodes if the connection breaks.
     /// `query` is a query string without the leading `?`.
-    #[must_use]
     pub fn subscribe(&self, id: u64, after: Option<&str>, query: &str) -> FeedSubscriber {
         let mut addresses = self.layout.addresses();
         let first = addresses
@@ -304,7 +285,6 @@ impl TestCluster {
     }
 
     /// Like [`Self::subscribe`], but always reconnects to the same node.
-    #[must_use]
     pub fn subscribe_pinned(&self, id: u64, after: Option<&str>) -> FeedSubscriber {
         let addresses = self
             .layout
@@ -316,7 +296,6 @@ impl TestCluster {
     }
 
     /// Like [`Self::subscribe_pinned`], but uses the given API key.
-    #[must_use]
     pub fn subscribe_with_key(&self, id: u64, key: &str) -> FeedSubscriber {
         let addresses = self
             .layout
@@ -328,7 +307,6 @@ impl TestCluster {
     }
 
     /// Subscribes to the feed on node `id`, but stops reading after the first event.
-    #[must_use]
     #[track_caller]
     pub fn subscribe_stalled(&self, id: u64, after: Option<&str>) -> StalledSubscriber {
         let address = self
@@ -340,13 +318,11 @@ impl TestCluster {
         StalledSubscriber::open(&address, &self.layout.root_key, after)
     }
 
-    #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 
     /// Fetches a node's view of the cluster, or returns `None` if the request fails.
-    #[must_use]
     pub fn status(&self, id: u64) -> Option<StatusResponse> {
         let response = self
             .client("status")
@@ -361,7 +337,6 @@ impl TestCluster {
     }
 
     /// Returns the response to `/readyz?verbose` on a node's `api` listener.
-    #[must_use]
     pub fn readyz(&self, id: u64) -> Option<HttpResponse> {
         self.client("readyz")
             .without_retries()
@@ -373,7 +348,6 @@ impl TestCluster {
     ///
     /// # Panics
     /// If the node does not respond or has no such metric.
-    #[must_use]
     pub fn metric(&self, id: u64, name: &str) -> f64 {
         let response = self
             .client("metrics")
@@ -394,13 +368,11 @@ impl TestCluster {
     }
 
     /// Returns the leader if all running nodes agree on one.
-    #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.leader_among(&self.running())
     }
 
     /// Returns the leader if all `nodes` agree on one and it is among them.
-    #[must_use]
     pub fn leader_among(&self, nodes: &[u64]) -> Option<u64> {
         let leaders: Option<Vec<u64>> = nodes
             .iter()

@@ -7,7 +7,6 @@ use test_support::DEADLINE;
 
 const RESPONSE_MAX_BYTES: usize = 1 << 20;
 
-#[must_use]
 pub fn encode_post(address: SocketAddr, path: &str, key: Option<&str>, body: &str) -> Vec<u8> {
     encode_request("POST", address, path, key, body)
 }
@@ -39,7 +38,6 @@ pub struct RawResponse {
 
 impl RawResponse {
     /// Returns the full response as it was received.
-    #[must_use]
     pub fn to_wire_format(&self) -> String {
         format!("{}\r\n\r\n{}", self.head, self.body)
     }
@@ -63,9 +61,6 @@ impl RawConnection {
     }
 
     /// Sends a request and reads its response.
-    ///
-    /// # Errors
-    /// If the connection breaks or the response has no `Content-Length`.
     pub fn request(&mut self, request: &[u8]) -> Result<RawResponse> {
         self.socket.get_mut().write_all(request)?;
         let mut head = String::new();

@@ -42,7 +42,6 @@ impl<'a> CredentialReader<'a> {
 
     /// Creates two readers for each node: one presents session tokens, the other JWTs. Both use the
     /// read level `local`.
-    #[must_use]
     pub fn for_nodes(
         cluster: &TestCluster,
         nodes: &[u64],
@@ -65,7 +64,6 @@ impl<'a> CredentialReader<'a> {
         readers.collect()
     }
 
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -97,7 +95,6 @@ fn node_reader(
 pub struct SharedSessions(Mutex<Vec<StartedSession>>);
 
 impl SharedSessions {
-    #[must_use]
     pub fn new(sessions: &[StartedSession]) -> Self {
         Self(Mutex::new(sessions.to_vec()))
     }
@@ -174,7 +171,6 @@ fn run_reader(reader: &CredentialReader<'_>, sessions: &SharedSessions, stop: &A
 
 /// Counts, per client, the reads of `sessions` that started after `since_us` and received a
 /// response. Clients with no such reads are omitted.
-#[must_use]
 pub fn count_responses_since(
     entries: &[HistoryEntry],
     sessions: &[StartedSession],

@@ -25,7 +25,6 @@ pub struct ProviderKey {
 
 impl ProviderKey {
     /// Generates a key without publishing it.
-    #[must_use]
     pub fn generate(kid: &str) -> Self {
         Self {
             kid: kid.to_owned(),
@@ -34,7 +33,6 @@ impl ProviderKey {
     }
 
     /// Signs a JWT with the given `typ` header.
-    #[must_use]
     pub fn sign(&self, typ: &str, claims: &Value) -> String {
         let header = json!({"alg": "EdDSA", "kid": self.kid, "typ": typ});
         let signing_input = [&header, claims]
@@ -63,7 +61,6 @@ impl MockProvider {
     pub const KID: &str = "first";
 
     /// Starts a provider on a free port.
-    #[must_use]
     pub fn start() -> Self {
         let key = ProviderKey::generate(Self::KID);
         let jwks = Arc::new(Mutex::new(Some(key.key_set())));
@@ -106,25 +103,21 @@ impl MockProvider {
     }
 
     /// Returns the provider's `iss` claim.
-    #[must_use]
     pub fn issuer(&self) -> String {
         self.server.url()
     }
 
     /// Returns the initial key, which signs all tokens that this provider issues.
-    #[must_use]
     pub fn key(&self) -> &ProviderKey {
         &self.key
     }
 
     /// Returns how many times nodes have fetched the JWKS for logout tokens.
-    #[must_use]
     pub fn key_fetches(&self) -> u64 {
         self.key_fetches.load(Ordering::SeqCst)
     }
 
     /// Issues an ID token for a login at the current time.
-    #[must_use]
     pub fn id_token(&self, client: &str, sub: &str, sid: &str) -> String {
         let claims = self.with_standard_claims(client, json!({"sub": sub, "sid": sid}));
         self.key.sign("JWT", &claims)
@@ -132,7 +125,6 @@ impl MockProvider {
 
     /// Builds the claims of a logout token. Without `sid`, the logout applies to all sessions of
     /// `sub`.
-    #[must_use]
     pub fn logout_claims(&self, client: &str, sub: &str, sid: Option<&str>) -> Value {
         let mut claims =
             self.with_standard_claims(client, json!({"sub": sub, "events": {LOGOUT_EVENT: {}}}));
@@ -142,14 +134,12 @@ impl MockProvider {
         claims
     }
 
-    #[must_use]
     pub fn logout_token(&self, client: &str, sub: &str, sid: Option<&str>) -> String {
         let claims = self.logout_claims(client, sub, sid);
         self.key.sign("logout+jwt", &claims)
     }
 
     /// Issues an `account-disabled` security event token for `sub`.
-    #[must_use]
     pub fn account_disabled_token(&self, audience: &str, sub: &str) -> String {
         let subject = json!({"format": "iss_sub", "iss": self.issuer(), "sub": sub});
         let claims = json!({"sub_id": subject, "events": {ACCOUNT_DISABLED: {}}});
@@ -158,7 +148,6 @@ impl MockProvider {
     }
 
     /// Issues a `stream-updated` security event token with the given status.
-    #[must_use]
     pub fn stream_updated_token(&self, audience: &str, status: &Value) -> String {
         let claims = json!({"events": {STREAM_UPDATED: {"status": status}}});
         self.key

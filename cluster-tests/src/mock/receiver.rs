@@ -28,7 +28,6 @@ pub struct WebhookMessage {
 impl WebhookMessage {
     /// Verifies the signature and timestamp according to Standard Webhooks. `secret` must start
     /// with `whsec_`.
-    #[must_use]
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let secret = secret.strip_prefix("whsec_").expect("the prefix");
         let key = hmac::Key::new(hmac::HMAC_SHA256, &STANDARD.decode(secret).expect("base64"));
@@ -55,7 +54,6 @@ pub struct MockReceiver {
 
 impl MockReceiver {
     /// Starts a receiver on a free port. `status` is as in [`Self::respond_with`].
-    #[must_use]
     pub fn start(status: Option<u16>) -> Self {
         let messages = Vec::new();
         let inbox = Arc::new(Mutex::new(Inbox { status, messages }));
@@ -77,7 +75,6 @@ impl MockReceiver {
         Self { server, inbox }
     }
 
-    #[must_use]
     pub fn url(&self) -> String {
         format!("{}/curfew", self.server.url())
     }
@@ -88,7 +85,6 @@ impl MockReceiver {
     }
 
     /// Returns all delivery attempts so far, in arrival order.
-    #[must_use]
     pub fn messages(&self) -> Vec<WebhookMessage> {
         lock(&self.inbox).messages.clone()
     }

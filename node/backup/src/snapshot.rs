@@ -12,9 +12,6 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Takes a snapshot for a backup. Returns a reader, the header, and whether a quorum confirmed that
 /// no acknowledged write is missing. Without a quorum, the header is dated at the last write.
-///
-/// # Errors
-/// Returns an error message for the operator.
 pub async fn begin_backup(
     cluster: &Cluster,
     key_source: BackupKeySource,

@@ -21,7 +21,6 @@ pub struct WriteDeadline {
 
 impl WriteDeadline {
     /// Uses the default timeouts, which are long enough to cover a leader election.
-    #[must_use]
     pub fn starting_at(started_at: BootTime) -> Self {
         Self {
             started_at,

@@ -44,7 +44,6 @@ pub struct NodeCertificate {
 impl NodeCertificate {
     /// Returns true if the certificate has reached its renewal age, or the clock has been set back
     /// since it was issued.
-    #[must_use]
     pub fn needs_renewal(&self, now: Timestamp) -> bool {
         now.ms_since(self.issued_at) >= RENEWAL_AGE_MS
             || self.issued_at.ms_since(now) >= BACKDATING_MS / 2
@@ -97,9 +96,6 @@ pub fn cross_sign(secrets: &SecretRing, signing: &Ca, next: Ca) -> Result<Second
 
 /// Generates a key and issues a certificate for the given host names and IP addresses. The
 /// certificate expires no later than the CA.
-///
-/// # Errors
-/// Fails if the CA's key cannot be decrypted or a host name is not ASCII.
 pub fn issue(
     secrets: &SecretRing,
     cas: &CaRing,

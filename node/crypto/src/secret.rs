@@ -27,7 +27,6 @@ const LABEL_ID: &[u8] = b"curfew secret-id v1";
 
 /// Generates a 256-bit secret, encoded as 43 characters that need no escaping in a shell or an
 /// environment file.
-#[must_use]
 pub fn generate() -> String {
     URL_SAFE_NO_PAD.encode(random::bytes::<32>())
 }
@@ -199,13 +198,11 @@ impl SecretRing {
 
     /// Returns the secrets' IDs, starting with the one used for encryption. An ID reveals nothing
     /// about its secret.
-    #[must_use]
     pub fn ids(&self) -> Vec<[u8; 8]> {
         self.secrets.iter().map(|secret| secret.id).collect()
     }
 
     /// Returns the raw secrets to send to a joining node.
-    #[must_use]
     pub fn reveal(&self) -> Vec<Vec<u8>> {
         self.secrets
             .iter()
@@ -215,13 +212,11 @@ impl SecretRing {
 
     /// Derives the credentials that an empty node uses to request admission, one per cluster secret
     /// in ring order. `node_id` is that node's configured ID.
-    #[must_use]
     pub fn admission_secrets(&self, node_id: u64) -> Vec<AdmissionSecret> {
         self.admission_secrets_for(&node_id.to_be_bytes())
     }
 
     /// Like [`Self::admission_secrets`], for any `subject`, such as the hash of the root API key.
-    #[must_use]
     pub fn admission_secrets_for(&self, subject: &[u8]) -> Vec<AdmissionSecret> {
         let label = |prefix: &[u8]| [prefix, subject].concat();
         let derive_credentials = |secret: &ClusterSecret| AdmissionSecret {
@@ -232,7 +227,6 @@ impl SecretRing {
     }
 
     /// Returns the ID of the secret used for encryption.
-    #[must_use]
     pub fn first_id(&self) -> [u8; 8] {
         self.secrets
             .first()
@@ -246,7 +240,6 @@ impl SecretRing {
     ///
     /// The proof must cover the IDs that both sides sent, or a man-in-the-middle could remove IDs
     /// to weaken it. The shared secrets are sorted by ID so that both sides derive the same key.
-    #[must_use]
     pub fn peer_key(&self, peer_ids: &[[u8; 8]]) -> Option<PeerKey> {
         let key_material: Vec<u8> = self
             .secrets_by_id()
@@ -260,7 +253,6 @@ impl SecretRing {
 
     /// Returns the key used to pseudonymize IDs in logs. It is derived from the first secret, so
     /// appending a secret does not change the resulting tags.
-    #[must_use]
     pub fn log_key(&self) -> LogKey {
         let first = self
             .secrets
@@ -273,7 +265,6 @@ impl SecretRing {
     ///
     /// # Panics
     /// Panics if the value exceeds the AES-GCM limit of 64 GiB.
-    #[must_use]
     pub fn encrypt(&self, owner: &Owner, plaintext: &[u8], nonce: [u8; 12]) -> SealedSecret {
         self.secrets
             .first()
@@ -307,7 +298,6 @@ impl SecretRing {
     }
 
     /// Encrypts a private signing key. See [`encrypt`](Self::encrypt).
-    #[must_use]
     pub fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
         self.encrypt(&Owner::SigningKey(kid.to_owned()), pkcs8, nonce)
             .into()
@@ -315,7 +305,6 @@ impl SecretRing {
 
     /// Encrypts a private signing key with the given secret. Returns `None` if this node does not
     /// have that secret.
-    #[must_use]
     pub fn wrap_with_secret(
         &self,
         secret_id: &[u8; 8],
@@ -350,7 +339,6 @@ impl SecretRing {
     /// Encrypts a secret issued by an idempotent write, so that a retry can return it again. The
     /// key is derived from the write's scope, and the ciphertext is bound to the hash of the
     /// request body. `nonce` must be random and never reused.
-    #[must_use]
     pub fn seal(
         &self,
         scope: &[u8; 32],
@@ -367,14 +355,12 @@ impl SecretRing {
 
     /// Encrypts the key under which an application stores a session. `nonce` must be random and
     /// never reused.
-    #[must_use]
     pub fn seal_key(&self, key_hash: &[u8; 32], key: &[u8], nonce: [u8; 12]) -> SealedSecret {
         self.encrypt(&Owner::SessionKey(TokenHash(*key_hash)), key, nonce)
     }
 
     /// Decrypts a key produced by [`seal_key`](Self::seal_key). Returns `None` if the cluster
     /// secret is missing or the ciphertext is corrupt.
-    #[must_use]
     pub fn unseal_key(&self, key_hash: &[u8; 32], sealed: &SealedSecret) -> Option<Vec<u8>> {
         self.decrypt(&Owner::SessionKey(TokenHash(*key_hash)), sealed)
             .ok()
@@ -418,7 +404,6 @@ pub struct PeerKey(hmac::Key);
 
 impl PeerKey {
     /// Computes the HMAC-SHA256 of the handshake transcript.
-    #[must_use]
     pub fn prove(&self, transcript: &[u8]) -> [u8; 32] {
         let tag = hmac::sign(&self.0, transcript);
         tag.as_ref()
@@ -427,7 +412,6 @@ impl PeerKey {
     }
 
     /// Verifies `proof` against `transcript` in constant time.
-    #[must_use]
     pub fn verify(&self, transcript: &[u8], proof: &[u8]) -> bool {
         hmac::verify(&self.0, transcript, proof).is_ok()
     }
@@ -445,7 +429,6 @@ pub struct LogKey(hmac::Key);
 
 impl LogKey {
     /// Returns the tag for `bytes` as 12 hex digits.
-    #[must_use]
     pub fn tag(&self, bytes: &[u8]) -> String {
         let tag = hmac::sign(&self.0, bytes);
         hex(tag
@@ -462,7 +445,6 @@ impl fmt::Debug for LogKey {
 }
 
 /// Encodes `bytes` as lowercase hex.
-#[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     let digit =
         |nibble: u8| char::from_digit(u32::from(nibble), 16).expect("a nibble is less than 16");

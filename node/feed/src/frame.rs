@@ -57,7 +57,6 @@ fn push_fmt(text: &mut String, args: std::fmt::Arguments<'_>) {
 }
 
 /// Encodes an event for a stream that is not part of the feed.
-#[must_use]
 pub fn encode_event(name: &str, data: &impl Serialize) -> Bytes {
     Frame::new(None, name, data).with_id()
 }
@@ -231,7 +230,6 @@ pub struct RevocationView<'a> {
 }
 
 impl<'a> RevocationView<'a> {
-    #[must_use]
     pub fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
         let reason = revocation.reason.as_deref();
         let index = entry.index;

@@ -48,7 +48,6 @@ pub struct FreshnessFields {
 
 impl FreshnessSample {
     /// Returns the placeholder used until the first heartbeat. It reports the node as not fresh.
-    #[must_use]
     pub fn initial(reading: ClockReading, max_staleness_ms: u64, now: Timestamp) -> Self {
         Self {
             reading,
@@ -81,7 +80,6 @@ impl FreshnessSample {
 
     /// Returns the fields for a heartbeat. `t_ms` is rounded down so that clients never
     /// overestimate freshness.
-    #[must_use]
     pub fn heartbeat_fields(&self, index: LogIndex, boot: &Arc<str>) -> FreshnessFields {
         let Self {
             reading,
@@ -107,7 +105,6 @@ impl FreshnessSample {
     /// Returns the heartbeat fields as of a later `reading`. `boot` is this process's random ID.
     /// The client subtracts `t_ms` from later heartbeat times, so rounding it up can only shorten a
     /// lease. `staleness_ms` grows by as much as `t_ms`, so it also errs on the safe side.
-    #[must_use]
     pub fn fields_at(
         &self,
         reading: ClockReading,

@@ -155,7 +155,6 @@ pub(crate) struct StreamStart {
 
 impl Hub {
     /// Creates a hub. Revocations already in `view`, the replicated state, count as published.
-    #[must_use]
     pub fn new(view: View, clock: Clock, settings: FeedSettings) -> Self {
         let reading = clock.read();
         let state = view.read();
@@ -445,12 +444,10 @@ impl Hub {
 
     /// Returns a receiver that is signaled whenever streams may have something to send. Obtain it
     /// before the first [`Stream::try_next`](super::Stream::try_next) so that no signal is missed.
-    #[must_use]
     pub fn signals(&self) -> SignalReceiver {
         self.0.wake.subscribe()
     }
 
-    #[must_use]
     pub fn heartbeat_ms(&self) -> u64 {
         self.0.settings.heartbeat_ms
     }
@@ -476,9 +473,6 @@ impl Hub {
 
     /// Records that a subscriber has applied everything up to `index`. `ack_delay_ms` is how long
     /// the subscriber waited before acknowledging.
-    ///
-    /// # Errors
-    /// Fails if the API key has no such stream on this node, or if `index` has not been published.
     pub fn ack(
         &self,
         subscriber: &str,
@@ -536,7 +530,6 @@ impl Hub {
 
     /// Returns the current heartbeat fields for a response that echoes a nonce. Must be called
     /// after the request has arrived.
-    #[must_use]
     pub fn freshness_fields(&self) -> FreshnessFields {
         let reading = self.0.clock.read();
         let inner = self.lock();
@@ -545,12 +538,10 @@ impl Hub {
             .fields_at(reading, inner.last_published, &self.0.boot_id)
     }
 
-    #[must_use]
     pub fn last_published(&self) -> LogIndex {
         self.lock().last_published
     }
 
-    #[must_use]
     pub fn stats(&self) -> HubStats {
         let inner = self.lock();
         let count = |predicate: fn(&Subscriber) -> bool| {
@@ -608,7 +599,6 @@ impl Hub {
     }
 
     /// Returns the largest `max_staleness` whose leases may still be valid at `now`.
-    #[must_use]
     pub fn lease_bound_ms(&self, now: BootTime) -> u64 {
         let previous_ms = {
             let inner = self.lock();
@@ -673,7 +663,6 @@ impl Hub {
 
     /// Counts the connected verifiers as `(bounded, unbounded)`. Unbounded verifiers accept JWTs
     /// while stale.
-    #[must_use]
     pub fn verifier_counts(&self) -> (u64, u64) {
         self.lock().leases.verifier_counts()
     }
@@ -759,7 +748,6 @@ fn generate_subscriber_id(node: NodeId) -> String {
 }
 
 /// Returns the node that serves this subscriber's stream, or `None` if the ID is malformed.
-#[must_use]
 pub fn subscriber_node_id(subscriber: &str) -> Option<NodeId> {
     subscriber.split_once('-')?.0.parse().ok()
 }

@@ -28,7 +28,6 @@ pub(crate) const ROWS_MAX: usize = 16;
 
 /// Returns the maximum lease duration for a given `max_staleness`, allowing for drift in both
 /// clocks.
-#[must_use]
 pub fn lease_ms(max_staleness_ms: u64) -> u64 {
     max_staleness_ms.saturating_add(max_staleness_ms.div_ceil(1_000_000 / (2 * DRIFT_PPM)))
 }
@@ -134,7 +133,6 @@ pub struct AckReport {
 
 impl Leases {
     /// Creates an empty table. `started_at` is the process start time.
-    #[must_use]
     pub fn new(started_at: BootTime, closed_max: usize) -> Self {
         let open = HashMap::new();
         let acked = BTreeMap::new();
@@ -182,7 +180,6 @@ impl Leases {
     }
 
     /// Counts the connected verifiers as `(bounded, unbounded)`.
-    #[must_use]
     pub fn verifier_counts(&self) -> (u64, u64) {
         let unbounded = self
             .open
@@ -245,7 +242,6 @@ impl Leases {
 
     /// Returns the lowest index acknowledged on any open stream, or `LogIndex::MAX` if none is
     /// open. Callers waiting for acknowledgments only need to wake when this changes.
-    #[must_use]
     pub fn min_acked(&self) -> LogIndex {
         self.acked.keys().next().copied().unwrap_or(LogIndex::MAX)
     }
@@ -253,7 +249,6 @@ impl Leases {
     /// Checks whether any verifier may still accept a session revoked at or before
     /// `required_index`, the last revocation that the confirmation covers. `max_staleness_ms` must
     /// be the largest bound in effect.
-    #[must_use]
     pub fn ack_status(
         &self,
         required_index: LogIndex,
@@ -274,7 +269,6 @@ impl Leases {
     }
 
     /// Like [`Self::ack_status`], but includes verifier counts and API key names.
-    #[must_use]
     pub fn report(
         &self,
         required_index: LogIndex,
@@ -421,7 +415,6 @@ pub struct StalenessBounds {
 }
 
 impl StalenessBounds {
-    #[must_use]
     pub fn new(max_staleness_ms: u64) -> Self {
         Self {
             current_ms: max_staleness_ms,
@@ -445,7 +438,6 @@ impl StalenessBounds {
     }
 
     /// Returns the largest `max_staleness` whose leases may be valid at `now`, in milliseconds.
-    #[must_use]
     pub fn effective_bound(&self, now: BootTime) -> u64 {
         self.previous
             .iter()

@@ -34,9 +34,6 @@ pub struct Stream {
 
 impl Hub {
     /// Opens a stream.
-    ///
-    /// # Errors
-    /// See [`SubscribeError`].
     pub fn subscribe(&self, subscription: Subscription) -> Result<Stream, SubscribeError> {
         let start = self.register_subscriber(subscription)?;
         Ok(Stream {
@@ -51,7 +48,6 @@ impl Hub {
 
 impl Stream {
     #[cfg(test)]
-    #[must_use]
     pub fn subscriber_id(&self) -> &str {
         &self.subscriber.id
     }

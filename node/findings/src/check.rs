@@ -43,7 +43,6 @@ impl Finding {
     pub const NO_RESTART: &str = "Don't restart any other node in the meantime.";
 
     /// Whether the finding reports that restarting a voter would cost the cluster its quorum.
-    #[must_use]
     pub fn forbids_restart(&self) -> bool {
         self.remedy.iter().any(|step| step == Self::NO_RESTART)
     }
@@ -83,17 +82,14 @@ macro_rules! checks {
                 &[$( ($group, concat!($($intro),*), &[$( Self::$variant ),+]) ),+];
 
             /// Describes when the finding is reported.
-            #[must_use]
             pub fn condition(self) -> &'static str {
                 match self { $($( Self::$variant => concat!($($doc),+), )+)+ }
             }
 
-            #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $($( Self::$variant => $name, )+)+ }
             }
 
-            #[must_use]
             pub fn level(self) -> Level {
                 match self { $($( Self::$variant => Level::$level, )+)+ }
             }
@@ -378,7 +374,6 @@ checks! {
 
 impl Check {
     /// Creates a finding with no remedy steps.
-    #[must_use]
     pub fn finding(self, title: impl Into<String>, effect: impl Into<String>) -> Finding {
         let title = title.into();
         Finding {

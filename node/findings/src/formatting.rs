@@ -37,7 +37,6 @@ pub(super) fn format_since(timestamp: Option<Timestamp>) -> String {
 }
 
 /// Quotes text for a shell if necessary.
-#[must_use]
 pub fn shell_quote(text: &str) -> String {
     match text
         .bytes()

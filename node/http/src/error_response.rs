@@ -59,7 +59,6 @@ pub(crate) struct ProviderError<'a> {
 }
 
 /// Builds the error response for an API client.
-#[must_use]
 pub fn problem_response(problem: &Problem, request_id: &str) -> HttpResponse {
     build_error_response(problem, ErrorRecipient::Caller, request_id)
 }

@@ -74,9 +74,6 @@ struct Dispatcher {
 impl HttpListeners {
     /// Starts the listeners on dedicated threads. Until [`Self::open`] is called, they report the
     /// node's startup progress. Must be called on an actix system.
-    ///
-    /// # Errors
-    /// Fails if it can't listen on one of the sockets.
     pub fn start(deps: ListenerDeps) -> io::Result<Self> {
         let ListenerDeps {
             api,
@@ -136,7 +133,6 @@ impl HttpListeners {
     }
 
     /// Returns the handle for reporting startup progress.
-    #[must_use]
     pub fn progress(&self) -> StartupProgress {
         self.dispatcher.startup.progress.clone()
     }

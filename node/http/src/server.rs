@@ -33,9 +33,6 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Starts an HTTP or HTTPS server on `workers` threads, limited to about `connections_max`
 /// connections. Each thread calls `routes` once to register services built with
 /// [`handler_service`]. Must be called on an actix system.
-///
-/// # Errors
-/// Fails if it can't listen on the socket.
 pub fn start_http(
     name: &'static str,
     socket: TcpListener,

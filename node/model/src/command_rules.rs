@@ -109,7 +109,6 @@ pub enum DiskUse {
 }
 
 impl DiskUse {
-    #[must_use]
     pub fn minimal_if(may_use_reserve: bool) -> Self {
         if may_use_reserve {
             Self::Minimal
@@ -155,7 +154,6 @@ const ADMIN: Permission<'_> = Permission::AllOf(&[AdminWrite]);
 const KEYS: Permission<'_> = Permission::AllOf(&[AdminKeys]);
 
 impl Command {
-    #[must_use]
     #[rustfmt::skip] // One command per line is easier to scan.
     pub fn rules(&self) -> CommandRules<'_> {
         use Deadline::{Data, FromArrival, FromProposal, StoredKey};
@@ -306,7 +304,6 @@ impl Start {
 
 impl SessionLimits {
     /// Returns what an update with these limits needs. A lower limit can end the session.
-    #[must_use]
     pub fn permission(self) -> Permission<'static> {
         match self.is_empty() {
             true => WRITE,
@@ -335,7 +332,6 @@ impl Selector {
 }
 
 impl StoredWrite {
-    #[must_use]
     pub fn permission(&self) -> Permission<'static> {
         match self {
             Self::Store(store) => store.permission(),

@@ -46,7 +46,6 @@ impl Default for Digest {
 
 impl Digest {
     /// Creates an empty digest for a cluster at a format level.
-    #[must_use]
     pub fn new(cluster: ClusterId, level: u32) -> Self {
         let mut digest = Self {
             seed: cluster.0.into(),
@@ -83,7 +82,6 @@ impl Digest {
     }
 
     /// Returns the algorithm that [`Self::to_bytes`] uses.
-    #[must_use]
     pub fn algorithm(&self) -> DigestAlgorithm {
         match self.sha256 {
             Some(_) => DigestAlgorithm::Sha256,
@@ -92,7 +90,6 @@ impl Digest {
     }
 
     /// Returns the digest in the form that nodes compare.
-    #[must_use]
     pub fn to_bytes(&self) -> [u8; 32] {
         let lanes = self.sha256.unwrap_or(self.xxh3).map(u64::to_be_bytes);
         let mut bytes = [0; 32];

@@ -11,7 +11,6 @@ pub const SIGNATURE: &[u8] = b"\0\xffcurfew-hash\xff\x01";
 pub type Fields<'a> = BTreeMap<&'a [u8], &'a [u8]>;
 
 /// Decodes a hash. Returns `None` if the value is not a hash or is corrupt.
-#[must_use]
 pub fn decode(value: &[u8]) -> Option<Fields<'_>> {
     let mut fields = Fields::new();
     for_each_field(value, |name, content| {
@@ -24,7 +23,6 @@ pub fn decode(value: &[u8]) -> Option<Fields<'_>> {
 ///
 /// # Panics
 /// If a field name or value is 4 GiB or larger. The request size limit rules this out.
-#[must_use]
 pub fn encode(fields: &Fields<'_>) -> Vec<u8> {
     let mut value = SIGNATURE.to_vec();
     for part in fields.iter().flat_map(|(name, content)| [name, content]) {

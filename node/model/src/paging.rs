@@ -6,7 +6,6 @@ pub static SIMULATED: std::sync::OnceLock<fn(usize) -> usize> = std::sync::OnceL
 
 /// Returns the size of a page or batch, which is `max` outside the simulator.
 #[inline]
-#[must_use]
 pub fn page_size(max: usize) -> usize {
     #[cfg(curfew_simulation)]
     let max = SIMULATED.get().map_or(max, |simulated| simulated(max));

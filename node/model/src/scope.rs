@@ -42,7 +42,6 @@ impl ApiScope {
     ];
 
     /// Returns the name used in the API and in authentication challenges.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::SessionsRead => "sessions:read",
@@ -58,7 +57,6 @@ impl ApiScope {
 }
 
 impl ApiScope {
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
@@ -95,23 +93,19 @@ impl ApiScopes {
     pub const NONE: Self = Self(0);
 
     /// Returns every scope that this release defines.
-    #[must_use]
     pub fn known() -> Self {
         ApiScope::ALL.into_iter().fold(Self::NONE, Self::with)
     }
 
     /// Creates a set from a bitmask, preserving unknown bits.
-    #[must_use]
     pub fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 
-    #[must_use]
     pub fn bits(self) -> u32 {
         self.0
     }
 
-    #[must_use]
     pub fn contains(self, scope: ApiScope) -> bool {
         self.0 & Self::bit(scope) != 0
     }
@@ -121,18 +115,15 @@ impl ApiScopes {
         self.names().iter().any(|name| name.starts_with("admin:"))
     }
 
-    #[must_use]
     pub fn with(self, scope: ApiScope) -> Self {
         Self(self.0 | Self::bit(scope))
     }
 
-    #[must_use]
     pub fn without(self, scope: ApiScope) -> Self {
         Self(self.0 & !Self::bit(scope))
     }
 
     /// Returns the scope names in [`ApiScope::ALL`] order, omitting unknown scopes.
-    #[must_use]
     pub fn names(self) -> Vec<&'static str> {
         ApiScope::ALL
             .into_iter()
@@ -143,7 +134,6 @@ impl ApiScopes {
 
     /// Returns the first scope in `required` that is missing from this set. Ignores bits that are
     /// restrictions rather than scopes.
-    #[must_use]
     pub fn first_missing(self, required: Self) -> Option<&'static str> {
         let flags =
             OWN_SESSIONS | OWN_AUDIENCES | APPLICATION_SCOPED | ALL_APPLICATIONS | NEW_KEY_AT_LOGIN;

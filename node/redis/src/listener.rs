@@ -128,7 +128,6 @@ impl RunningRedis {
     }
 
     /// Returns whether any client has locked a session on this node.
-    #[must_use]
     pub fn has_seen_session_locks(&self) -> bool {
         self.service.availability.lock_holders.is_used()
     }

@@ -164,9 +164,6 @@ impl RequestReader {
     }
 
     /// Returns the next complete request, if any.
-    ///
-    /// # Errors
-    /// If the client violates the protocol.
     pub(crate) fn next(
         &mut self,
         limits: &RequestLimits,

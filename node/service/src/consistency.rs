@@ -29,9 +29,6 @@ pub enum ReadConsistency {
 
 impl ReadConsistency {
     /// Parses a consistency level.
-    ///
-    /// # Errors
-    /// Fails if the level is not `local` or `strict`.
     pub fn parse(text: Option<&str>, default: Self) -> Result<Self, Problem> {
         match text {
             None => Ok(default),
@@ -78,20 +75,12 @@ impl ReadConsistency {
 
     /// Waits until the state can be read at this level, and returns the current time. Read the
     /// state only after this call, because the guarantee does not cover earlier reads.
-    ///
-    /// # Errors
-    /// [`NodeStale`](crate::error::Kind::NodeStale) when the level cannot be guaranteed;
-    /// [`ApiKeyInvalid`](crate::error::Kind::ApiKeyInvalid) when the caller's key was revoked
-    /// in the meantime.
     pub async fn ensure_readable(self, call: ServiceCall<'_>) -> Result<Timestamp, Problem> {
         self.prepare_read(call, 0).await.map(|(now, _)| now)
     }
 
     /// Runs `query` against the state at this level. If it fails in a way that stale state could
     /// explain, it runs again after a barrier (G10).
-    ///
-    /// # Errors
-    /// Returns any error from `query` or [`Self::ensure_readable`].
     pub async fn run_query<T>(
         self,
         call: ServiceCall<'_>,
@@ -101,9 +90,6 @@ impl ReadConsistency {
     }
 
     /// Like [`Self::run_query`], for a result of up to `bytes`, which may have to wait for its turn.
-    ///
-    /// # Errors
-    /// As for [`Self::run_query`].
     pub async fn run_sized_query<T>(
         self,
         call: ServiceCall<'_>,
@@ -125,9 +111,6 @@ impl ReadConsistency {
 impl ServiceCall<'_> {
     /// Waits until this node has applied every write that was acknowledged before this call, then
     /// checks the caller's API key again. Does nothing on a node without a cluster.
-    ///
-    /// # Errors
-    /// Fails if the API key is no longer valid or no quorum responds.
     pub async fn catch_up(self) -> Result<(), Problem> {
         if self.service.cluster.cluster_id().is_none() {
             return Ok(());

@@ -22,9 +22,6 @@ const IDLE_TIMEOUT_MS: u64 = 30 * 60 * 1_000;
 impl Service {
     /// Identifies the caller by console token and updates the session's last-seen time. An unknown
     /// token is rejected only after a barrier, because another node may have just issued it (G10).
-    ///
-    /// # Errors
-    /// See [`Self::console_caller`].
     pub async fn identify_console(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let hash = token.hash();
         if self.cluster.view().read().session_by_token(&hash).is_none() {
@@ -38,10 +35,6 @@ impl Service {
     }
 
     /// Identifies the caller by console token, using only local state.
-    ///
-    /// # Errors
-    /// Fails if the session is unknown or has ended, its API key was replaced or revoked, or this
-    /// node is stale.
     pub fn console_caller(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let session = self.console_session(&token.hash())?;
         let key_id = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
@@ -63,9 +56,6 @@ impl Service {
 
 impl ServiceCall<'_> {
     /// Starts a console session for the caller's API key. The result contains the token.
-    ///
-    /// # Errors
-    /// Fails if the write was not applied or its outcome is unknown.
     pub async fn start_console_session(self) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::AdminRead)?;
         let key_hash = self.caller.api_key_hash.ok_or_else(signed_out_error)?;
@@ -111,9 +101,6 @@ impl ServiceCall<'_> {
     }
 
     /// Revokes the caller's console session.
-    ///
-    /// # Errors
-    /// Fails if the caller has no console session or the write fails.
     pub async fn revoke_console_session(self) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::AdminRead)?;
         let detail = "this request has no console cookie, so there is no session to sign out of";

@@ -63,9 +63,6 @@ pub enum SessionCredential {
 
 impl SessionCredential {
     /// Parses a session token or a JWT.
-    ///
-    /// # Errors
-    /// [`Kind::TokenInvalid`] if `text` has the session token prefix but is malformed.
     pub fn parse(text: &str) -> Result<Self, Problem> {
         if text.starts_with(SESSION_TOKEN_PREFIX) {
             return Self::parse_token(text);
@@ -74,9 +71,6 @@ impl SessionCredential {
     }
 
     /// Parses a generated or application-supplied session token.
-    ///
-    /// # Errors
-    /// [`Kind::TokenInvalid`] if `text` is not a session token.
     pub fn parse_token(text: &str) -> Result<Self, Problem> {
         let hash = SessionToken::parse(text).map(|token| token.hash());
         let malformed = |_| {
@@ -93,9 +87,6 @@ impl SessionCredential {
     }
 
     /// Runs the checks that don't require the session.
-    ///
-    /// # Errors
-    /// See `jwt::verify`.
     pub async fn verify(&self, service: &Service) -> Result<VerifiedCredential, Problem> {
         match self {
             Self::Token(hash) => Ok(VerifiedCredential::Token(*hash)),
@@ -295,9 +286,6 @@ pub struct ValidatedSession {
 
 /// Validates a credential, rejecting expired JWTs. Used by routes that neither exchange a JWT nor
 /// extend a session.
-///
-/// # Errors
-/// [`Kind::TokenExpired`], or any error from [`validate`].
 pub(crate) async fn validate_unexpired(
     call: ServiceCall<'_>,
     access: Access,
@@ -341,9 +329,6 @@ pub struct StepUp {
 }
 
 /// Checks that an expired JWT may still be exchanged; `exp` is its expiry in seconds.
-///
-/// # Errors
-/// [`Kind::JwtTooOld`].
 pub fn ensure_exchangeable(
     exp: u64,
     session: &Session,
@@ -370,9 +355,6 @@ pub fn ensure_exchangeable(
 }
 
 /// Checks `factors` against the step-up requirements.
-///
-/// # Errors
-/// [`Kind::Reauthenticate`], with the requirements in its challenge.
 pub(crate) fn check_step_up(
     step_up: &StepUp,
     factors: &[Factor],

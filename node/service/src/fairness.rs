@@ -71,7 +71,6 @@ pub struct Fairness {
 }
 
 impl Fairness {
-    #[must_use]
     pub fn new(clock: Clock) -> Arc<Self> {
         Arc::new(Self {
             clock,

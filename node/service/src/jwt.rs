@@ -8,10 +8,6 @@ use curfew_telemetry::names;
 use std::sync::Arc;
 
 /// Returns this node's signing keys.
-///
-/// # Errors
-/// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysUnavailable`] when this
-/// node cannot decrypt the keys.
 pub fn signing_keys(service: &Service) -> Result<Arc<SigningKeys>, Problem> {
     service.keys.load_full().ok_or_else(|| {
         let kind = if service.cluster.view().read().cluster().is_some() {
@@ -62,9 +58,6 @@ fn is_retryable_after_barrier(error: &VerifyError) -> bool {
 
 /// Verifies a JWT and returns the detailed result. Expired JWTs are allowed. If `audience` is
 /// `None`, any audience is accepted.
-///
-/// # Errors
-/// See [`signing_keys`].
 pub fn verify_detailed(
     service: &Service,
     jwt: &str,

@@ -41,9 +41,6 @@ pub struct SessionListPage {
 
 impl ServiceCall<'_> {
     /// Looks up a session by ID.
-    ///
-    /// # Errors
-    /// [`Kind::UnknownSession`].
     pub fn session(
         self,
         state: &State,
@@ -70,9 +67,6 @@ impl ServiceCall<'_> {
     }
 
     /// Returns the newest accessible session with this token.
-    ///
-    /// # Errors
-    /// [`Kind::UnknownSession`].
     pub fn session_by_token(
         self,
         state: &State,
@@ -89,9 +83,6 @@ impl ServiceCall<'_> {
     }
 
     /// Returns up to `limit` of the selected active sessions, oldest first.
-    ///
-    /// # Errors
-    /// Fails if the caller lacks `sessions:read`.
     pub fn list_active_sessions(
         self,
         state: &State,
@@ -110,9 +101,6 @@ impl ServiceCall<'_> {
     }
 
     /// Returns up to `limit` of a user's active and ended sessions, oldest first.
-    ///
-    /// # Errors
-    /// Fails if the caller lacks `sessions:read`.
     pub fn list_user_sessions(
         self,
         state: &State,
@@ -154,9 +142,6 @@ impl ServiceCall<'_> {
 
     /// Returns the calling user's active sessions, starting with the current one. The rest are
     /// ordered by most recent use.
-    ///
-    /// # Errors
-    /// Fails if the caller's session has ended.
     pub fn devices(self, state: &State, now: Timestamp) -> Result<Vec<Arc<Session>>, Problem> {
         let current = self.calling_session(state, now)?;
         let mut sessions = state.newest_user_sessions(current.user(), now, SCAN_MAX);
@@ -171,9 +156,6 @@ impl ServiceCall<'_> {
 
     /// Returns the user group whose IDs the caller may see in the feed, or `None` if it may see
     /// all.
-    ///
-    /// # Errors
-    /// Fails if the caller's application was just removed.
     pub fn visible_user_group(self) -> Result<Option<UserGroup>, Problem> {
         let Some(name) = self.caller.scoped_application() else {
             return Ok(None);
@@ -192,9 +174,6 @@ impl ServiceCall<'_> {
     }
 
     /// Looks up the calling user's session.
-    ///
-    /// # Errors
-    /// Fails if the session has ended since the call was admitted, or the caller is not a user.
     pub fn calling_session(self, state: &State, now: Timestamp) -> Result<Arc<Session>, Problem> {
         match (&self.caller.principal, &self.caller.token) {
             (Principal::User(..), Some(token)) => super::auth::user_session(state, token, now),
@@ -214,9 +193,6 @@ pub(crate) fn session_not_found(id: SessionId) -> Problem {
 }
 
 /// Parses a session ID.
-///
-/// # Errors
-/// [`Kind::UnknownSession`] if the ID is malformed.
 pub fn parse_session_id(text: &str) -> Result<SessionId, Problem> {
     text.parse().map_err(|error| {
         Problem::new(

@@ -15,9 +15,6 @@ use std::ops::Deref;
 impl ServiceCall<'_> {
     /// Checks a permission against this node's state. Every proposal does this, so call it only to
     /// fail before other work.
-    ///
-    /// # Errors
-    /// If the caller lacks the permission.
     pub fn authorize(self, permission: Permission<'_>) -> Result<(), Problem> {
         self.caller.authorize(permission, || self.state())
     }
@@ -99,18 +96,12 @@ impl Caller {
     }
 
     /// Checks that the caller has all of these scopes, and so may give them to another credential.
-    ///
-    /// # Errors
-    /// [`crate::error::Kind::InsufficientScope`].
     pub fn require_scopes(&self, scopes: ApiScopes) -> Result<(), Problem> {
         let missing = self.scopes.first_missing(scopes);
         missing.map_or(Ok(()), |scope| Err(Problem::insufficient_scope(scope)))
     }
 
     /// Checks that the caller may obtain a credential with these scopes and this expiry.
-    ///
-    /// # Errors
-    /// If the credential has an additional scope, or outlasts the caller's secret.
     fn check_grant(&self, scopes: u32, expires_at: Option<Timestamp>) -> Result<(), Problem> {
         self.require_scopes(ApiScopes::from_bits(scopes))?;
         match self

@@ -62,7 +62,6 @@ impl KeySource {
 
     /// Creates the source for a signal stream. It reuses the configured key set URL if logins have
     /// the same issuer.
-    #[must_use]
     pub fn for_signals(issuer: &str, login_issuer: &str, urls: &ProviderUrls) -> Self {
         Self {
             keys_url: urls.keys.clone().filter(|_| issuer == login_issuer),
@@ -71,7 +70,6 @@ impl KeySource {
     }
 
     /// Creates a source that uses the issuer's well-known metadata URL.
-    #[must_use]
     pub fn well_known(kind: TokenKind, issuer: String) -> Self {
         Self {
             kind,
@@ -82,9 +80,6 @@ impl KeySource {
     }
 
     /// Fetches the metadata, then the keys. Skips the metadata if only `keys_url` is set.
-    ///
-    /// # Errors
-    /// Returns a message for the operator.
     pub async fn fetch(&self, outbound: &OutboundClient) -> Result<IssuerMetadata, String> {
         let base = self.issuer.trim_end_matches('/');
         let fetch_keys = async |url: &str, description: &str| {

@@ -93,7 +93,6 @@ impl RejectionCounts {
     }
 
     /// Returns the last 24 hours of rejections, except those whose settings have since changed.
-    #[must_use]
     pub fn recent(&self, cluster: &Cluster) -> Vec<RejectedCommands> {
         let now = cluster.now();
         let state = cluster.view().read();

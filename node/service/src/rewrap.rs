@@ -33,13 +33,11 @@ pub struct EncryptedCount {
 
 impl EncryptedCount {
     /// Returns the kind in human-readable form.
-    #[must_use]
     pub fn display_name(&self) -> String {
         self.kind.replace('_', " ")
     }
 
     /// Describes the values that cannot be decrypted, if there are any.
-    #[must_use]
     pub fn describe_unreadable(&self) -> Option<String> {
         let ids: Vec<&str> = self.missing_secret_ids.iter().map(String::as_str).collect();
         (self.unreadable > 0).then(|| {

@@ -29,9 +29,6 @@ static SESSIONS_STARTED: LazyLock<metrics::Counter> =
     LazyLock::new(|| metrics::counter!(names::SESSIONS_STARTED_TOTAL));
 
 /// Proposes a command on the node's own behalf, without a caller's deadline or idempotency key.
-///
-/// # Errors
-/// Fails if the command was not applied or its outcome is unknown.
 pub(crate) async fn propose_as_node(
     cluster: &Cluster,
     command: Command,
@@ -42,9 +39,6 @@ pub(crate) async fn propose_as_node(
 impl ServiceCall<'_> {
     /// Authorizes a command, and proposes it with the caller's idempotency key. If the response will contain a
     /// `secret`, it is stored encrypted so that a retry can return it again.
-    ///
-    /// # Errors
-    /// Fails if the command was not applied or its outcome is unknown.
     pub(crate) async fn propose(
         self,
         command: Command,
@@ -196,9 +190,6 @@ impl ServiceCall<'_> {
 
     /// Rejects a call that has been queued too long. Used before work that is not a single
     /// [`Self::propose`].
-    ///
-    /// # Errors
-    /// [`NotApplied::TooOld`].
     pub(crate) fn ensure_within_deadline(self) -> Result<(), Problem> {
         let deadline = WriteDeadline::starting_at(self.arrival.since());
         if self.service.clock.boot().ms_since(deadline.started_at) > deadline.submit_timeout_ms {
@@ -207,7 +198,6 @@ impl ServiceCall<'_> {
         Ok(())
     }
 
-    #[must_use]
     pub fn without_idempotency(self) -> Self {
         Self {
             idempotency: None,
@@ -251,10 +241,6 @@ impl ServiceCall<'_> {
     }
 
     /// Looks up an earlier write with the caller's idempotency key in the local state.
-    ///
-    /// # Errors
-    /// [`Kind::IdempotencyKeyReused`], or [`Kind::FirstResponseGone`] if this node cannot decrypt
-    /// the stored secret.
     pub fn find_previous_write(self) -> Result<Option<AppliedWrite>, Problem> {
         let Some(idempotency) = self.idempotency else {
             return Ok(None);
@@ -292,9 +278,6 @@ impl ServiceCall<'_> {
 
     /// Acquires a confirmation permit (G4) if `confirm` is set. Call this before proposing the
     /// write.
-    ///
-    /// # Errors
-    /// Fails if no permit is available or the caller's API key was revoked while waiting.
     pub async fn acquire_confirm_permit(
         self,
         confirm: bool,
@@ -355,9 +338,6 @@ impl AppliedWrite {
     }
 
     /// Converts the outcome of an applied command.
-    ///
-    /// # Errors
-    /// Fails if the command was rejected or had already been applied.
     pub(crate) fn from_applied(applied: CommittedWrite) -> Result<Self, Problem> {
         let write = Self {
             confirmable: Some(ConfirmTarget::from_write(&applied)),
@@ -414,9 +394,6 @@ impl AppliedWrite {
     }
 
     /// Returns the written session.
-    ///
-    /// # Errors
-    /// [`Kind::FirstResponseGone`] if the session's record has been deleted.
     pub fn session(&self) -> Result<&SessionWithStatus, Problem> {
         require_for_replay("the record of the session", self.session.as_ref())
     }
@@ -426,9 +403,6 @@ impl AppliedWrite {
     }
 
     /// Returns the secret that the write issued.
-    ///
-    /// # Errors
-    /// [`Kind::FirstResponseGone`] if the secret was not stored.
     pub fn issued_secret(&self) -> Result<[u8; 32], Problem> {
         self.secret
             .ok_or_else(|| replay_unavailable_error("the secret in that response was not stored"))
@@ -436,9 +410,6 @@ impl AppliedWrite {
 }
 
 /// Unwraps a value that a replayed response needs.
-///
-/// # Errors
-/// [`Kind::FirstResponseGone`] if the value has been deleted since the write.
 pub fn require_for_replay<T>(description: &str, value: Option<T>) -> Result<T, Problem> {
     value.ok_or_else(|| replay_unavailable_error(&format!("{description} no longer exists")))
 }

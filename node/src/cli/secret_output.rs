@@ -16,9 +16,6 @@ use std::os::fd::BorrowedFd;
 
 /// Makes `stdout` accessible only to its owner, if it is a regular file and the command prints a
 /// secret.
-///
-/// # Errors
-/// If other users can access the file and its mode can't be changed.
 pub(super) fn protect(command: &CurfewCommand, stdout: BorrowedFd<'_>) -> Result<(), CliError> {
     if !prints_secret(command) {
         return Ok(());

@@ -179,14 +179,12 @@ impl State {
     }
 
     /// Returns when counting began, or `None` before the first log entry.
-    #[must_use]
     pub fn activity_since(&self) -> Option<Timestamp> {
         self.activity.since
     }
 
     /// Returns the activity for the hour up to `now`, oldest first. The last interval is
     /// incomplete.
-    #[must_use]
     pub fn activity(&self, now: Timestamp) -> Vec<ActivityPoint> {
         let last = now.max(self.last_applied_at()).0 / ACTIVITY_INTERVAL_MS;
         let first = self

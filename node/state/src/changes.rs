@@ -34,7 +34,6 @@ pub struct ChangeSet {
 }
 
 impl ChangeSet {
-    #[must_use]
     pub fn value_bytes(&self) -> usize {
         let values = self.rows.values().flat_map(|change| &change.value);
         values.map(|value| value.len()).sum()
@@ -78,7 +77,6 @@ pub struct ChangeTracker(Arc<Mutex<ChangeSet>>);
 
 impl ChangeTracker {
     /// Tracks the changes after `state`, up to about `rows_max` distinct rows at a time.
-    #[must_use]
     pub fn new(state: &State, rows_max: usize) -> Self {
         Self(Arc::new(Mutex::new(ChangeSet {
             after: state.last_applied(),
@@ -127,7 +125,6 @@ impl ChangeTracker {
     }
 
     /// Returns the changes since the previous call.
-    #[must_use]
     pub fn take(&self) -> ChangeSet {
         let mut changes = self.lock();
         let empty = ChangeSet {

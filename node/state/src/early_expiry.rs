@@ -44,7 +44,6 @@ impl Record for EarlyExpiry {
 impl State {
     /// Returns the earliest expiry of each session that was cut short after index `after`, or
     /// `None` if some records may have been evicted.
-    #[must_use]
     pub fn early_expiries_after(&self, after: LogIndex) -> Option<BTreeMap<SessionId, Timestamp>> {
         let table = &self.tables.early_expiries;
         if (table.first()).is_some_and(|oldest| oldest.number > 0 && oldest.index > after) {

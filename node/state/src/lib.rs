@@ -121,13 +121,11 @@ pub struct ApplyResult {
 
 impl State {
     /// Returns the index of the last applied or skipped entry, or 0 if there is none.
-    #[must_use]
     pub fn last_applied(&self) -> LogIndex {
         self.last_applied
     }
 
     /// Returns the cluster time of the last applied entry. Only a clock recovery can decrease it.
-    #[must_use]
     pub fn last_applied_at(&self) -> Timestamp {
         self.tables
             .time
@@ -136,7 +134,6 @@ impl State {
     }
 
     /// Returns the number of times that cluster time has been reset.
-    #[must_use]
     pub fn clock_recoveries(&self) -> u16 {
         self.tables
             .time
@@ -147,7 +144,6 @@ impl State {
     /// Returns the timestamp to pass to [`State::apply`] for an entry that the leader stamped.
     /// Returns 0 if cluster time has been reset since, because the stamp came from the wrong clock.
     /// Given 0, `apply` reuses the previous entry's time.
-    #[must_use]
     pub fn resolve_stamp(&self, stamp: Stamp) -> Timestamp {
         if stamp.recoveries < self.clock_recoveries() {
             Timestamp(0)
@@ -158,13 +154,11 @@ impl State {
 
     /// Returns the digest of all rows, which is equal on all nodes at the same index. It is
     /// maintained incrementally, so this is cheap.
-    #[must_use]
     pub fn digest(&self) -> [u8; 32] {
         self.ledger.digest.to_bytes()
     }
 
     /// Returns the digest algorithm, which depends on the format level.
-    #[must_use]
     pub fn digest_algorithm(&self) -> DigestAlgorithm {
         self.ledger.digest.algorithm()
     }
@@ -176,7 +170,6 @@ impl State {
 
     /// Returns a copy-on-write copy of the rows, so that a snapshot can be written while more
     /// entries are applied.
-    #[must_use]
     pub fn freeze(&self) -> FrozenState {
         FrozenState {
             tables: self.tables.clone(),
@@ -223,12 +216,10 @@ impl View {
 pub struct StateWriter(View);
 
 impl StateWriter {
-    #[must_use]
     pub fn new(state: State) -> Self {
         Self(View(Arc::new(RwLock::new(state))))
     }
 
-    #[must_use]
     pub fn view(&self) -> &View {
         &self.0
     }

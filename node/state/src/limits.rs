@@ -173,13 +173,11 @@ pub(crate) const OUTCOME_RETENTION_MAX_MS: u64 = PROPOSER_CLOCK_SKEW_MAX_MS + CO
 
 impl State {
     /// Returns the total size of all session records, including tombstones.
-    #[must_use]
     pub(crate) fn session_bytes(&self) -> u64 {
         self.indexes.usage.total(Resource::SessionBytes).all()
     }
 
     /// Whether the sessions have grown large enough to start enforcing a size limit.
-    #[must_use]
     pub fn should_limit_session_bytes(&self) -> bool {
         self.tables.session_byte_limit.singleton().is_none()
             && self.session_bytes() > self.session_bytes_max(SESSION_BUDGET_MIN_BYTES) / 2
@@ -187,7 +185,6 @@ impl State {
 
     /// Returns the per-session budget for a new size limit, chosen so that existing sessions use at
     /// most half of the limit.
-    #[must_use]
     pub fn initial_session_byte_budget(&self) -> u64 {
         let budget = self.session_bytes().saturating_mul(2) / self.policy().sessions_max.max(1);
         budget.max(SESSION_BUDGET_MIN_BYTES)

@@ -15,7 +15,6 @@ pub struct Lineage(pub Vec<(ClusterId, LogIndex)>);
 
 impl Lineage {
     /// Returns the last log index that both histories share, or `None` if they are unrelated.
-    #[must_use]
     pub fn fork_point(&self, other: &Self) -> Option<LogIndex> {
         let shared = self.0.iter().filter_map(|(cluster, index)| {
             let (_, other_index) = other.0.iter().find(|(id, _)| id == cluster)?;
@@ -25,7 +24,6 @@ impl Lineage {
     }
 
     /// Returns whether `cluster` is the current cluster or one of its recorded ancestors.
-    #[must_use]
     pub fn includes(&self, cluster: ClusterId) -> bool {
         self.0.iter().any(|(id, _)| *id == cluster)
     }
@@ -33,7 +31,6 @@ impl Lineage {
     /// Returns whether `cluster` is in this lineage or could be an unrecorded ancestor. `index` is
     /// a log index from `cluster`. Each restore adds [`INDEX_GAP`] to the log index, so dividing by
     /// the gap counts restores. An unrecorded ancestor has had fewer than any recorded cluster.
-    #[must_use]
     pub fn may_descend_from(&self, cluster: ClusterId, index: LogIndex) -> bool {
         let oldest = self.0.first().map_or(0, |(_, index)| *index);
         self.includes(cluster) || index / INDEX_GAP < oldest / INDEX_GAP
@@ -42,7 +39,6 @@ impl Lineage {
 
 impl State {
     /// Returns the lineage, which is empty until the cluster is initialized.
-    #[must_use]
     pub fn lineage(&self) -> Lineage {
         let clusters = self.cluster().into_iter().flat_map(|cluster| {
             let current = (cluster.cluster_id, self.last_applied);
@@ -52,7 +48,6 @@ impl State {
     }
 
     /// Whether `curfew restore --drill` created this cluster.
-    #[must_use]
     pub fn is_drill(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.is_drill)
     }

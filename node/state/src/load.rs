@@ -46,13 +46,11 @@ pub struct Loader {
 }
 
 impl Loader {
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Creates a loader that uses `join` to decode and index a large state on several threads.
-    #[must_use]
     pub fn parallel(join: Join) -> Self {
         Self {
             workers: Workers(Some(join)),
@@ -69,9 +67,6 @@ impl Loader {
     }
 
     /// Adds one row.
-    ///
-    /// # Errors
-    /// See [`LoadError`].
     pub fn add_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         self.tables.load(key, value)?;
         if key == [ClusterMetadata::TAG] {
@@ -87,15 +82,11 @@ impl Loader {
     }
 
     /// Estimates the memory that a state with the rows added so far needs.
-    #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.memory_bytes
     }
 
     /// Builds the state from the added rows. `last_applied` is the index of its last entry.
-    ///
-    /// # Errors
-    /// If the rows contradict each other, or if a row is invalid or newer than `last_applied`.
     pub fn finish(self, last_applied: LogIndex) -> Result<State, LoadError> {
         let Self {
             tables,

@@ -49,19 +49,16 @@ impl Record for NonSessionValue {
 
 impl NonSessionValue {
     /// Returns the bytes charged against the quota for this encrypted key and value.
-    #[must_use]
     pub fn cost(name: &SealedSecret, value: &[u8]) -> u64 {
         OVERHEAD_BYTES + (name.ciphertext.len() + value.len()) as u64
     }
 
     /// Returns the bytes charged against the quota.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         Self::cost(&self.name, &self.content.value.0)
     }
 
     /// Returns a version that changes with every write to the key.
-    #[must_use]
     pub fn version(&self) -> StoredVersion {
         StoredVersion {
             rev: self.id,
@@ -155,7 +152,6 @@ impl NonSessionIndex {
 
 impl State {
     /// Returns a value unless it has expired by `now`. `slot` is a hash of its application and key.
-    #[must_use]
     pub fn non_session_value(
         &self,
         slot: &TokenHash,
@@ -186,13 +182,11 @@ impl State {
         values.take_while(move |value| !self.is_unexpired(value, now))
     }
 
-    #[must_use]
     pub fn all_non_session_counts(&self) -> &BTreeMap<String, NonSessionCounts> {
         &self.indexes.non_session.counts
     }
 
     /// Counts the non-session values without a TTL. Returns `None` if the table is empty.
-    #[must_use]
     pub fn count_permanent_values(&self) -> Option<u64> {
         let counts = self
             .all_non_session_counts()
@@ -201,7 +195,6 @@ impl State {
         counts.reduce(u64::saturating_add)
     }
 
-    #[must_use]
     pub fn non_session_counts(&self, application: &str) -> NonSessionCounts {
         let counts = self.all_non_session_counts().get(application);
         counts.copied().unwrap_or_default()
@@ -209,7 +202,6 @@ impl State {
 
     /// Counts the unexpired non-session values in each of an application's databases. May briefly
     /// overcount if thousands expire at once.
-    #[must_use]
     pub fn count_non_session_values(
         &self,
         application: &str,
@@ -229,7 +221,6 @@ impl State {
 
     /// Returns up to `limit` of an application's non-session values, and the cursor for the next
     /// page. A page may be empty even if more follow.
-    #[must_use]
     pub fn scan_non_session_values(
         &self,
         application: &str,

@@ -12,7 +12,6 @@ macro_rules! rules {
         impl State {
             $(
                 $(#[$doc])+
-                #[must_use]
                 $visibility fn $name(&self) -> bool {
                     self.has_level($level)
                 }

@@ -101,12 +101,10 @@ impl State {
         self.tables.webhooks.values()
     }
 
-    #[must_use]
     pub fn webhook(&self, name: &str) -> Option<&Arc<Webhook>> {
         self.webhooks().find(|webhook| webhook.name == name)
     }
 
-    #[must_use]
     pub fn backlog(&self, webhook: &Webhook) -> Backlog {
         let pending = self.indexes.outbox.backlogs.get(&webhook.index);
         let oldest = pending.and_then(|backlog| self.tables.outbox.get(*backlog.first()?));
@@ -117,7 +115,6 @@ impl State {
     }
 
     /// Returns the webhook's first undelivered message after index `after`.
-    #[must_use]
     pub fn next_message(&self, webhook: &Webhook, after: LogIndex) -> Option<RevocationEntry> {
         let pending = self.indexes.outbox.backlogs.get(&webhook.index)?;
         let range = (Bound::Excluded(after), Bound::Unbounded);

@@ -13,7 +13,6 @@ pub(crate) struct Workers(pub(crate) Option<Join>);
 
 impl Workers {
     /// Disables parallelism if there are too few rows to benefit.
-    #[must_use]
     pub(crate) fn for_rows(self, rows: usize) -> Self {
         Self(self.0.filter(|_| rows >= ROWS_MIN))
     }

@@ -55,7 +55,6 @@ pub struct ProviderRecord {
 impl ProviderRecord {
     /// Returns whether the cluster is still waiting for a first logout to confirm that the provider
     /// can reach it.
-    #[must_use]
     pub fn is_awaiting_first_logout(&self) -> bool {
         // Rows written before format level 22 lack the first two fields, so check `attempts` too.
         self.is_untested && self.unmatched_logout_at.is_none()
@@ -63,7 +62,6 @@ impl ProviderRecord {
     }
 
     /// Whether logouts have arrived but none has revoked a session.
-    #[must_use]
     pub fn has_only_unmatched_logouts(&self) -> bool {
         self.is_untested && self.unmatched_logout_at.is_some()
     }
@@ -240,7 +238,6 @@ impl ProviderIndex {
 }
 
 impl State {
-    #[must_use]
     pub fn provider(&self, name: &str) -> Option<&Arc<ProviderRecord>> {
         let index = self.indexes.providers.by_name.get(name)?;
         self.tables.providers.get(*index)
@@ -252,19 +249,16 @@ impl State {
     }
 
     /// Returns an application's providers, oldest first, or `None` if it has none.
-    #[must_use]
     pub fn application_providers(&self, application: &str) -> Option<&Arc<[Arc<Provider>]>> {
         self.indexes.providers.by_application.get(application)
     }
 
-    #[must_use]
     pub fn linked_session_count(&self, provider: &Provider) -> u64 {
         let counts = &self.indexes.providers.links_by_client;
         counts.get(&provider.client_subject()).copied().unwrap_or(0)
     }
 
     /// Returns the applications with a recent login that is not linked to a provider.
-    #[must_use]
     pub fn applications_with_unlinked_logins(&self, now: Timestamp) -> BTreeSet<String> {
         let newest = self.indexes.live.newest_first().take(UNLINKED_SCAN_MAX);
         let unlinked = newest.filter(|rev| self.link(*rev).is_none());
@@ -275,14 +269,12 @@ impl State {
             .collect()
     }
 
-    #[must_use]
     pub fn has_linked_session(&self, subject: Subject) -> bool {
         let range = (subject, Timestamp(0), 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
         self.indexes.providers.links.range(range).next().is_some()
     }
 
     /// Returns the identity provider login of the session created at log index `rev`.
-    #[must_use]
     pub fn link(&self, rev: LogIndex) -> Option<ProviderLink> {
         self.tables.links.get(rev).map(|row| row.link)
     }
@@ -310,7 +302,6 @@ impl State {
     }
 
     /// Whether this logout, or a later one for the same subjects, is already recorded.
-    #[must_use]
     pub fn has_logout(&self, logout: &ProviderLogout) -> bool {
         let index = &self.indexes.providers;
         let mut subjects = logout.subjects.iter();
@@ -321,7 +312,6 @@ impl State {
         })
     }
 
-    #[must_use]
     pub fn has_unfinished_logouts(&self) -> bool {
         !self.indexes.providers.unfinished.is_empty()
     }

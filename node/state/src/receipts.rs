@@ -69,19 +69,16 @@ impl State {
     }
 
     /// Returns the receipt for the revocation at `position`.
-    #[must_use]
     pub fn receipt(&self, position: Position) -> Option<&Arc<Receipt>> {
         self.receipt_by_index(position.index)
             .filter(|receipt| receipt.cluster == position.cluster)
     }
 
-    #[must_use]
     pub fn receipt_by_index(&self, index: LogIndex) -> Option<&Arc<Receipt>> {
         self.tables.receipts.get(index)
     }
 
     /// Finds the receipt for the revocation that ended `session`.
-    #[must_use]
     pub fn find_session_receipt(
         &self,
         session: &Session,

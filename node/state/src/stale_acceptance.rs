@@ -35,7 +35,6 @@ impl Record for StaleAcceptance {
 
 impl State {
     /// Returns the record of how long this API key's verifiers accept JWTs while stale, if any do.
-    #[must_use]
     pub fn stale_acceptance(&self, key_name: &str) -> Option<&Arc<StaleAcceptance>> {
         self.tables
             .stale_acceptances

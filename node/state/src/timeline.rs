@@ -36,7 +36,6 @@ pub(crate) struct Timeline {
 pub(crate) type RecentTimes = VecDeque<(LogIndex, HistoryTime)>;
 
 impl State {
-    #[must_use]
     pub fn history_point(&self) -> HistoryPoint {
         let time = self.tables.time.singleton();
         HistoryPoint {
@@ -49,7 +48,6 @@ impl State {
 
     /// Returns whether `point` is this state or an earlier one. A point that predates all retained
     /// timelines is assumed to belong to one that was dropped.
-    #[must_use]
     pub fn history_contains(&self, point: HistoryPoint) -> bool {
         let timelines = self.timelines();
         let started = timelines.partition_point(|timeline| timeline.first_index <= point.index);

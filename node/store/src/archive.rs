@@ -18,9 +18,6 @@ const UNFINISHED_FLAG: &str = "UNFINISHED";
 
 /// Restores the archived store if the process exited before the new store was complete. Call this
 /// before opening the directory. Blocking.
-///
-/// # Errors
-/// Fails if the recovery is still running or a file cannot be moved.
 pub fn undo_interrupted_recovery(data_dir: &Path) -> Result<(), OpenError> {
     let archive_dir = data_dir.join(ARCHIVE_DIR);
     if !archive_dir.join(UNFINISHED_FLAG).exists() {
@@ -93,9 +90,6 @@ impl ArchivedStore {
 
     /// Moves the store's files into the archive directory, leaving secrets and other files in
     /// place. Blocking.
-    ///
-    /// # Errors
-    /// Fails if the directory is in use, an earlier archive exists, or a file cannot be moved.
     pub fn create(data_dir: &Path) -> Result<Self, OpenError> {
         let lock = lock(data_dir)?;
         Self::check_destination(data_dir)?;
@@ -126,7 +120,6 @@ impl ArchivedStore {
     }
 
     /// Makes the move permanent once the new store is complete, and returns the archive's path.
-    #[must_use]
     pub fn commit(mut self) -> PathBuf {
         self.is_committed = true;
         let archive_dir = self.data_dir.join(ARCHIVE_DIR);

@@ -31,10 +31,6 @@ pub struct StoreBuilder {
 
 impl StoreBuilder {
     /// Starts building a store with the ID `new_id`. Blocking.
-    ///
-    /// # Errors
-    /// Fails if a store already exists, or for the same reasons as
-    /// [`Store::open`](super::Store::open).
     pub fn new(settings: &DataSettings, new_id: StoreUuid) -> Result<Self, OpenError> {
         let owns_directory = !settings.data_dir.exists();
         let directory = Directory::lock_vacant(&settings.data_dir)?;
@@ -51,15 +47,11 @@ impl StoreBuilder {
 
     /// Returns the data directory. If the builder created it, dropping an unfinished builder also
     /// removes any files that the caller added.
-    #[must_use]
     pub fn path(&self) -> &Path {
         self.directory.path()
     }
 
     /// Records [the clusters that the new one replaces](super::DiskHistory::replaces). Blocking.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
     pub fn set_replaced_clusters(&self, clusters: &[ClusterId]) -> Result<(), OpenError> {
         HistoryFile::open(self.directory.clone(), self.store_id)?
             .update(|history| history.replaces = clusters.to_vec())
@@ -68,9 +60,6 @@ impl StoreBuilder {
 
     /// Writes the rows, which must be sorted by key, and completes the store. The log starts after
     /// `meta.last`. Blocking.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
     pub fn finish(
         mut self,
         cluster: ClusterId,

@@ -109,7 +109,6 @@ pub enum Payload {
 }
 
 impl Payload {
-    #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "only its size matters")]
     pub fn len(&self) -> usize {
         self.tag_and_bytes().1.len()

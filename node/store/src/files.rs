@@ -51,7 +51,6 @@ impl Drop for DirectoryLock {
 }
 
 /// Returns whether the data directory is locked.
-#[must_use]
 pub fn is_in_use(data_dir: &Path) -> bool {
     let is_locked = |file| matches!(DirectoryLock::try_acquire(file), Err(Errno::WOULDBLOCK));
     File::open(data_dir.join("LOCK")).is_ok_and(is_locked)

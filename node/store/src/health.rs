@@ -62,21 +62,18 @@ impl Health {
     }
 
     /// Returns the available disk space in bytes, as measured within the last second.
-    #[must_use]
     pub fn free_space(&self) -> u64 {
         self.0.free_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns whether there is enough free space for writes that add data. If not, callers should
     /// only revoke or delete.
-    #[must_use]
     pub fn is_writable(&self) -> bool {
         self.free_space() >= self.0.floor_bytes
     }
 
     /// Reserves `bytes` on a nearly full disk. Returns `false` if fewer than `keep_free` bytes
     /// would remain. The reservation lasts until free space is next measured.
-    #[must_use]
     pub fn try_reserve(&self, bytes: u64, keep_free: u64) -> bool {
         let reserve = |free: u64| free.checked_sub(bytes).filter(|&rest| rest >= keep_free);
         let free = &self.0.free_bytes;
@@ -112,7 +109,6 @@ impl Health {
         free.saturating_add(on_disk.saturating_sub(Stats::get(&self.0.stats.rows_bytes)))
     }
 
-    #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.0.stats
     }
@@ -221,7 +217,6 @@ impl Stats {
         gauge.store(value, Ordering::Relaxed);
     }
 
-    #[must_use]
     pub fn get(counter: &AtomicU64) -> u64 {
         counter.load(Ordering::Relaxed)
     }

@@ -82,7 +82,6 @@ impl HistoryFile {
         })))
     }
 
-    #[must_use]
     pub fn read(&self) -> DiskHistory {
         self.lock().clone()
     }
@@ -105,7 +104,6 @@ impl HistoryFile {
     }
 
     /// Returns the fence that an earlier process saved.
-    #[must_use]
     pub fn saved_fence(&self) -> Option<Fence> {
         self.0.fence
     }

@@ -115,19 +115,12 @@ impl OpenStore {
 impl Store {
     /// Opens the store in `settings.data_dir`, or creates an empty one with the ID `new_id`.
     /// Blocking.
-    ///
-    /// # Errors
-    /// Fails if the directory is in use, contains unrelated files, or has an unknown format, if its
-    /// data is damaged, or if acknowledged data is missing.
     pub fn open(settings: &DataSettings, new_id: StoreUuid) -> Result<OpenStore, OpenError> {
         Self::open_with_syncer(settings, new_id, Arc::new(DataSyncer))
     }
 
     /// Reads the data directory's identity, creating a store with the ID `new_id` if there is none.
     /// The directory stays locked for as long as the caller holds the identity. Blocking.
-    ///
-    /// # Errors
-    /// The same as [`Self::open`], except that an existing store's databases are not checked.
     pub fn open_identity(
         settings: &DataSettings,
         new_id: StoreUuid,

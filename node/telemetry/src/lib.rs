@@ -61,9 +61,6 @@ pub struct Telemetry {
 impl Telemetry {
     /// Sets up logging to standard error and starts recording metrics. Only the first call in a
     /// process changes the configuration.
-    ///
-    /// # Errors
-    /// Fails if the log level is invalid or another metrics recorder is already installed.
     pub fn install(settings: &LogSettings) -> Result<Self, TelemetryError> {
         stdio::install(settings)?;
         Self::metrics_only()
@@ -88,7 +85,6 @@ impl Telemetry {
     }
 
     /// Renders all metrics in the Prometheus text format, version 0.0.4.
-    #[must_use]
     pub fn render(&self) -> String {
         for hook in self
             .scrape_hooks

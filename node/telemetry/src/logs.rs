@@ -54,9 +54,6 @@ static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 
 /// Validates a log filter: a comma-separated list of `level` or `module=level` directives.
-///
-/// # Errors
-/// The error identifies the invalid directive and lists the allowed levels.
 pub fn validate_log_level(level: &str) -> Result<(), String> {
     let is_valid_target = |target: &str| {
         !target.is_empty()

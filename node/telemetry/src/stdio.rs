@@ -60,7 +60,6 @@ fn write_stderr(lines: &str) {
     }
 }
 
-#[must_use]
 pub fn log_format() -> LogFormat {
     FORMAT.get().copied().unwrap_or(LogFormat::Human)
 }
@@ -72,7 +71,6 @@ pub fn print(text: &str) {
     }
 }
 
-#[must_use]
 pub fn format_fatal(format: LogFormat, reason: &str) -> String {
     messages::format_fatal_error(format, reason)
 }
@@ -105,7 +103,6 @@ pub struct FlushOnDrop(());
 
 impl FlushOnDrop {
     /// Creates the guard and sets the format for fatal errors and panics.
-    #[must_use]
     pub fn new(format: LogFormat) -> Self {
         install_panic_hook(format);
         Self(())

@@ -8,7 +8,6 @@ const BASE64_MIN_BYTES: usize = 44;
 const HEX_MIN_BYTES: usize = 64;
 
 /// Whether an ID is long, encoded binary data. A UUID, an email address, or a URL is not.
-#[must_use]
 pub fn looks_encrypted(id: &str) -> bool {
     let is_hex = |c: char| c.is_ascii_hexdigit() || c == ':';
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=-_".contains(c);

@@ -5,7 +5,6 @@ use crate::scan::Scan;
 use crate::{decode, extract_text};
 
 /// Whether the framework falls back to its own database when this key is missing.
-#[must_use]
 pub fn has_database_fallback(key: &[u8]) -> bool {
     const PREFIX: &[u8] = b"django.contrib.sessions.cached_db";
     key.windows(PREFIX.len()).any(|window| window == PREFIX)
@@ -13,7 +12,6 @@ pub fn has_database_fallback(key: &[u8]) -> bool {
 
 /// Returns an empty session in the same format as `value`, which keeps the framework from reading
 /// its database. Returns `None` if the framework has no such fallback.
-#[must_use]
 pub fn empty_session(key: &[u8], value: &[u8]) -> Option<[u8; 3]> {
     has_database_fallback(key).then_some(())?;
     decode(value, &Scan::new(key, &[]), |format, _| match format {
@@ -24,13 +22,11 @@ pub fn empty_session(key: &[u8], value: &[u8]) -> Option<[u8; 3]> {
 }
 
 /// Returns the time at which CodeIgniter last moved the session to a new ID. Both keys have it.
-#[must_use]
 pub fn move_stamp(value: &[u8]) -> Option<String> {
     extract_text(b"", value, &["__ci_last_regenerate".to_owned()])
 }
 
 /// Whether `new` may be the session `old` under a new ID. The request may have added fields.
-#[must_use]
 pub fn is_copy(old: &[u8], new: &[u8]) -> bool {
     new.starts_with(old) || move_stamp(old).is_some_and(|old| Some(old) == move_stamp(new))
 }

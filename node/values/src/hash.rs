@@ -8,18 +8,15 @@ use curfew_model::hash::{self, Fields};
 pub struct StoredHash<'a>(pub Fields<'a>);
 
 impl<'a> StoredHash<'a> {
-    #[must_use]
     pub fn has_signature(value: &[u8]) -> bool {
         value.starts_with(hash::SIGNATURE)
     }
 
     /// Returns `None` if the value is not a hash or is damaged.
-    #[must_use]
     pub fn decode(value: &'a [u8]) -> Option<Self> {
         hash::decode(value).map(Self)
     }
 
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         hash::encode(&self.0)
     }

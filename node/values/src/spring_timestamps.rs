@@ -15,7 +15,6 @@ const JAVA_NUMBERS: [(&[u8], usize); 2] =
 impl<'a> StoredHash<'a> {
     /// Whether these fields update an existing Spring session. Spring's first save includes all
     /// three time fields, while later saves include only changes.
-    #[must_use]
     pub fn is_spring_update(&self) -> bool {
         let is_update = |name: &&[u8]| {
             [LAST_ACCESS, IDLE_SECONDS].contains(name)
@@ -25,14 +24,12 @@ impl<'a> StoredHash<'a> {
     }
 
     /// Returns the last access time in Unix milliseconds, if it is the only field.
-    #[must_use]
     pub fn spring_touch_time_ms(&self) -> Option<u64> {
         self.number(LAST_ACCESS).filter(|_| self.0.len() == 1)
     }
 
     /// A Spring session's idle timeout in milliseconds. `None` for any other hash, and for a
     /// session without a timeout.
-    #[must_use]
     pub fn spring_idle_ms(&self) -> Option<u64> {
         self.number(CREATED).and(self.number(LAST_ACCESS))?;
         let seconds = self.number(IDLE_SECONDS).filter(|seconds| *seconds > 0)?;

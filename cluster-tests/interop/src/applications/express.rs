@@ -12,9 +12,6 @@ const NODE_SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/n
 /// Writes `app.js` (from `docs/use/redis-clients.md`) and `shop.js` (from `docs/use/node.md`), and
 /// links their preinstalled packages.
 ///
-/// # Errors
-/// Returns `Skipped` if packages are missing, or `Failed` if the Node.js SDK doesn't build.
-///
 /// # Panics
 /// If `dir` is not writable.
 pub fn install_express(dir: &Path) -> Result<(), ExampleResult> {

@@ -40,7 +40,6 @@ const SYMFONY: ConnectionMode = ConnectionMode::Sentinels(&[("Symfony", "yaml")]
 const LARAVEL: ConnectionMode = ConnectionMode::Sentinels(&[("Laravel", "php")]);
 const RUBY: ConnectionMode = ConnectionMode::Sentinels(&[("Rails and Rack", "ruby")]);
 
-#[must_use]
 pub fn cluster_plan(scenario: &str) -> ClusterPlan {
     ClusterPlan::new(scenario, 3)
         .production_timers()
@@ -53,7 +52,6 @@ pub fn cluster_plan(scenario: &str) -> ClusterPlan {
 ///
 /// # Panics
 /// When there is no such application.
-#[must_use]
 pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     find_installed(name, |mode| mode == ConnectionMode::SingleNode)

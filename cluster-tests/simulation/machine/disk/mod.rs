@@ -43,7 +43,6 @@ struct DiskState {
 
 impl Disk {
     /// Creates an empty disk with fast syncs and unlimited space.
-    #[must_use]
     pub fn empty() -> Self {
         Self(Arc::new(Mutex::new(DiskState {
             store_id: random::store_uuid(),
@@ -60,7 +59,6 @@ impl Disk {
     }
 
     /// Returns a separate disk with everything that this one has synced.
-    #[must_use]
     pub fn copy(&self) -> Self {
         let state = self.state();
         Self(Arc::new(Mutex::new(DiskState {
@@ -100,25 +98,21 @@ impl Disk {
     }
 
     /// Returns the number of snapshot chunks that were read since the last call.
-    #[must_use]
     pub fn take_snapshot_reads(&self) -> u64 {
         self.state().snapshot_reads.swap(0, Ordering::Relaxed)
     }
 
     /// Returns the log's events since the last call.
-    #[must_use]
     pub fn take_log_events(&self) -> Vec<LogEvent> {
         std::mem::take(&mut self.state().log.events)
     }
 
     /// Returns the log's bounds, including unsynced changes.
-    #[must_use]
     pub fn log_bounds(&self) -> LogBounds {
         self.state().log.bounds()
     }
 
     /// Whether a committed entry, or a state that includes it, would survive a power failure.
-    #[must_use]
     pub fn is_durable(&self, position: LogPos) -> bool {
         let state = self.state();
         let compacted = state.tables.applied().max(state.log.last_purged());
@@ -127,7 +121,6 @@ impl Disk {
 
     /// Opens the disk as if the previous process had crashed. Call this on the new process's
     /// runtime.
-    #[must_use]
     pub fn open(&self) -> OpenStore {
         let mut guard = self.state();
         let state = &mut *guard;

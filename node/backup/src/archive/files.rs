@@ -153,7 +153,6 @@ pub struct Archive {
 
 impl Archive {
     /// Creates a handle to the archive. Without `secrets`, only file names and headers can be read.
-    #[must_use]
     pub fn new(
         storage: Arc<dyn Storage>,
         destination: &Path,
@@ -296,7 +295,6 @@ impl Archive {
         }
     }
 
-    #[must_use]
     pub fn fence_marker_path(&self) -> PathBuf {
         self.directory.join(FENCE_MARKER_FILE)
     }
@@ -467,7 +465,6 @@ impl Archive {
 
 impl ArchiveError {
     /// Returns whether the storage failed, as opposed to a file being missing or damaged.
-    #[must_use]
     pub fn is_io(&self) -> bool {
         matches!(self, Self::File(_, BackupError::Io(error)) if error.kind() != io::ErrorKind::NotFound)
     }

@@ -21,7 +21,6 @@ impl ArchiveFile {
         self.after.is_none()
     }
 
-    #[must_use]
     pub fn name(&self) -> String {
         let Self { index, after, node } = self;
         match after {

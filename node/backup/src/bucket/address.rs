@@ -10,7 +10,6 @@ const SCHEME: &str = "s3://";
 const KEY_MAX_BYTES: usize = 1_024;
 
 /// Whether `path` starts with `s3://`.
-#[must_use]
 pub fn is_s3(path: &Path) -> bool {
     path.to_str().is_some_and(|text| text.starts_with(SCHEME))
 }
@@ -25,9 +24,6 @@ pub struct S3Address {
 
 impl S3Address {
     /// Parses the address of an object.
-    ///
-    /// # Errors
-    /// The string is not a valid address, or it does not specify an object.
     pub fn parse_object(path: &Path) -> Result<Self, BucketError> {
         let address: Self = path.to_str().unwrap_or_default().parse()?;
         if address.key.is_empty() {

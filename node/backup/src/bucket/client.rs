@@ -31,9 +31,6 @@ pub struct Bucket {
 
 impl Bucket {
     /// Creates a client for the bucket in `address`, without sending a request.
-    ///
-    /// # Errors
-    /// A setting or the credentials are missing or invalid.
     pub fn open(address: &S3Address, settings: &S3Settings) -> Result<Self, BucketError> {
         let builder = settings.builder(&|name| std::env::var(name).ok())?;
         let store = builder
@@ -48,9 +45,6 @@ impl Bucket {
     }
 
     /// Returns an object's size in bytes, or `None` if it doesn't exist.
-    ///
-    /// # Errors
-    /// Fails if the provider rejects the request or doesn't respond.
     pub fn size(&self, address: &S3Address) -> Result<Option<u64>, BucketError> {
         let key = object_path(address)?;
         let result = self.runtime.block_on(async {
@@ -70,9 +64,6 @@ impl Bucket {
     }
 
     /// Lists the objects directly under `prefix`.
-    ///
-    /// # Errors
-    /// See [`Bucket::size`].
     pub fn list(&self, prefix: &S3Address) -> Result<Vec<BucketObject>, BucketError> {
         let listing = self.list_children(prefix)?;
         let to_object = |metadata: object_store::ObjectMeta| {
@@ -86,9 +77,6 @@ impl Bucket {
     }
 
     /// Lists the prefixes directly under `prefix`.
-    ///
-    /// # Errors
-    /// See [`Bucket::size`].
     pub fn list_prefixes(&self, prefix: &S3Address) -> Result<Vec<String>, BucketError> {
         let prefixes = self.list_children(prefix)?.common_prefixes;
         let names = prefixes.iter().filter_map(Path::filename);
@@ -102,9 +90,6 @@ impl Bucket {
     }
 
     /// Deletes an object if it exists.
-    ///
-    /// # Errors
-    /// See [`Bucket::size`].
     pub fn delete(&self, address: &S3Address) -> Result<(), BucketError> {
         match self
             .runtime
@@ -116,9 +101,6 @@ impl Bucket {
     }
 
     /// Returns a reader that streams an object.
-    ///
-    /// # Errors
-    /// Fails if the request fails or the object doesn't exist.
     pub fn read(&self, address: &S3Address) -> Result<impl Read + Send + use<>, BucketError> {
         let response = self
             .runtime
@@ -133,9 +115,6 @@ impl Bucket {
     }
 
     /// Creates or replaces a small object with a single request.
-    ///
-    /// # Errors
-    /// See [`Bucket::size`].
     pub fn put(&self, address: &S3Address, bytes: Vec<u8>) -> Result<(), BucketError> {
         let key = object_path(address)?;
         let result = self.runtime.block_on(self.store.put(&key, bytes.into()));
@@ -145,9 +124,6 @@ impl Bucket {
     }
 
     /// Starts a multipart upload. The object becomes visible when [`Upload::finish`] returns.
-    ///
-    /// # Errors
-    /// See [`Bucket::size`].
     pub fn write(&self, address: &S3Address) -> Result<Upload, BucketError> {
         let upload = self
             .runtime

@@ -44,9 +44,6 @@ pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Returns the configured credentials, or otherwise the platform's identity, without sending a
 /// request. The identity isn't shown to a provider other than Amazon unless a variable selects it.
-///
-/// # Errors
-/// The credentials are missing or incomplete.
 pub(super) fn provider(
     file: Option<&Path>,
     environment: Environment<'_>,

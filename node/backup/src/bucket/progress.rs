@@ -16,7 +16,6 @@ pub struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    #[must_use]
     pub fn new(print: fn(&str)) -> Self {
         Self {
             print,

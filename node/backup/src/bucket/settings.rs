@@ -32,9 +32,6 @@ pub struct S3Settings {
 
 impl S3Settings {
     /// Fills in missing settings from the environment and validates them.
-    ///
-    /// # Errors
-    /// A setting or the credentials are missing or invalid.
     pub(super) fn builder(
         &self,
         environment: Environment<'_>,

@@ -20,9 +20,6 @@ const UNFINISHED_SUFFIX: &str = ".backup.part";
 
 /// Checks that the backup directory is writable, without modifying it. S3 destinations are not
 /// checked.
-///
-/// # Errors
-/// Returns a message for the operator.
 pub fn check_backup_directory(directory: &Path) -> Result<(), String> {
     if is_s3(directory) {
         return Ok(());

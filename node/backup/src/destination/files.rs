@@ -24,7 +24,6 @@ pub enum PendingBackup {
 
 impl BackupFiles {
     /// S3 credentials are loaded lazily, on the first request.
-    #[must_use]
     pub fn new(s3: S3Settings) -> Self {
         Self {
             s3,
@@ -56,7 +55,6 @@ impl BackupFiles {
     }
 
     /// Whether a path is a backup destination, as opposed to a single file.
-    #[must_use]
     pub fn is_destination(&self, path: &Path) -> bool {
         if !is_s3(path) {
             return path.is_dir();
@@ -82,9 +80,6 @@ impl BackupFiles {
     }
 
     /// Starts writing a backup.
-    ///
-    /// # Errors
-    /// Fails if the file or upload cannot be created.
     pub fn create(&self, path: &Path) -> io::Result<PendingBackup> {
         if !is_s3(path) {
             return PendingBackupFile::create(path).map(PendingBackup::File);
@@ -94,9 +89,6 @@ impl BackupFiles {
     }
 
     /// Reads an entire backup to check that it is complete.
-    ///
-    /// # Errors
-    /// See [`Backup::open`].
     pub fn open(
         &self,
         path: &Path,
@@ -112,17 +104,11 @@ impl BackupFiles {
     }
 
     /// Reads only a backup's header.
-    ///
-    /// # Errors
-    /// See [`Backup::open`].
     pub fn header(&self, path: &Path) -> Result<BackupHeader, BackupError> {
         BackupHeader::read_from(self.reader(path)?)
     }
 
     /// Returns a backup's size in bytes, or `None` if it doesn't exist.
-    ///
-    /// # Errors
-    /// Returns any file system or S3 error.
     pub fn size(&self, path: &Path) -> io::Result<Option<u64>> {
         if is_s3(path) {
             let (bucket, address) = self.resolve_object(path)?;
@@ -136,9 +122,6 @@ impl BackupFiles {
     }
 
     /// Lists file names with their modification times in Unix seconds.
-    ///
-    /// # Errors
-    /// Returns any file system or S3 error.
     pub fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
         let files = self.list_with_sizes(directory)?.into_iter();
         Ok(files.map(|file| (file.name, file.modified_at)).collect())
@@ -167,9 +150,6 @@ impl BackupFiles {
     }
 
     /// Deletes a backup if it exists.
-    ///
-    /// # Errors
-    /// Returns any file system or S3 error.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         if !is_s3(path) {
             return match fs::remove_file(path) {

@@ -72,7 +72,6 @@ impl StoredCluster {
     }
 
     /// Whether this cluster shares history with `other`, or may have been restored from it.
-    #[must_use]
     pub fn is_related_to(&self, other: &Self) -> bool {
         let lineage = self.lineage();
         lineage.fork_point(&other.lineage()).is_some()
@@ -97,7 +96,6 @@ impl Inventory {
     }
 
     /// Returns the cluster that supersedes all others, or `None` if the operator must choose.
-    #[must_use]
     pub fn current(&self) -> Option<&StoredCluster> {
         let (latest, others) = self.clusters.split_first()?;
         others
@@ -106,7 +104,6 @@ impl Inventory {
             .then_some(latest)
     }
 
-    #[must_use]
     pub fn cluster(&self, id: ClusterId) -> Option<&StoredCluster> {
         self.clusters.iter().find(|cluster| cluster.id == id)
     }
@@ -122,15 +119,11 @@ impl From<ArchiveError> for RestoreError {
 
 impl Destination {
     /// Opens a cluster's archive, which may be empty.
-    #[must_use]
     pub fn archive(&self, cluster: ClusterId) -> Archive {
         open_archive(&self.files, &self.path, (cluster, 0), self.secrets.clone())
     }
 
     /// Reads the header of every backup and the head of every archive.
-    ///
-    /// # Errors
-    /// The destination or one of its archives cannot be read.
     pub fn inventory(&self) -> Result<Inventory, RestoreError> {
         let read_error = |error: io::Error| {
             let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
@@ -197,9 +190,6 @@ impl Destination {
 
     /// Deletes a cluster's files, except for its `replaced` marker. Full backups are deleted first,
     /// so that an interruption can't leave a backup without its later revocations.
-    ///
-    /// # Errors
-    /// A file cannot be deleted.
     pub fn delete(&self, cluster: &StoredCluster) -> Result<(), RestoreError> {
         let backups = cluster
             .backups

@@ -154,7 +154,6 @@ pub struct ExportedPolicy {
 
 impl ExportedRevocation {
     /// Returns `None` for a session change, because the export lists changed sessions separately.
-    #[must_use]
     pub fn from_scope(scope: &RevocationScope) -> Option<Self> {
         let revocation = match scope.clone() {
             RevocationScope::Session(SessionScope {

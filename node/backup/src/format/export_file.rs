@@ -24,9 +24,6 @@ pub struct ExportFile {
 impl ExportFile {
     /// Opens and verifies an existing export, truncating an incomplete last line. Returns `None` if
     /// the file is missing or empty.
-    ///
-    /// # Errors
-    /// Fails if the file is not an export, is corrupt, or is locked by another process.
     pub fn open(path: &Path) -> Result<Option<Self>, ExportError> {
         let file = match File::options().read(true).write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -88,7 +85,6 @@ impl ExportFile {
     }
 
     /// Returns true if `part` does more than advance the position and timestamp.
-    #[must_use]
     pub fn has_changes(&self, part: &ExportPart) -> bool {
         !part.revocations.is_empty()
             || part
@@ -215,9 +211,6 @@ impl<R: BufRead> ExportReader<R> {
     }
 
     /// Reads the next part, or returns `None` at the end of the export.
-    ///
-    /// # Errors
-    /// Fails if a line is missing or was altered.
     pub fn next_part(&mut self) -> Result<Option<ExportPart>, ExportError> {
         let Some((part, is_hash_valid)) = self.read_object::<ExportPart>()? else {
             return Ok(None);

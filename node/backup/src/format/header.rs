@@ -75,7 +75,6 @@ struct RawHeader {
 }
 
 impl BackupHeader {
-    #[must_use]
     pub fn position(&self) -> Position {
         Position {
             cluster: self.cluster,
@@ -83,7 +82,6 @@ impl BackupHeader {
         }
     }
 
-    #[must_use]
     pub fn history_point(&self) -> HistoryPoint {
         HistoryPoint {
             index: self.index,
@@ -92,7 +90,6 @@ impl BackupHeader {
     }
 
     /// Returns the time of the last included write, or an estimate if `history` is missing.
-    #[must_use]
     pub fn last_write_at(&self) -> Timestamp {
         self.history_point().time.map_or(self.at, |(_, at)| at)
     }
@@ -101,7 +98,6 @@ impl BackupHeader {
     ///
     /// # Panics
     /// Panics if the JSON header exceeds 4 KiB.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (secret_id, passphrase_rounds) = match self.key_source {
             BackupKeySource::ClusterSecret(id) => (Some(hex(&id)), None),

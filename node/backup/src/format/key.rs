@@ -11,13 +11,11 @@ const PBKDF2_ROUNDS: u32 = 600_000;
 
 impl BackupKeySource {
     /// Selects this node's first cluster secret.
-    #[must_use]
     pub fn first_secret(ring: &SecretRing) -> Self {
         Self::ClusterSecret(ring.first_id())
     }
 
     /// Selects a passphrase, with the default number of PBKDF2 rounds.
-    #[must_use]
     pub fn passphrase() -> Self {
         Self::Passphrase {
             rounds: PBKDF2_ROUNDS,

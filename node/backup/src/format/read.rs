@@ -51,15 +51,11 @@ impl Backup {
         })
     }
 
-    #[must_use]
     pub fn header(&self) -> &BackupHeader {
         &self.header
     }
 
     /// Returns a reader for the decrypted snapshot.
-    ///
-    /// # Errors
-    /// Fails if the key is wrong or the file has changed since it was opened.
     pub fn into_reader(
         mut self,
         key: BackupKey,
@@ -85,9 +81,6 @@ pub struct BackupReader<R> {
 
 impl<R: Read> BackupReader<R> {
     /// Opens a backup encrypted with a cluster secret, without verifying its checksum first.
-    ///
-    /// # Errors
-    /// Fails if the header or the first chunk cannot be read or decrypted.
     pub fn decrypt(reader: R, ring: Option<&SecretRing>) -> Result<Self, BackupError> {
         let chunks = ChunkReader::new(reader)?;
         let key = BackupKey::derive(&chunks.header, ring, None)?;

@@ -66,9 +66,6 @@ pub struct PendingBackupFile {
 
 impl PendingBackupFile {
     /// Creates `FILE.part`, overwriting any file left behind by a killed process.
-    ///
-    /// # Errors
-    /// Returns [`io::ErrorKind::WouldBlock`] if another process is writing the same backup.
     pub fn create(path: &Path) -> io::Result<Self> {
         Self::create_with_temp_path(path, path.with_added_extension("part"))
     }
@@ -100,7 +97,6 @@ impl PendingBackupFile {
         Ok(pending)
     }
 
-    #[must_use]
     pub fn file(&self) -> &File {
         &self.file
     }

@@ -43,7 +43,6 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    #[must_use]
     pub fn from_backup(header: &BackupHeader, state: State) -> Self {
         Self {
             state,
@@ -57,9 +56,6 @@ impl RestorePoint {
     }
 
     /// Loads the latest state from a cluster's archive and verifies its digest.
-    ///
-    /// # Errors
-    /// The archive is incomplete or cannot be read.
     pub fn from_archive(
         destination: &Destination,
         cluster: &StoredCluster,
@@ -148,15 +144,11 @@ impl RestorePoint {
     }
 
     /// The number of sessions that would be active if the sessions were kept.
-    #[must_use]
     pub fn active_sessions(&self) -> u64 {
         self.state.count_active_at(self.now())
     }
 
     /// Applies a file written by `curfew revocations export`.
-    ///
-    /// # Errors
-    /// Fails if the export is corrupt or doesn't cover this state's position.
     pub fn apply_export(&mut self, export: &Path) -> Result<(), RestoreError> {
         let now = self.now();
         let summary = replay_export(&mut self.state, self.position, export, now)?;
@@ -166,9 +158,6 @@ impl RestorePoint {
 
     /// Applies all revocations in a destination that this state lacks. That includes revocations by
     /// related clusters, which share history with this one through a restore or recovery.
-    ///
-    /// # Errors
-    /// Some of this cluster's revocations are missing or cannot be read.
     pub fn apply_revocations(
         &mut self,
         destination: &Destination,

@@ -27,10 +27,6 @@ pub struct ReplaySummary {
 }
 
 /// Replays an export onto a backup's state. `now` is the local wall clock time.
-///
-/// # Errors
-/// Fails if the export is corrupt, belongs to another cluster, or doesn't cover the backup's
-/// position.
 pub(super) fn replay_export(
     state: &mut State,
     backup: Position,

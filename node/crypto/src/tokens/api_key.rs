@@ -10,20 +10,17 @@ use curfew_model::domain::SecretHash;
 pub const API_KEY_PREFIX: &str = "cfk_";
 
 /// Encodes random bytes as an API key.
-#[must_use]
 pub fn encode_api_key(bytes: [u8; 32]) -> String {
     format!("{API_KEY_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
 /// Returns the SHA-256 hash of an API key. For a user-supplied key, the caller must check that it
 /// is at least 32 characters long.
-#[must_use]
 pub fn hash_api_key(key: &str) -> SecretHash {
     SecretHash(sha256(key.as_bytes()))
 }
 
 /// Compares two API key hashes in constant time.
-#[must_use]
 pub fn keys_equal(left: &SecretHash, right: &SecretHash) -> bool {
     verify_slices_are_equal(&left.0, &right.0).is_ok()
 }

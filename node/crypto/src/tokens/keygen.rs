@@ -20,7 +20,6 @@ use curfew_model::domain::{Alg, Keyring, Policy, SigningKeyRecord, SigningKeySta
 ///
 /// # Panics
 /// Panics if the operating system's RNG fails.
-#[must_use]
 pub fn generate_signing_key(
     secrets: &SecretRing,
     now: Timestamp,
@@ -62,7 +61,6 @@ pub fn generate_signing_key(
 /// Generates the current and next signing keys for a new cluster, using the policy's algorithm.
 /// Calls [`generate_signing_key`] twice, so it can be slow. Both nonces must be random and never
 /// reused.
-#[must_use]
 pub fn initial_keyring(
     secrets: &SecretRing,
     now: Timestamp,

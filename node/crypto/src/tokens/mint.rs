@@ -147,13 +147,11 @@ impl MintedJwt {
     /// It must also have been minted from exactly this version of the session record. A JWT from an
     /// earlier version lacks the latest changes, and one from a later version exposes changes that
     /// the caller has not seen.
-    #[must_use]
     pub fn is_reusable(&self, session: &Session, signing_kid: &str, now: Timestamp) -> bool {
         now < self.reusable_until() && &*self.kid == signing_kid && self.version == session.version
     }
 
     /// Returns the midpoint of the JWT's lifetime.
-    #[must_use]
     pub fn reusable_until(&self) -> Timestamp {
         self.issued_at
             .plus_ms(self.expires_at.ms_since(self.issued_at) / 2)
@@ -204,7 +202,6 @@ impl SigningKeys {
 
     /// Converts a verified JWT into a [`MintedJwt`], as if this node had minted it. Returns `None`
     /// unless its payload is byte-for-byte what `mint` would have produced at that time.
-    #[must_use]
     pub fn reconstruct_minted(
         &self,
         presented: PresentedJwt<'_>,

@@ -73,30 +73,24 @@ impl ProviderJwt {
         }
     }
 
-    #[must_use]
     pub fn claims(&self) -> &Map<String, Value> {
         &self.claims
     }
 
     /// Drops the parsed claims, which can be far larger than their encoded form and are not needed
     /// to verify the signature.
-    #[must_use]
     pub fn without_claims(self) -> Self {
         let claims = Map::new();
         Self { claims, ..self }
     }
 
     /// Returns the `typ` header in lowercase, without the `application/` prefix.
-    #[must_use]
     pub fn typ(&self) -> Option<String> {
         let typ = self.header.typ.as_ref()?.to_ascii_lowercase();
         Some(typ.trim_start_matches("application/").to_owned())
     }
 
     /// Checks that the token can be verified with a public key.
-    ///
-    /// # Errors
-    /// Fails if the algorithm is unsupported or the token has a `crit` header.
     pub fn ensure_verifiable(&self) -> Result<(), ProviderJwtError> {
         if self.header.crit.is_some() {
             return Err(ProviderJwtError::CriticalHeader);
@@ -153,7 +147,6 @@ impl ProviderKeySet {
     }
 
     /// Returns true if the token was signed by one of these keys.
-    #[must_use]
     pub fn verify_signature(&self, jwt: &ProviderJwt) -> bool {
         let Some((algorithm, required_type)) = jwt.algorithm() else {
             return false;

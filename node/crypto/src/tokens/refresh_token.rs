@@ -19,7 +19,6 @@ pub struct RefreshToken {
 impl RefreshToken {
     /// Creates a session's initial token. It is deterministic, so an idempotent retry can rebuild
     /// it.
-    #[must_use]
     pub fn first(secret: [u8; 32], started_at: Timestamp) -> Self {
         Self {
             secret,
@@ -31,7 +30,6 @@ impl RefreshToken {
 
     /// Creates the next token in the chain. `nonce` must be random, so that two holders of the same
     /// token get different successors.
-    #[must_use]
     pub fn successor(&self, nonce: [u8; 16], now: Timestamp) -> Self {
         Self {
             secret: self.secret,
@@ -42,7 +40,6 @@ impl RefreshToken {
     }
 
     /// Parses `cft_` followed by 96 base64url characters.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let bytes: [u8; 72] = decode_exact(text.strip_prefix(SESSION_TOKEN_PREFIX)?)?;
         let (&secret, rest) = bytes.split_first_chunk()?;
@@ -58,7 +55,6 @@ impl RefreshToken {
     }
 
     /// Encodes the token. Call this only for the response that delivers it.
-    #[must_use]
     pub fn reveal(&self) -> String {
         let issued_at = self.issued_at.0.to_be_bytes();
         let bytes = [&self.secret[..], &self.parent, &self.nonce, &issued_at].concat();
@@ -66,7 +62,6 @@ impl RefreshToken {
     }
 
     /// Returns the hashed token, which is safe to store in the log.
-    #[must_use]
     pub fn hashed(&self) -> HashedRefreshToken {
         HashedRefreshToken {
             secret: hash_session_secret(&self.secret, true),
@@ -78,7 +73,6 @@ impl RefreshToken {
 
     /// If `text` is a refresh token, returns the hash that identifies its session. This ignores the
     /// nonces, so it is suitable for revoking or explaining a session, but not for authenticating.
-    #[must_use]
     pub fn session_hash(text: &str) -> Option<TokenHash> {
         Self::parse(text).map(|token| hash_session_secret(&token.secret, true))
     }
@@ -86,7 +80,6 @@ impl RefreshToken {
 
 /// Hashes a generated session secret. A rotating session's secret is hashed with a prefix, so that
 /// a secret extracted from a refresh token cannot be used as a session token.
-#[must_use]
 pub fn hash_session_secret(secret: &[u8; 32], is_rotating: bool) -> TokenHash {
     TokenHash(match is_rotating {
         true => sha256(&[&[0], &secret[..]].concat()),

@@ -14,7 +14,6 @@ use std::fmt;
 pub struct SessionToken([u8; 32]);
 
 impl SessionToken {
-    #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -22,7 +21,6 @@ impl SessionToken {
     /// Creates a token bound to an API key. The token consists of `random` followed by an HMAC of
     /// the key's hash, keyed with `random`. Rotating the API key invalidates the token, so the
     /// state need not record which secret was used to log in to the console.
-    #[must_use]
     pub fn for_api_key(random: [u8; 16], key: &SecretHash) -> Self {
         // The label rules out tokens from releases that put the whole token in the cookie.
         let message = [b"split console token".as_slice(), &key.0].concat();
@@ -34,14 +32,12 @@ impl SessionToken {
     }
 
     /// Returns true if the token was created by [`Self::for_api_key`] with this key.
-    #[must_use]
     pub fn matches_api_key(&self, key: &SecretHash) -> bool {
         let random = std::array::from_fn(|index| self.0[index]);
         verify_slices_are_equal(&Self::for_api_key(random, key).0, &self.0).is_ok()
     }
 
     /// Returns the raw bytes, so that a retried request can receive the same token.
-    #[must_use]
     pub fn into_bytes(self) -> [u8; 32] {
         self.0
     }
@@ -58,14 +54,12 @@ impl SessionToken {
     }
 
     /// Encodes the token. Call this only for the response that delivers it.
-    #[must_use]
     pub fn reveal(&self) -> String {
         format!("{SESSION_TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(self.0))
     }
 
     /// Returns the SHA-256 hash used to look up the session. The token has 256 bits of entropy, so
     /// it needs neither a salt nor a slow hash.
-    #[must_use]
     pub fn hash(&self) -> TokenHash {
         TokenHash(sha256(&self.0))
     }
@@ -73,21 +67,18 @@ impl SessionToken {
 
 /// Returns the lookup hash for a token presented by a client. A malformed token is hashed verbatim
 /// instead of being rejected.
-#[must_use]
 pub fn hash_presented_token(text: &str) -> TokenHash {
     SessionToken::parse(text)
         .map_or_else(|_| TokenHash(sha256(text.as_bytes())), |token| token.hash())
 }
 
 /// Returns the lookup hash for a browser ID. Different applications get different hashes.
-#[must_use]
 pub fn hash_browser_id(application: &str, id: &TokenHash) -> BrowserHash {
     let hash = sha256(&[&id.0, application.as_bytes()].concat());
     BrowserHash(std::array::from_fn(|index| hash[index]))
 }
 
 /// Returns the lookup hash for a session key chosen by an application.
-#[must_use]
 pub fn hash_session_key(key: &[u8]) -> TokenHash {
     std::str::from_utf8(key).map_or_else(|_| TokenHash(sha256(key)), hash_presented_token)
 }

@@ -161,13 +161,11 @@ impl SigningKeys {
     }
 
     /// Returns the current signing key's ID, or `None` if the cluster has no keys yet.
-    #[must_use]
     pub fn signing_kid(&self) -> Option<&str> {
         self.0.signer.as_ref().map(|signer| &*signer.kid)
     }
 
     /// Returns the current signing key's algorithm, or `None` if the cluster has no keys yet.
-    #[must_use]
     pub fn signing_alg(&self) -> Option<Alg> {
         self.0.signer.as_ref().map(|signer| signer.alg)
     }
@@ -175,7 +173,6 @@ impl SigningKeys {
     /// Returns the JWK Set (RFC 7517) for the current algorithm as JSON. It lists the next,
     /// signing, and verifying keys, oldest first, and is identical on all nodes with the same
     /// keyring.
-    #[must_use]
     pub fn jwks(&self) -> &str {
         self.0
             .signer
@@ -185,7 +182,6 @@ impl SigningKeys {
 
     /// Returns the JWK Set for `alg`. While the algorithm is being changed, keys for both
     /// algorithms are published.
-    #[must_use]
     pub fn jwks_for_alg(&self, alg: Alg) -> &str {
         let documents = Alg::ALL.iter().zip(&self.0.jwks);
         documents
@@ -195,13 +191,11 @@ impl SigningKeys {
     }
 
     /// Returns a JWK Set that covers all algorithms, for verifiers that select keys by kid.
-    #[must_use]
     pub fn combined_jwks(&self) -> &str {
         &self.0.combined_jwks
     }
 
     /// Returns a published key as a PEM-encoded `SubjectPublicKeyInfo`.
-    #[must_use]
     pub fn pem(&self, kid: &str) -> Option<&str> {
         self.0.pems.get(kid).map(String::as_str)
     }

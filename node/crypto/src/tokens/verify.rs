@@ -50,7 +50,6 @@ impl Deref for VerifiedJwt {
 
 impl VerifiedJwt {
     /// Wraps claims that the caller has already verified.
-    #[must_use]
     pub fn new(claims: impl Into<Arc<Claims>>, expired: bool) -> Self {
         Self {
             claims: claims.into(),
@@ -58,7 +57,6 @@ impl VerifiedJwt {
         }
     }
 
-    #[must_use]
     pub fn sid(&self) -> SessionId {
         SessionId(self.session_id.0)
     }
@@ -177,7 +175,6 @@ pub struct UnverifiedJwt<'a> {
 
 impl UnverifiedJwt<'_> {
     /// Returns the unverified `rev` claim: the log index at which the session was created.
-    #[must_use]
     pub fn rev(&self) -> LogIndex {
         self.claims.rev
     }
@@ -203,7 +200,6 @@ impl fmt::Debug for UnverifiedJwt<'_> {
 
 /// Extracts the session ID from a JWT without verifying it. Use this only to explain a rejection to
 /// a caller that is allowed to see all sessions.
-#[must_use]
 pub fn unverified_session_id(jwt: &str) -> Option<SessionId> {
     let jws = Jws::parse(jwt).ok()?;
     let claims = jwt::object(jws.payload(), CLAIMS_DEPTH_MAX).ok()?;

@@ -9,9 +9,6 @@ pub(crate) fn from_version(version: u64) -> String {
 }
 
 /// Parses `If-Match`. Weak tags and tags that are not version numbers never match.
-///
-/// # Errors
-/// Fails if the header is not a list of tags.
 pub(crate) fn if_match(headers: &HeaderMap) -> Result<ExpectedVersions, Problem> {
     let malformed =
         || Problem::invalid_field("If-Match must contain versions in quotes, for example \"3\"");
@@ -31,9 +28,6 @@ pub(crate) fn if_match(headers: &HeaderMap) -> Result<ExpectedVersions, Problem>
 
 /// Like [`if_match`], but also accepts `If-None-Match: *`, which matches only a resource that
 /// doesn't exist yet (version 0).
-///
-/// # Errors
-/// Also fails for any other `If-None-Match` value.
 pub(crate) fn parse_preconditions(headers: &HeaderMap) -> Result<ExpectedVersions, Problem> {
     let Some(tags) = headers.get(IF_NONE_MATCH) else {
         return if_match(headers);

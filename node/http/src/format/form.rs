@@ -11,9 +11,6 @@ pub(crate) struct Form(Vec<(String, String)>);
 
 impl Form {
     /// Parses a request body.
-    ///
-    /// # Errors
-    /// Returns [`Kind::InvalidRequest`] if the form is malformed or repeats a known field.
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Problem> {
         let malformed = || {
             Problem::new(

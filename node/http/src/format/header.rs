@@ -5,9 +5,6 @@ use curfew_service::error::{Kind, Problem};
 use std::net::IpAddr;
 
 /// Returns the value of a header, if present.
-///
-/// # Errors
-/// Fails if the header is repeated or is not visible ASCII.
 pub(crate) fn single_header<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,

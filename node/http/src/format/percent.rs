@@ -10,13 +10,11 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Encodes all but the unreserved characters (RFC 3986, section 2.3). The result is valid as a path
 /// segment, a query value, or a header value.
-#[must_use]
 pub fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).collect()
 }
 
 /// Decodes percent-encoding strictly. Returns `None` if the input is malformed or not UTF-8.
-#[must_use]
 pub fn percent_decode(text: &str, plus_as_space: bool) -> Option<String> {
     if plus_as_space && text.contains('+') {
         return percent_decode(&text.replace('+', " "), false);

@@ -85,9 +85,6 @@ pub(crate) async fn readyz(call: Call) -> HandlerResult {
 
 /// Returns whether the caller may see details on a public route. Details identify other nodes and
 /// cluster secrets, so they require an API key if other machines can reach the listener.
-///
-/// # Errors
-/// Fails if the request's API key is rejected.
 pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
     let is_forwarded = FORWARDING_HEADERS
         .iter()

@@ -968,7 +968,6 @@ routes! {
 }
 
 /// Builds the OpenAPI document, from which the manual's API reference is generated.
-#[must_use]
 pub fn openapi_document() -> Value {
     openapi::build_document(ROUTES, GROUPS)
 }

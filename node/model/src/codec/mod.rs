@@ -103,7 +103,6 @@ fn encode_at_lowest_level<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>)
 
 /// Reads the format level from a record's header. Returns `None` for older formats (up to
 /// [`LAST_UNRECORDED_LEVEL`]), whose headers don't contain a level.
-#[must_use]
 pub fn header_level(record: &[u8]) -> Option<u32> {
     let header = u32::from(*record.first()?);
     (header >= FIRST_RECORDED_LEVEL).then_some(header)

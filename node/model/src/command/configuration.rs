@@ -23,7 +23,6 @@ pub struct Configure {
 impl Configure {
     /// Whether this only revokes an API key. That is right at any version, so a stream of other
     /// changes can't delay it.
-    #[must_use]
     pub fn is_revocation(&self) -> bool {
         self.settings.is_none() && matches!(self.steps[..], [Step::RevokeApiKey(_)])
     }
@@ -139,7 +138,6 @@ pub struct CreateApiKey {
 
 impl CreateApiKey {
     /// Restricts the key to its registered application.
-    #[must_use]
     pub fn for_application(self) -> Self {
         Self {
             scopes: self.scopes | APPLICATION_SCOPED | OWN_SESSIONS,
@@ -148,7 +146,6 @@ impl CreateApiKey {
     }
 
     /// Builds the API key record, given the log entry's index and timestamp.
-    #[must_use]
     pub fn into_api_key(self, index: LogIndex, now: Timestamp) -> ApiKey {
         ApiKey {
             index,
@@ -182,7 +179,6 @@ pub struct RotateApiKey {
 impl RotateApiKey {
     /// Returns `old` with the new secret. The replaced secret stays valid for the overlap period,
     /// and any older secret becomes invalid immediately.
-    #[must_use]
     pub fn apply_to(&self, old: &ApiKey, now: Timestamp) -> ApiKey {
         let previous = (self.overlap_ms > 0).then(|| PreviousApiKey {
             hash: old.hash,

@@ -13,7 +13,6 @@ pub struct Float(pub i64);
 
 impl Float {
     /// Returns `None` unless `text` is a finite decimal number.
-    #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
         // Adding zero turns -0 into 0.

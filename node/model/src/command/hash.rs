@@ -26,9 +26,6 @@ tagged! {
 impl HashUpdate {
     /// Applies the update to an encoded hash. Returns the new value (`None` if no fields remain)
     /// and the command's integer result.
-    ///
-    /// # Errors
-    /// If the old value is not a hash, or a field cannot be incremented.
     pub fn apply_to(&self, old: Option<&[u8]>) -> Result<(Option<Vec<u8>>, i64), ValueError> {
         let digits;
         let fields = old.map_or(Some(Fields::new()), hash::decode);

@@ -16,7 +16,6 @@ tagged! {
 
 impl RequestedLifetime {
     /// Returns the lifetime in milliseconds, if one was specified.
-    #[must_use]
     pub fn ms(self) -> Option<u64> {
         match self {
             Self::Ms(ms) => Some(ms),

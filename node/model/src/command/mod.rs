@@ -701,7 +701,6 @@ pub struct ExposedSessionCounts {
 }
 
 impl ExposedSessionCounts {
-    #[must_use]
     pub fn total(self) -> u64 {
         self.session_keys.saturating_add(self.cached_tokens)
     }
@@ -885,7 +884,6 @@ impl DroppedItem {
     ];
 
     /// Returns the name used in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::SessionData => "session_data",

@@ -49,7 +49,6 @@ impl Selection {
     }
 
     /// Returns the user if no tag or provider narrows the selection.
-    #[must_use]
     pub fn whole_user(&self) -> Option<&str> {
         let is_narrowed = self.tag.is_some() || self.provider.is_some();
         self.user_id.as_deref().filter(|_| !is_narrowed)
@@ -123,7 +122,6 @@ pub struct Overlap {
 
 impl Overlap {
     /// Returns a lower bound on the operation's age. Both times were rounded down.
-    #[must_use]
     pub fn age_ms(self) -> u64 {
         self.checked_at.ms_since(self.at).saturating_sub(1)
     }

@@ -29,7 +29,6 @@ impl SaveOutcome {
     const REFUSED: u64 = u64::MAX - 1;
     const ENDED_WITHOUT_SAVING: u64 = u64::MAX;
 
-    #[must_use]
     pub fn encode(self) -> u64 {
         match self {
             Self::Saved(version) => version,
@@ -39,7 +38,6 @@ impl SaveOutcome {
         }
     }
 
-    #[must_use]
     pub fn decode(number: u64) -> Self {
         match number {
             Self::NOT_SAVED => Self::NotSaved,
@@ -137,7 +135,6 @@ pub struct WriteMetadata {
 
 impl WriteMetadata {
     /// Returns [`Self::moved_from`] unless it is only a guess.
-    #[must_use]
     pub fn likely_move(&self) -> Option<MovedLogin> {
         self.moved_from.filter(|moved| !moved.is_guess)
     }
@@ -191,7 +188,6 @@ tagged! {
 }
 
 impl ClosedKey {
-    #[must_use]
     pub fn new(session: &Session, is_deleted: bool) -> Self {
         Self {
             application: session.client_id.clone(),
@@ -204,7 +200,6 @@ impl ClosedKey {
 
     /// Returns `None` unless PHP may have stored the session. An empty value has no format, so it
     /// could be PHP's.
-    #[must_use]
     pub fn for_session(session: &Session, value: &[u8], is_deleted: bool) -> Option<Self> {
         let is_php = session.stored_key?.writer == SessionWriter::ReadsBeforeWrite;
         (is_php || value.is_empty()).then(|| Self::new(session, is_deleted))
@@ -292,7 +287,6 @@ pub struct StoredVersion {
 }
 
 impl StoredVersion {
-    #[must_use]
     pub fn new(session: &Session, data_version: u64) -> Self {
         Self {
             rev: session.rev,

@@ -19,7 +19,6 @@ macro_rules! tasks {
                 &[$( ($name, &[$( stringify!($command) ),+], concat!($($doc),+)) ),+];
 
             /// Returns the task's name in the `node.disabled_tasks` setting.
-            #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $( Self::$variant => $name ),+ }
             }
@@ -87,18 +86,15 @@ const _: () = assert!(PeriodicTask::ALL.len() <= u32::BITS as usize);
 impl DisabledTasks {
     pub const NONE: Self = Self(0);
 
-    #[must_use]
     pub fn new(tasks: &[PeriodicTask]) -> Self {
         Self(tasks.iter().fold(0, |set, task| set | 1 << *task as u32))
     }
 
-    #[must_use]
     pub fn contains(self, task: PeriodicTask) -> bool {
         self.0 & 1 << task as u32 != 0
     }
 
     /// Returns a warning for the operator if any tasks are disabled.
-    #[must_use]
     pub fn warning(self) -> Option<String> {
         (self != Self::NONE).then(|| {
             let disabled = PeriodicTask::ALL.iter().filter(|task| self.contains(**task));

@@ -79,7 +79,6 @@ pub const AUDIT_KIND_COUNT: usize = 4;
 impl AuditRecord {
     /// Returns the category of the audited API call. All nodes must prune the audit log
     /// identically, so the category of an existing record must never change between releases.
-    #[must_use]
     pub fn kind(&self) -> AuditKind {
         let is_bulk = self.target.as_deref().is_some_and(|target| {
             target.starts_with("issued_before ") || target.starts_with("application ")
@@ -100,7 +99,6 @@ impl AuditRecord {
     }
 
     /// Truncates long strings and replaces control characters. This is idempotent.
-    #[must_use]
     pub(crate) fn sanitize(self) -> Self {
         Self {
             key_name: sanitize(self.key_name),
@@ -148,7 +146,6 @@ pub struct AuditEntry {
 
 impl AuditEntry {
     /// Creates the entry that follows the one with the given index and hash.
-    #[must_use]
     pub fn chain_after(index: u64, previous: AuditHash, record: AuditRecord) -> Self {
         let mut entry = Self {
             index: index + 1,
@@ -161,7 +158,6 @@ impl AuditEntry {
     }
 
     /// Returns the JSON from which the entry's hash is computed.
-    #[must_use]
     pub fn canonical_json(&self) -> String {
         let Self {
             index,
@@ -190,7 +186,6 @@ impl AuditEntry {
 }
 
 impl AuditHash {
-    #[must_use]
     pub fn from_text(text: &str) -> Self {
         Self(
             digest(&SHA256, text.as_bytes())

@@ -34,13 +34,11 @@ pub enum RejectionKind {
 impl RejectionKind {
     /// Returns whether this kind indicates an unsupported feature. If so, each distinct error
     /// message refers to a different feature.
-    #[must_use]
     pub fn is_unsupported(self) -> bool {
         matches!(self, Self::Command | Self::Script)
     }
 
     /// Returns the name used in logs and metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Command => "command",

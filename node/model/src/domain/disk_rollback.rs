@@ -64,7 +64,6 @@ pub struct KnownDisk {
 
 impl KnownDisk {
     /// Returns whether `disk` is older than this known state, which means that it was rolled back.
-    #[must_use]
     pub fn is_ahead_of(&self, disk: &DiskState) -> bool {
         let last_nonce = self.starts.recent.last();
         disk.last_index < self.acknowledged
@@ -120,7 +119,6 @@ struct PeerDiskReport {
 }
 
 impl DiskTracker {
-    #[must_use]
     pub fn new(known: BTreeMap<NodeId, KnownDisk>) -> Self {
         Self {
             known,
@@ -159,7 +157,6 @@ impl DiskTracker {
 
     /// Returns whether another member has seen a newer state of this node's disk. If so, this node
     /// must not become leader.
-    #[must_use]
     pub fn is_rolled_back(&self) -> bool {
         !self.rollback_witnesses.is_empty()
     }

@@ -25,7 +25,6 @@ pub enum EndReason {
 
 impl EndReason {
     /// Interprets a reason in its stored form.
-    #[must_use]
     pub fn from_stored(text: String) -> Self {
         match text.strip_prefix(ESCAPE).and_then(Self::variant_for) {
             Some(variant) => Self::Text(variant.to_string()),

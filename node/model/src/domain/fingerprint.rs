@@ -17,7 +17,6 @@ public_id!(
 
 impl Fingerprint {
     /// Computes a fingerprint that changes with the session's token, claims, tags, or limits.
-    #[must_use]
     pub fn from_session(session: &Session) -> Self {
         let mut bytes = [&session.token.0[..], session.claims.as_bytes()].concat();
         // Any other session keeps the fingerprint that earlier releases exported.
@@ -28,7 +27,6 @@ impl Fingerprint {
     }
 
     /// Computes a fingerprint that changes with the API key's secret.
-    #[must_use]
     pub fn from_api_key(key: &ApiKey) -> Self {
         Self::from_bytes(&key.hash.0)
     }

@@ -21,13 +21,11 @@ pub struct NonSessionPatterns {
 
 impl NonSessionPatterns {
     /// Returns whether an exception makes `key` a session, whatever its value is.
-    #[must_use]
     pub fn has_exception_for(&self, key: &[u8]) -> bool {
         (self.exceptions.iter()).any(|exception| matches_pattern(exception.as_bytes(), key))
     }
 
     /// Returns whether `key` is a non-session key.
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         let matches = |pattern: &String, text: &[u8]| matches_pattern(pattern.as_bytes(), text);
         let is_narrower = |pattern: &String, exception: &String| {
@@ -52,7 +50,6 @@ pub struct NonSessionContent {
 
 /// Derives a cluster-wide identifier for a non-session key from its application and key hash.
 /// Session tokens use a different hash function, so the result cannot collide with a session.
-#[must_use]
 pub fn non_session_slot(application: &str, token: &TokenHash) -> TokenHash {
     let mut hash = Context::new(&SHA512_256);
     hash.update(&token.0);
@@ -62,7 +59,6 @@ pub fn non_session_slot(application: &str, token: &TokenHash) -> TokenHash {
 }
 
 /// Parses an integer. Like Redis, this rejects a plus sign and leading zeros.
-#[must_use]
 pub fn parse_strict_integer(text: &[u8]) -> Option<i64> {
     let is_canonical = matches!(text, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     is_canonical.then(|| str::from_utf8(text).ok()?.parse().ok())?

@@ -94,13 +94,11 @@ pub struct ProviderLink {
 impl ProviderLink {
     /// Returns the provider's user and session identifiers. A logout for either one revokes the
     /// linked session.
-    #[must_use]
     pub fn subjects(&self) -> [Subject; 2] {
         [self.user, self.session]
     }
 
     /// Combines a session's existing link with the link found in newly written data.
-    #[must_use]
     pub fn merge_optional(old: Option<Self>, new: Option<Self>) -> Option<Self> {
         old.zip(new)
             .map(|(old, new)| old.merge(new))
@@ -111,7 +109,6 @@ impl ProviderLink {
     /// Returns the link to use after the application stores another ID token. If the token belongs
     /// to the same login, the earliest `iat` is kept so that a logout in transit still applies. A
     /// refreshed token may omit `sid`.
-    #[must_use]
     pub fn merge(self, new: Self) -> Self {
         if new.user != self.user || new.has_sid && new.session != self.session {
             return new;
@@ -126,13 +123,11 @@ impl ProviderLink {
 impl Provider {
     /// Returns a hash of the issuer, client ID, and application. Links use this hash so that they
     /// stay valid if the provider is removed and added again.
-    #[must_use]
     pub fn client_subject(&self) -> Subject {
         self.subject("client", "")
     }
 
     /// Builds a link from the claims of an ID token.
-    #[must_use]
     pub fn link(&self, sub: &str, sid: Option<&str>, issued_at: Timestamp) -> ProviderLink {
         ProviderLink {
             client: self.client_subject(),
@@ -149,7 +144,6 @@ impl Provider {
 
     /// Returns the subjects that a logout covers. A logout with a `sid` also covers the user's
     /// logins without a `sid`, because it could refer to any of them.
-    #[must_use]
     pub fn logout_subjects(&self, sub: Option<&str>, sid: Option<&str>) -> Vec<Subject> {
         let user_kind = if sid.is_some() { "no sid" } else { "sub" };
         let session = sid.map(|sid| self.session_subject(sid));
@@ -157,7 +151,6 @@ impl Provider {
         session.into_iter().chain(user).collect()
     }
 
-    #[must_use]
     pub fn session_subject(&self, sid: &str) -> Subject {
         self.subject("sid", sid)
     }

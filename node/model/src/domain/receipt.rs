@@ -80,7 +80,6 @@ pub struct ReceiptDevice {
 
 impl Receipt {
     /// Returns the revocation's log position, which identifies the receipt.
-    #[must_use]
     pub fn position(&self) -> Position {
         Position {
             cluster: self.cluster,

@@ -53,7 +53,6 @@ pub enum RefreshAction {
 
 impl Rotation {
     /// Decides how to respond to a token that contains this session's secret.
-    #[must_use]
     pub fn action(self, token: &HashedRefreshToken, now: Timestamp) -> RefreshAction {
         match self.anchor {
             Some(anchor) if anchor == token.nonce => RefreshAction::IssueSuccessor,

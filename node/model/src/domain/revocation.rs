@@ -82,7 +82,6 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    #[must_use]
     pub fn new(scope: RevocationScope, reason: Option<String>) -> Self {
         Self {
             scope,
@@ -93,7 +92,6 @@ impl Revocation {
 
     /// Revokes one session whose user ID is visible to `users`. Returns `None` for an anonymous
     /// session, which has no JWTs.
-    #[must_use]
     pub fn for_session(
         session: &Session,
         users: UserGroup,
@@ -192,7 +190,6 @@ impl Revocation {
 
 impl RevocationEntry {
     /// Returns the entry as it is sent to subscribers in the given user group.
-    #[must_use]
     pub fn redact(&self, users: UserGroup) -> Self {
         Self {
             revocations: self
@@ -206,7 +203,6 @@ impl RevocationEntry {
 
     /// Returns whether the entry covers a session in the given user group. All unaffected groups see
     /// the same redacted entry.
-    #[must_use]
     pub fn affects(&self, users: UserGroup) -> bool {
         let mut sessions = self
             .revocations
@@ -217,7 +213,6 @@ impl RevocationEntry {
     }
 
     /// Returns the application that the entry revokes. That revocation always comes first.
-    #[must_use]
     pub fn application(&self) -> Option<&ApplicationScope> {
         match &self.revocations.first()?.scope {
             RevocationScope::Application(scope) => Some(scope),
@@ -227,7 +222,6 @@ impl RevocationEntry {
 
     /// Returns the most records that a verifier stores for this entry. Redaction turns a
     /// user's revocation into one record per session.
-    #[must_use]
     pub fn record_count(&self) -> usize {
         let revocations = self.revocations.iter();
         revocations

@@ -97,7 +97,6 @@ pub struct SessionLimits {
 }
 
 impl SessionLimits {
-    #[must_use]
     pub fn is_empty(self) -> bool {
         self == Self::default()
     }
@@ -117,7 +116,6 @@ pub struct SessionEnd {
 
 impl SessionEnd {
     /// Whether the application deleted the key of its stored session.
-    #[must_use]
     pub fn is_deletion(&self) -> bool {
         let is_logout = |details: &RevocationDetails| details.reason == Some(EndReason::Logout);
         matches!(&self.cause, EndCause::Revoked(details) if is_logout(details))
@@ -145,7 +143,6 @@ pub struct RevocationDetails {
 
 impl RevocationDetails {
     /// Returns the reason as the feed publishes it.
-    #[must_use]
     pub fn reason_text(&self) -> Option<String> {
         self.reason.as_deref().map(str::to_owned)
     }
@@ -188,31 +185,26 @@ const _: () = assert!(CONSOLE_CLIENT_ID.len() > NAME_MAX_BYTES);
 
 impl Session {
     /// Returns whether this is an operator's console session.
-    #[must_use]
     pub fn is_console(&self) -> bool {
         self.client_id == CONSOLE_CLIENT_ID
     }
 
     /// Returns the user ID, or an empty string for an anonymous session.
-    #[must_use]
     pub fn user(&self) -> &str {
         self.user_id.as_deref().unwrap_or_default()
     }
 
     /// Returns the user whom the session authenticates. Anonymous and provisional sessions have none.
-    #[must_use]
     pub fn authenticated_user(&self) -> Option<&str> {
         self.user_id.as_deref().filter(|_| !self.is_provisional)
     }
 
     /// Returns the combined JSON size of the attributes and claims, ignoring empty objects.
-    #[must_use]
     pub fn data_bytes(&self) -> u64 {
         Self::data_bytes_of(&self.attributes, &self.claims)
     }
 
     /// Returns the [`Self::data_bytes`] of a session with these attributes and claims.
-    #[must_use]
     pub fn data_bytes_of(attributes: &str, claims: &str) -> u64 {
         [attributes, claims]
             .into_iter()
@@ -222,34 +214,29 @@ impl Session {
     }
 
     /// Returns the time of the most recent factor, or the start time if there are no factors.
-    #[must_use]
     pub fn authenticated_at(&self) -> Timestamp {
         let times = self.factors.iter().map(|factor| factor.at);
         times.max().unwrap_or(self.started_at)
     }
 
     /// Returns whether the session is marked as ended because it reached its maximum age.
-    #[must_use]
     pub fn has_reached_max_age(&self) -> bool {
         let is_expiry = |end: &SessionEnd| matches!(end.cause, EndCause::Expired(_));
         self.max_age_at == Some(self.deadline().at) && self.ended.as_ref().is_some_and(is_expiry)
     }
 
     /// Returns the copy of this login in the application's database. A logout deletes both.
-    #[must_use]
     pub fn database_copy(&self) -> Option<DatabaseCopy> {
         let is_deleted = self.ended.as_ref().is_some_and(SessionEnd::is_deletion);
         self.stored_key?.metadata.copy.filter(|_| !is_deleted)
     }
 
     /// Returns when the session reaches its idle timeout, if it has one.
-    #[must_use]
     pub fn idle_expires_at(&self) -> Option<Timestamp> {
         self.idle_timeout_ms.map(|ms| self.last_seen_at.plus_ms(ms))
     }
 
     /// Returns the idle deadline or the absolute expiry, whichever comes first.
-    #[must_use]
     pub fn deadline(&self) -> SessionDeadline {
         match self.idle_expires_at() {
             Some(at) if at < self.expires_at => SessionDeadline { at, idle: true },
@@ -262,7 +249,6 @@ impl Session {
 
     /// Returns the status at `now` based only on this record, without checking the cutoffs of bulk
     /// revocations.
-    #[must_use]
     pub fn status_from_record(&self, now: Timestamp) -> SessionStatus {
         let deadline = self.deadline();
         match &self.ended {
@@ -285,7 +271,6 @@ impl Session {
     /// Returns the session's factors with `new_factor` appended. If the list already has `max`
     /// entries, the oldest factor with the same method is dropped. Returns `None` if the list is
     /// full and has no factor to drop.
-    #[must_use]
     pub fn factors_after_adding(&self, new_factor: Factor, max: usize) -> Option<Vec<Factor>> {
         let mut factors = self.factors.clone();
         if factors.len() >= max {
@@ -302,7 +287,6 @@ impl Session {
 
     /// Returns the minimum interval between updates of `last_seen_at`: a tenth of the idle timeout,
     /// but at most ten minutes.
-    #[must_use]
     pub fn touch_interval_ms(&self) -> u64 {
         (self.idle_timeout_ms.unwrap_or(u64::MAX) / 10).clamp(1, 600_000)
     }

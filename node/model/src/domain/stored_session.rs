@@ -103,7 +103,6 @@ pub struct SessionFields {
 }
 
 /// Returns whether any of the paths has a condition, as in `currentUser if loginOk`.
-#[must_use]
 pub fn has_condition(paths: &[String]) -> bool {
     paths.iter().any(|path| path.contains(" if "))
 }
@@ -131,7 +130,6 @@ tagged! {
 
 impl SessionWriter {
     /// Returns whether the framework may save a new login to the key of an ended session.
-    #[must_use]
     pub fn may_reuse_keys(self) -> bool {
         matches!(self, Self::ReadsBeforeWrite | Self::Unknown)
     }
@@ -158,13 +156,11 @@ tagged! {
 
 impl DropReason {
     /// Whether a real login could have looked the same.
-    #[must_use]
     pub fn is_uncertain(self) -> bool {
         !matches!(self, Self::StaleRead | Self::OldKey)
     }
 
     /// Returns the reason's name in the API.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::StaleRead => "stale_read",

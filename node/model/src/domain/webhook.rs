@@ -70,7 +70,6 @@ tagged! {
 
 impl Webhook {
     /// Returns whether the leader sends the queued messages.
-    #[must_use]
     pub fn is_active(&self) -> bool {
         self.pause.is_none() && !self.is_disabled
     }
@@ -84,7 +83,6 @@ impl Webhook {
     }
 
     /// Returns whether this entry should be delivered to the receiver.
-    #[must_use]
     pub fn should_deliver(&self, entry: &RevocationEntry) -> bool {
         self.application.as_ref().is_none_or(|(_, users)| {
             let mut revocations = entry.revocations.iter();
@@ -93,7 +91,6 @@ impl Webhook {
     }
 
     /// Filters an entry down to the revocations that can affect the receiver's users.
-    #[must_use]
     pub fn filter_entry(&self, entry: &RevocationEntry) -> RevocationEntry {
         let Some((_, users)) = &self.application else {
             return entry.clone();

@@ -50,9 +50,6 @@ impl TimeUnit {
     }
 
     /// Parses a time in this unit.
-    ///
-    /// # Errors
-    /// If the argument is not a number, or is out of range in milliseconds.
     pub(crate) fn parse(
         self,
         arg: &[u8],

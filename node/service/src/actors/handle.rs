@@ -53,7 +53,6 @@ impl Actors {
     ///
     /// # Panics
     /// If called outside an actix system, or if the threads cannot be started.
-    #[must_use]
     pub fn start(
         proposer: impl Proposer,
         keys: Arc<ArcSwapOption<SigningKeys>>,
@@ -102,7 +101,6 @@ impl Actors {
         }
     }
 
-    #[must_use]
     pub fn disabled_tasks(&self) -> DisabledTasks {
         self.shared.settings.disabled_tasks
     }
@@ -114,9 +112,6 @@ impl Actors {
     /// Updates a session. Updates to the same session run sequentially on this node. `build`
     /// computes the command from the current record. If another node's update is applied first, it
     /// runs again, up to 64 times within 10 s. After that, the outcome is a conflict.
-    ///
-    /// # Errors
-    /// Returns the error from `build`, or a [`ProposeError`].
     pub(crate) async fn update<E: Send + 'static>(
         &self,
         session: &Arc<Session>,
@@ -143,17 +138,11 @@ impl Actors {
     }
 
     /// Generates the next signing key for this node's view of the keyring.
-    ///
-    /// # Errors
-    /// Fails if the node is shutting down.
     pub async fn generate_next_key(&self) -> Result<NextSigningKey, NotApplied> {
         keys::generate_next_key(&*self.shared.proposer, self.shared.ring.clone()).await
     }
 
     /// Generates the next signing key for an algorithm that the policy is about to switch to.
-    ///
-    /// # Errors
-    /// Fails if the node is shutting down.
     pub async fn generate_next_key_with_alg(&self, alg: Alg) -> Result<NextSigningKey, NotApplied> {
         let keyring = self.shared.proposer.view().read().keyring().clone();
         keys::generate_next_key_with_alg(
@@ -221,9 +210,6 @@ impl Actors {
 
     /// Returns a JWT for a check that doesn't count as a use of the session. The JWT ends at the
     /// idle deadline, because verifiers are not notified when a session expires.
-    ///
-    /// # Errors
-    /// Fails if the session has ended, or the node cannot sign a JWT.
     pub async fn issue_jwt_without_touch(
         &self,
         session: &Arc<Session>,
@@ -257,7 +243,6 @@ impl Actors {
 
     /// Returns the cached JWT of the session that started at `rev`, even if it has expired, so that
     /// callers can recognize it by comparing bytes.
-    #[must_use]
     pub(crate) fn cached_jwt(&self, rev: LogIndex) -> Option<MintedJwt> {
         self.shared.slots.get(rev)?.slot.cached_jwt()
     }
@@ -265,10 +250,6 @@ impl Actors {
     /// Records that a session was used at `now`. This returns immediately unless the session is
     /// close to its idle timeout, in which case it waits for the commit. The returned session has
     /// the new last-seen time, even if that time has not been committed yet.
-    ///
-    /// # Errors
-    /// Fails if the session has ended, or a required commit fails for a reason other than a full
-    /// disk.
     pub async fn touch(
         &self,
         session: &Arc<Session>,
@@ -389,7 +370,6 @@ impl Actors {
         self.shared.slots.stop_all();
     }
 
-    #[must_use]
     pub fn stats(&self) -> ActorStatsView {
         self.shared.counters.snapshot(self.shared.settings.live_max)
     }

@@ -7,9 +7,6 @@ use curfew_model::domain::ROOT_KEY_NAME;
 impl ServiceCall<'_> {
     /// Checks that an application, an API key, or a session has this application name. A key that is
     /// restricted to an application knows only the ones whose users it can revoke.
-    ///
-    /// # Errors
-    /// `unknown_application`, with the names that the caller may see.
     pub fn require_application(self, name: &str) -> Result<(), Problem> {
         let known = self.known_applications();
         if name == self.caller.application() || known.iter().any(|known| known == name) {

@@ -30,9 +30,6 @@ pub fn is_api_key(text: &str) -> bool {
 
 impl Service {
     /// Identifies the caller by API key.
-    ///
-    /// # Errors
-    /// Fails if the key is invalid or the barrier fails.
     pub async fn identify(&self, hash: &SecretHash) -> Result<Caller, Problem> {
         let lookup = ApiKeyLookup::find(self, hash);
         if lookup.is_known(hash) || self.cluster.cluster_id().is_none() {
@@ -43,9 +40,6 @@ impl Service {
     }
 
     /// Identifies the caller by API key, using only local state.
-    ///
-    /// # Errors
-    /// Fails if the key is invalid.
     pub fn identify_locally(&self, hash: &SecretHash) -> Result<Caller, Problem> {
         ApiKeyLookup::find(self, hash).into_caller(self, hash)
     }
@@ -56,9 +50,6 @@ impl Service {
     }
 
     /// Identifies an end user by session token.
-    ///
-    /// # Errors
-    /// Fails unless the token belongs to a user's active session.
     pub async fn identify_user(&self, token: TokenHash) -> Result<Caller, Problem> {
         if self.cluster.cluster_id().is_none() {
             return Err(problems::not_formed());
@@ -109,9 +100,6 @@ impl Service {
 impl ServiceCall<'_> {
     /// Rechecks the caller's API key or session. Call this after waiting for other nodes, because
     /// it may have been revoked in the meantime.
-    ///
-    /// # Errors
-    /// Fails if the credential is no longer valid.
     pub fn revalidate_caller(self) -> Result<(), Problem> {
         match (&self.caller.principal, &self.caller.token) {
             (Principal::User(..), Some(token)) => {
@@ -212,10 +200,6 @@ impl ApiKeyLookup {
     }
 
     /// Identifies the caller. `now` is ignored unless the key can expire.
-    ///
-    /// # Errors
-    /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] for anything but the configured root key
-    /// before the cluster has formed.
     fn identify(self, hash: &SecretHash, now: Timestamp) -> Result<Caller, Problem> {
         let invalid = |detail: &str| Err(Problem::new(Kind::ApiKeyInvalid, detail));
         if self.is_root(hash) {

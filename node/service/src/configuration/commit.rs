@@ -58,9 +58,6 @@ pub struct Configured {
 
 impl ServiceCall<'_> {
     /// Plans a change with the caller's permissions, and makes it unless this is a dry run.
-    ///
-    /// # Errors
-    /// If the change is invalid or not allowed, it was not applied, or its outcome is unknown.
     pub async fn configure(
         self,
         change: &Change,

@@ -23,7 +23,6 @@ const CAPS: [(&str, &str); 8] = [
 ];
 
 /// Describes what changing a setting does.
-#[must_use]
 #[rustfmt::skip] // One setting per line is easier to scan.
 pub fn setting_effect(name: &str) -> &'static str {
     match name {

@@ -603,7 +603,6 @@ impl<'a> Plan<'a> {
 }
 
 /// Rejects a command for a disabled object, such as `webhooks.crm`.
-#[must_use]
 pub fn disabled_error(object: &str) -> Problem {
     let detail = format!(
         "{object} is disabled, because its file no longer declares it; declare it with its secret, or remove it"
@@ -631,7 +630,6 @@ fn get<'a>(fields: &'a Fields, field: &str) -> &'a Value {
 }
 
 /// Replaces the query of a URL with `...`, because it may contain a secret.
-#[must_use]
 pub fn hide_query(url: &str) -> String {
     (url.split_once('?')).map_or_else(|| url.to_owned(), |(base, _)| format!("{base}?..."))
 }

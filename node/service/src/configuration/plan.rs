@@ -266,7 +266,6 @@ fn is_unrestricted(state: &State, key: &ApiKey) -> bool {
 
 /// Builds the shortest file that matches the state. It contains no secrets, and has no owner, so
 /// that applying it takes nothing from the files that have one.
-#[must_use]
 pub fn export(state: &State) -> ExportedDeclaration {
     fn table<T: Object>(current: &Current) -> BTreeMap<String, Fields> {
         let names = T::names(&current.state).into_iter();

@@ -162,9 +162,6 @@ pub struct PolicyOverrides {
 
 impl PolicyOverrides {
     /// Deserializes the next value in `map` as the setting `name`.
-    ///
-    /// # Errors
-    /// Fails if the setting is unknown or its value has the wrong type.
     pub fn deserialize_setting<'de, A: MapAccess<'de>>(
         &mut self,
         name: &str,
@@ -194,7 +191,6 @@ impl PolicyOverrides {
     }
 
     /// Returns the value of a numeric setting, if it was specified.
-    #[must_use]
     pub fn number(&self, name: &str) -> Option<Option<u64>> {
         self.numbers.get(name).copied()
     }
@@ -207,7 +203,6 @@ impl PolicyOverrides {
     }
 
     /// Returns a copy of `current` with the preset and then the individual overrides applied.
-    #[must_use]
     pub fn apply_to(&self, current: &Policy) -> Policy {
         let mut policy = self.preset.map_or_else(
             || current.clone(),
@@ -279,7 +274,6 @@ pub struct SettingChange {
 }
 
 /// Returns the settings that differ, in alphabetical order.
-#[must_use]
 pub fn diff_settings(from: &DeclaredPolicy, to: &DeclaredPolicy) -> Vec<SettingChange> {
     let (old, mut new) = (json!(from).as_object().cloned(), json!(to));
     let changes = old.into_iter().flatten().map(|(name, from)| {

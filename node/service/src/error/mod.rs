@@ -146,13 +146,11 @@ kinds! {
 
 impl Kind {
     /// Returns the HTTP status.
-    #[must_use]
     pub fn status(self) -> u16 {
         self.status_code_title().0
     }
 
     /// Returns the stable error code.
-    #[must_use]
     pub fn code(self) -> &'static str {
         self.status_code_title().1
     }
@@ -248,7 +246,6 @@ impl Problem {
     }
 
     /// Rejects a field or a query parameter, as `noun` says, and lists the accepted ones.
-    #[must_use]
     pub fn unknown_name(noun: &str, name: String, accepted: &[&str]) -> Self {
         let alternatives = match accepted {
             [] => format!("this request takes no {noun}s"),
@@ -263,7 +260,6 @@ impl Problem {
     }
 
     /// Replaces the message for people.
-    #[must_use]
     pub fn with_detail(self, detail: String) -> Self {
         Self { detail, ..self }
     }
@@ -276,7 +272,6 @@ impl Problem {
     }
 
     /// Sets or removes the description of how the credential's session ended.
-    #[must_use]
     pub fn with_ended(self, ended: Option<EndedSession>) -> Self {
         Self {
             ended: ended.map(Box::new),
@@ -302,7 +297,6 @@ impl Problem {
     }
 
     /// Creates the error for a string/hash type mismatch. Redis clients match on this message.
-    #[must_use]
     pub fn wrong_type() -> Self {
         Self {
             cause: Some(RejectionCause::WrongType),
@@ -310,7 +304,6 @@ impl Problem {
         }
     }
 
-    #[must_use]
     pub fn has_cause(&self, cause: &RejectionCause) -> bool {
         self.cause.as_ref() == Some(cause)
     }
@@ -347,7 +340,6 @@ impl Problem {
     }
 
     /// Marks the error as one that catching up cannot resolve.
-    #[must_use]
     pub fn mark_final(self) -> Self {
         Self {
             is_final: true,
@@ -400,13 +392,11 @@ impl Problem {
         self.cause.as_ref()
     }
 
-    #[must_use]
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
     /// Returns the message for the caller.
-    #[must_use]
     pub fn detail(&self) -> &str {
         &self.detail
     }

@@ -86,7 +86,6 @@ impl From<BarrierError> for Problem {
 }
 
 /// The error for a request or a reply that the node's memory budget has no room for.
-#[must_use]
 pub fn low_memory() -> Problem {
     Problem::new(
         Kind::Overloaded,
@@ -278,9 +277,6 @@ pub(crate) fn unknown_credential() -> Problem {
 }
 
 /// Checks that a session is active.
-///
-/// # Errors
-/// [`Kind::SessionRevoked`] or [`Kind::SessionExpired`].
 pub(crate) fn ensure_active(status: &SessionStatus) -> Result<(), Problem> {
     match status {
         SessionStatus::Active => Ok(()),

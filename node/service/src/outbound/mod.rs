@@ -9,7 +9,6 @@ mod addresses;
 mod error;
 pub mod network;
 /// Returns a URL as [`OutboundClient::check_url`] would, but without checking it.
-#[must_use]
 pub fn normalize_url(text: &str) -> String {
     Url::parse(text.trim()).map_or_else(|_| text.to_owned(), String::from)
 }

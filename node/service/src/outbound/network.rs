@@ -16,7 +16,6 @@ const IPV4_MAPPED_PREFIX_LEN: u8 = 96;
 pub struct IpNetwork(IpNet);
 
 impl IpNetwork {
-    #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }

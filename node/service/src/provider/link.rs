@@ -32,9 +32,6 @@ pub(crate) struct ProviderLogin {
 
 impl ServiceCall<'_> {
     /// Builds the provider link for an ID token sent over HTTP.
-    ///
-    /// # Errors
-    /// Fails unless one of the application's providers issued the token within the last hour.
     pub(crate) async fn build_provider_link(self, id_token: &str) -> Result<ProviderLink, Problem> {
         let reject = |reason: &str| Problem::invalid_field(format!("id_token {reason}"));
         let jwt = ProviderJwt::decode(id_token).map_err(|error| reject(&error.to_string()))?;

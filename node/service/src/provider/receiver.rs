@@ -59,9 +59,6 @@ impl ProviderResponder {
 
 impl Service {
     /// Revokes the sessions that a token identifies, and waits for the commit.
-    ///
-    /// # Errors
-    /// Fails if the token is rejected or the logout is not committed in time.
     pub async fn receive_provider_token(
         self: &Arc<Self>,
         token: PushedToken,

@@ -64,9 +64,6 @@ impl Service {
     }
 
     /// Checks that this node is at most `max_staleness` behind (G3).
-    ///
-    /// # Errors
-    /// [`Kind::NodeStale`].
     pub fn ensure_fresh(&self) -> Result<(), Problem> {
         let freshness = self.cluster.freshness();
         if freshness.fresh {

@@ -46,9 +46,6 @@ pub struct SessionExtension {
 
 impl ServiceCall<'_> {
     /// Validates a credential, records that its session was used, and returns a JWT.
-    ///
-    /// # Errors
-    /// If the credential is rejected, or this node cannot determine whether it is valid.
     pub async fn authenticate(
         self,
         params: &AuthenticateParams,
@@ -176,9 +173,6 @@ impl ServiceCall<'_> {
 }
 
 /// Returns the data attached to a session.
-///
-/// # Errors
-/// If the session is no longer active.
 pub fn read_session_data(
     service: &Service,
     session: &Session,

@@ -15,9 +15,6 @@ pub struct BrowserId(TokenHash);
 
 impl BrowserId {
     /// Parses the `browser_id` field of a request.
-    ///
-    /// # Errors
-    /// [`Kind::InvalidField`].
     pub fn parse(text: Option<&str>) -> Result<Option<Self>, Problem> {
         let parse = |text| match hash_custom_token(text) {
             Err(error @ InvalidCustomToken::Characters) => {
@@ -35,9 +32,6 @@ impl ServiceCall<'_> {
     }
 
     /// Returns the credential of a browser's anonymous session.
-    ///
-    /// # Errors
-    /// [`Kind::SessionNotFound`] if the browser has none.
     pub async fn anonymous_credential(
         self,
         id: BrowserId,

@@ -12,9 +12,6 @@ use curfew_state::{SessionData, State};
 
 impl ServiceCall<'_> {
     /// Returns the data attached to an active session.
-    ///
-    /// # Errors
-    /// [`Kind::UnknownSession`] or [`Kind::NoData`].
     pub fn data(
         self,
         state: &State,
@@ -32,9 +29,6 @@ impl ServiceCall<'_> {
     }
 
     /// Replaces the data. The result's count is the new version.
-    ///
-    /// # Errors
-    /// If the session has ended, or its data is not at the expected version.
     pub async fn store_data(
         self,
         id: SessionId,

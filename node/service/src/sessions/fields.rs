@@ -21,9 +21,6 @@ pub fn policy_cap_error(field: &str, cap_ms: u64) -> Problem {
 }
 
 /// Validates attributes and returns them as canonical JSON.
-///
-/// # Errors
-/// If they are too large or too deeply nested.
 pub fn validate_attributes(fields: &Map<String, Value>) -> Result<String, Problem> {
     validate_object(
         "attributes",
@@ -34,9 +31,6 @@ pub fn validate_attributes(fields: &Map<String, Value>) -> Result<String, Proble
 }
 
 /// Validates claims and returns them as canonical JSON.
-///
-/// # Errors
-/// If they are too large, are too deeply nested, or use a reserved name.
 pub fn validate_claims(fields: &Map<String, Value>) -> Result<String, Problem> {
     if let Some(reserved) = fields
         .keys()
@@ -90,9 +84,6 @@ fn validate_object(
 }
 
 /// Validates tags, and returns them sorted and without duplicates.
-///
-/// # Errors
-/// If there are too many, or one is malformed.
 pub fn validate_tags(mut tags: Vec<String>) -> Result<Vec<String>, Problem> {
     json::check_count("tags", tags.len(), TAGS_MAX)?;
     (tags.iter().try_for_each(|tag| check_tag(tag)))

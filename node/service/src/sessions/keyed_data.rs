@@ -75,9 +75,6 @@ fn contention() -> Problem {
 
 impl ServiceCall<'_> {
     /// Changes the data of the credential's session, or else of the browser's anonymous session.
-    ///
-    /// # Errors
-    /// If the credential or the changes are rejected, or the outcome is unknown.
     pub async fn change_keys(
         self,
         credential: Option<&SessionCredential>,

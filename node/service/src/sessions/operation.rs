@@ -49,9 +49,6 @@ impl ServiceCall<'_> {
     }
 
     /// Starts a change of the selected sessions. See [`Self::finish_operation`].
-    ///
-    /// # Errors
-    /// If nothing was changed, or the outcome is unknown.
     pub async fn change_sessions(
         self,
         criteria: &Criteria,
@@ -70,9 +67,6 @@ impl ServiceCall<'_> {
     }
 
     /// Counts the sessions that an operation would select, and returns the log index of the read.
-    ///
-    /// # Errors
-    /// If the selector is invalid, or this node can't guarantee the consistency.
     pub async fn preview_operation(
         self,
         criteria: &Criteria,
@@ -87,9 +81,6 @@ impl ServiceCall<'_> {
 
     /// Runs the remaining batches of the operation that `write` started, and updates `write` to stand
     /// for all of them. If this call stops early, the leader continues.
-    ///
-    /// # Errors
-    /// [`crate::error::Kind::OutcomeUnknown`] if the operation is still running.
     pub async fn finish_operation(
         self,
         write: &mut AppliedWrite,

@@ -32,9 +32,6 @@ pub struct RevokeOptions {
 impl ServiceCall<'_> {
     /// Checks that the caller has the scopes that a revocation requires. Users need no scope to
     /// revoke their own sessions.
-    ///
-    /// # Errors
-    /// [`Kind::InsufficientScope`].
     pub fn authorize_revocation(self, selector: &SessionSelector) -> Result<(), Problem> {
         self.authorize(match selector {
             SessionSelector::Id(_) | SessionSelector::Matching(_) => Permission::RevokeSelected,
@@ -49,9 +46,6 @@ impl ServiceCall<'_> {
 
     /// Revokes sessions. A caller that wants a confirmation acquires its permit afterward, so that
     /// the limit on confirmations never prevents a logout.
-    ///
-    /// # Errors
-    /// If nothing was revoked, or the outcome is unknown.
     pub async fn revoke_sessions(
         self,
         selector: &SessionSelector,
@@ -117,9 +111,6 @@ impl ServiceCall<'_> {
     }
 
     /// Counts the sessions that [`Self::revoke_sessions`] would revoke.
-    ///
-    /// # Errors
-    /// Same as [`Self::revoke_sessions`].
     pub async fn count_revocable(
         self,
         selector: &SessionSelector,
@@ -148,9 +139,6 @@ impl ServiceCall<'_> {
 
     /// Revokes the session of a credential on behalf of an OAuth client. Returns `None` if the
     /// credential is unknown or no longer valid.
-    ///
-    /// # Errors
-    /// [`Kind::ForeignToken`], or the same as [`Self::revoke_sessions`].
     pub async fn revoke_credential(self, text: &str) -> Result<Option<AppliedWrite>, Problem> {
         self.caller.require_scope(ApiScope::SessionsRevoke)?;
         let Some(found) = self.find_session_by_credential(text).await? else {

@@ -10,9 +10,6 @@ use curfew_state::{OperationTotals, State};
 
 impl ServiceCall<'_> {
     /// Resolves the names in a selector, and limits it to the sessions that the caller may act on.
-    ///
-    /// # Errors
-    /// If a name is unknown, or the selector is ambiguous.
     pub async fn select(self, criteria: &Criteria, purpose: Purpose) -> Result<Selection, Problem> {
         let mut selection = self.with_reach(criteria, purpose);
         if let Some(name) = &criteria.provider {
@@ -57,9 +54,6 @@ impl ServiceCall<'_> {
     }
 
     /// Counts the selected sessions as a revocation would, in the state that this node has.
-    ///
-    /// # Errors
-    /// If `issued_before` is in the future.
     pub(super) async fn count_selected(
         self,
         selection: &Selection,

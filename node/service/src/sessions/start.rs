@@ -69,9 +69,6 @@ pub struct NewSession {
 impl ServiceCall<'_> {
     /// Creates a session. The result includes the session token, unless the application supplied
     /// it.
-    ///
-    /// # Errors
-    /// If the session is not allowed, the write was not applied, or its outcome is unknown.
     pub async fn start(
         self,
         mut request: NewSession,

@@ -31,9 +31,6 @@ impl ServiceCall<'_> {
     }
 
     /// Checks that a revocation that ended `revoked` sessions could see all logins that it covers.
-    ///
-    /// # Errors
-    /// [`Kind::UsersUnknown`], with the commands that fix it.
     pub fn ensure_users_known(
         self,
         selector: &SessionSelector,

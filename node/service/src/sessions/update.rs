@@ -37,9 +37,6 @@ pub struct SessionUpdate {
 impl ServiceCall<'_> {
     /// Queues an update, which is applied to the session's latest record. The result includes the
     /// new token, if one is issued.
-    ///
-    /// # Errors
-    /// If the update is not allowed, the write was not applied, or its outcome is unknown.
     pub async fn update_session(
         self,
         id: SessionId,
@@ -87,9 +84,6 @@ impl ServiceCall<'_> {
     }
 
     /// Verifies a JWT that an update of the session `id` is about to replace.
-    ///
-    /// # Errors
-    /// If the JWT is invalid or belongs to another session.
     pub async fn verify_replaced_jwt(
         self,
         id: SessionId,
@@ -105,9 +99,6 @@ impl ServiceCall<'_> {
 
     /// Issues a JWT with the updated claims. It expires no later than `old`, so its holder gains
     /// nothing else. Returns `None` if `old` has expired or been replaced, or the session has ended.
-    ///
-    /// # Errors
-    /// If this node cannot sign the JWT.
     pub fn replace_jwt(
         self,
         old: &VerifiedJwt,

@@ -19,9 +19,6 @@ const TTL_TOLERANCE_DIVISOR: u64 = 50;
 
 impl StoredSessions<'_> {
     /// Sets a key's lifetime. Returns whether the key exists.
-    ///
-    /// # Errors
-    /// Same as [`Self::put`].
     pub async fn expire(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         self.retry_if_moved(async || self.expire_once(key, lifetime).await)

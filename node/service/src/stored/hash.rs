@@ -12,7 +12,6 @@ use curfew_model::domain::Timestamp;
 use curfew_values::StoredHash;
 
 impl StoredValue {
-    #[must_use]
     pub fn is_hash(&self) -> bool {
         StoredHash::has_signature(&self.value)
     }
@@ -24,9 +23,6 @@ impl StoredValue {
 
 impl StoredSessions<'_> {
     /// Calls `read` with the hash at `key`. A missing key is treated as an empty hash.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`], or if the key holds a string.
     pub async fn read_hash<T>(
         self,
         key: &[u8],
@@ -49,9 +45,6 @@ impl StoredSessions<'_> {
     }
 
     /// Updates a hash atomically, and returns the command's result. A hash without fields is deleted.
-    ///
-    /// # Errors
-    /// Same as [`Self::atomically`], or if the key holds a string or a field cannot be incremented.
     pub async fn update_hash(self, key: &[u8], update: HashUpdate) -> Result<i64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         // `apply` updates a declared hash, so concurrent updates never conflict. Any other needs a

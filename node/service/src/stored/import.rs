@@ -83,9 +83,6 @@ struct RevokedUsers {
 impl<'a> ServiceCall<'a> {
     /// Imports `sessions` and revokes the previously imported sessions in `removed`. Returns each
     /// import's outcome and the number revoked.
-    ///
-    /// # Errors
-    /// If a quorum does not respond, or relevant revocations have been pruned.
     pub async fn import(
         self,
         run: &'a ImportRun,
@@ -136,9 +133,6 @@ impl<'a> ServiceCall<'a> {
 
     /// Returns a page of an application's imported keys, so that a later run can check them against
     /// the source.
-    ///
-    /// # Errors
-    /// If the caller may not import, or a quorum does not respond.
     pub async fn imported_keys(
         self,
         application: &str,

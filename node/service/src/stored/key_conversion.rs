@@ -184,9 +184,6 @@ pub(super) async fn convert_all_keys(
 
 impl ServiceCall<'_> {
     /// Counts the keys that `patterns` would convert.
-    ///
-    /// # Errors
-    /// If this node cannot decrypt a key.
     pub async fn count_conversions(
         self,
         application: &str,

@@ -31,9 +31,6 @@ pub struct ListedKey {
 impl StoredSessions<'_> {
     /// Returns a page of keys: sessions, oldest first, then non-session keys. The scan starts and
     /// ends at cursor 0, and any page may be empty.
-    ///
-    /// # Errors
-    /// If a quorum does not respond, or this node cannot decrypt a key.
     pub async fn keys(self, cursor: u64, count: usize) -> Result<(Vec<ListedKey>, u64), Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRead)?;
         if cursor == 0 {
@@ -105,9 +102,6 @@ impl StoredSessions<'_> {
     }
 
     /// Returns the number of keys in each database that has any, and how many of them never expire.
-    ///
-    /// # Errors
-    /// If a quorum does not respond.
     pub async fn count_by_database(self) -> Result<BTreeMap<u16, (u64, u64)>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRead)?;
         self.catch_up().await?;
@@ -135,9 +129,6 @@ impl StoredSessions<'_> {
     /// Deletes anonymous sessions and undeclared records. User sessions and declared keys are deleted
     /// only if the caller may revoke every user's sessions. `selected_database_only` restricts this to
     /// the selected database.
-    ///
-    /// # Errors
-    /// If no leader responds.
     pub async fn clear(self, selected_database_only: bool) -> Result<(), Problem> {
         let call = self.call;
         call.caller.require_scope(ApiScope::SessionsRevoke)?;

@@ -38,7 +38,6 @@ impl StoredSessions<'_> {
     }
 
     /// Checks `key` against this node's copy of the patterns, which may be stale.
-    #[must_use]
     pub fn is_non_session_key(self, key: &[u8]) -> bool {
         let store = self
             .call
@@ -125,9 +124,6 @@ impl StoredSessions<'_> {
 
     /// Increments the counter at a key and returns the new count, or `None` if the key is a session
     /// key.
-    ///
-    /// # Errors
-    /// If the value is not a number, the quota is exhausted, or no leader responds.
     pub async fn increment(
         self,
         key: &[u8],
@@ -139,9 +135,6 @@ impl StoredSessions<'_> {
     }
 
     /// Like [`Self::increment`], for a floating-point number at a key or in a `field` of its hash.
-    ///
-    /// # Errors
-    /// Same as [`Self::increment`].
     pub async fn increment_float(
         self,
         key: &[u8],

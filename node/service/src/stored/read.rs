@@ -12,9 +12,6 @@ use curfew_values::has_database_fallback;
 
 impl StoredSessions<'_> {
     /// Returns the value at `key`.
-    ///
-    /// # Errors
-    /// If a quorum does not respond, or the key belongs to another application.
     pub async fn get(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRead)?;
         self.find(key).await
@@ -22,9 +19,6 @@ impl StoredSessions<'_> {
 
     /// Returns an empty session for a missing key if the framework would otherwise load the ended
     /// login from its own database.
-    ///
-    /// # Errors
-    /// If the key is invalid.
     pub fn empty_value(self, key: &[u8]) -> Result<Option<Bytes>, Problem> {
         if !has_database_fallback(key) {
             return Ok(None);
@@ -36,9 +30,6 @@ impl StoredSessions<'_> {
 
     /// Returns a key's remaining TTL to a caller that is about to change it. Returns `None` if the
     /// key is missing, and `Some(None)` if the application has set no TTL.
-    ///
-    /// # Errors
-    /// Same as [`Self::get`].
     #[allow(clippy::option_option, reason = "the two have different meanings")]
     pub async fn ttl_for_update(self, key: &[u8]) -> Result<Option<Option<u64>>, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;

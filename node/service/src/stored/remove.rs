@@ -19,9 +19,6 @@ const BATCH_MAX: usize = 256;
 
 impl StoredSessions<'_> {
     /// Deletes keys and returns how many existed.
-    ///
-    /// # Errors
-    /// Same as [`Self::put`].
     pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
         self.retry_if_moved(async || self.remove_once(keys).await)

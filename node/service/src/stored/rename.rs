@@ -11,9 +11,6 @@ impl StoredSessions<'_> {
     /// Revokes the session at `from` and recreates it at `to` with the same value, user, link, and
     /// TTL, so that a late save cannot restore the old key. Returns `None` if `from` is missing,
     /// and `Some(false)` if `to` exists and `overwrite` is not set.
-    ///
-    /// # Errors
-    /// Same as [`Self::atomically`].
     pub async fn rename(
         self,
         from: &[u8],

@@ -35,9 +35,6 @@ pub struct UserSample {
 
 impl ServiceCall<'_> {
     /// Examines the user IDs of the application's oldest logins.
-    ///
-    /// # Errors
-    /// If the node is stopping.
     pub async fn sample_users(self, application: &str) -> Result<UserSample, Problem> {
         let (service, name) = (self.service.clone(), application.to_owned());
         let sample = tokio::task::spawn_blocking(move || service.sample_users(&name)).await;
@@ -52,9 +49,6 @@ impl ServiceCall<'_> {
 
     /// Reports key patterns, field names, and the fields that appear to identify the user and
     /// device.
-    ///
-    /// # Errors
-    /// If the node is stopping.
     pub async fn survey(self, application: &str) -> Result<SurveyReport, Problem> {
         let survey = self.sample(application, Survey::default(), |survey, key, data| {
             survey.add(key, &data.data.0, data.ttl_ms.is_some());
@@ -77,9 +71,6 @@ impl ServiceCall<'_> {
 
     /// Returns the application's configured field paths that match nothing in a sample of its
     /// sessions.
-    ///
-    /// # Errors
-    /// If the node is stopping.
     pub async fn unmatched_paths(self, application: &str) -> Result<Vec<String>, Problem> {
         let store = self.state().application_store(application).cloned();
         let fields = store.map(|store| store.fields.clone()).unwrap_or_default();
@@ -102,9 +93,6 @@ impl ServiceCall<'_> {
     }
 
     /// Returns the kinds of ID tokens found in a sample of unlinked sessions.
-    ///
-    /// # Errors
-    /// If the node is stopping.
     pub async fn unlinked_tokens(self, application: &str) -> Result<Vec<UnlinkedToken>, Problem> {
         let search = (self.service.clone(), 0, BTreeSet::new());
         let search = self.sample(
@@ -126,9 +114,6 @@ impl ServiceCall<'_> {
 
     /// Counts sampled non-session values that contain a known framework's login. Ignores the
     /// application's field paths, which may also match its other records.
-    ///
-    /// # Errors
-    /// If the node is stopping.
     pub async fn count_non_session_logins(self, application: &str) -> Result<u64, Problem> {
         let service = self.service.clone();
         let application = application.to_owned();

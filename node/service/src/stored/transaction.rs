@@ -37,9 +37,6 @@ impl WatchedKeys {
 
 impl StoredSessions<'_> {
     /// Adds `keys` to a connection's watched keys.
-    ///
-    /// # Errors
-    /// If a quorum does not respond, or a key belongs to another application.
     pub async fn watch(
         self,
         keys: &[&[u8]],
@@ -94,9 +91,6 @@ impl StoredSessions<'_> {
     }
 
     /// Like [`Self::atomically`], but returns `None` without writing if a watched key has changed.
-    ///
-    /// # Errors
-    /// Same as [`Self::atomically`].
     pub async fn run_if_unchanged<T, E: From<Problem>>(
         self,
         watched: &WatchedKeys,
@@ -128,9 +122,6 @@ impl StoredSessions<'_> {
     }
 
     /// Deletes `key` if it holds `value`.
-    ///
-    /// # Errors
-    /// Same as [`Self::atomically`].
     pub async fn remove_if_equal(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
         let token = self.token(key)?;

@@ -41,9 +41,6 @@ impl StoredSessions<'_> {
     /// Stores a value and returns whether the condition was met. A save that is certainly late is
     /// dropped but reported as stored, because some frameworks would otherwise save the login under
     /// a new key.
-    ///
-    /// # Errors
-    /// If a dropped save may be a real login, a limit is reached, no leader responds, or the key belongs to another application.
     pub async fn put(
         self,
         key: &[u8],

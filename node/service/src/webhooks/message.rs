@@ -72,7 +72,6 @@ pub enum NextDelivery {
 
 impl OutgoingMessage {
     /// Returns the next messages to send, given the receiver's `progress`.
-    #[must_use]
     pub fn next(
         (cluster, now): (ClusterId, Timestamp),
         state: &State,

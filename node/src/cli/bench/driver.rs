@@ -41,9 +41,6 @@ pub(super) struct Driver<'a, S> {
 
 impl<S: VerifierUnderTest> Driver<'_, S> {
     /// Revokes up to `rate` sessions per second for `seconds`. Slow rounds reduce the rate.
-    ///
-    /// # Errors
-    /// A session could not be started or revoked.
     pub(super) fn run(&self, seconds: u32, rate: u32) -> Result<Measurements, CliError> {
         let progress = ProgressMeter::new("revoking", u64::from(seconds));
         let mut measurements = Measurements::default();

@@ -10,9 +10,6 @@ const DESCRIPTORS_PER_VERIFIER: u64 = 2;
 const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Raises the soft limit of file descriptors to the hard limit.
-///
-/// # Errors
-/// The hard limit is too low.
 pub(super) fn raise_fd_limit(verifiers: u32, other_connections: u32) -> Result<(), CliError> {
     let needed = u64::from(verifiers) * DESCRIPTORS_PER_VERIFIER
         + u64::from(other_connections)

@@ -41,9 +41,6 @@ pub(super) struct LoadStats {
 
 impl LoadGenerator {
     /// Returns `None` if `per_second` is 0.
-    ///
-    /// # Errors
-    /// If the thread cannot be spawned.
     pub(super) fn start(
         factory: SessionFactory,
         per_second: u32,

@@ -40,9 +40,6 @@ impl BenchSession {
     }
 
     /// Reads the issuer and audience from the JWT.
-    ///
-    /// # Errors
-    /// If either claim is missing.
     pub(super) fn expected_claims(&self) -> Result<ExpectedClaims, CliError> {
         #[derive(Deserialize)]
         struct BenchClaims {
@@ -114,9 +111,6 @@ impl SessionFactory {
     }
 
     /// Starts `count` sessions.
-    ///
-    /// # Errors
-    /// If any session fails to start.
     pub(super) fn start_batch(&self, count: usize) -> Result<Vec<BenchSession>, CliError> {
         let sessions = Mutex::new(Vec::with_capacity(count));
         let remaining = AtomicU64::new(count as u64);

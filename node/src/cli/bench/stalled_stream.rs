@@ -19,9 +19,6 @@ pub(super) struct StalledStream {
 }
 
 /// Opens a stream, and reads only the start of its status line.
-///
-/// # Errors
-/// If the node is unreachable or rejects the request.
 pub(super) fn open(
     node: &ListenerUrl,
     api_key: &str,

@@ -65,9 +65,6 @@ pub(super) struct VerifierPool {
 
 impl VerifierPool {
     /// Starts `count` verifiers, and waits until each is fresh and has the signing keys.
-    ///
-    /// # Errors
-    /// Fails if a verifier can't be created or doesn't become ready in time.
     pub(super) fn connect(
         nodes: &[ListenerUrl],
         api_key: &str,
@@ -193,9 +190,6 @@ impl VerifierPool {
 }
 
 /// Requests a stream from each node, to find out why verifiers cannot connect.
-///
-/// # Errors
-/// Returns the first rejection, with a hint if a configurable limit caused it.
 fn probe_nodes(nodes: &[ListenerUrl], api_key: &str) -> Result<(), CliError> {
     for node in nodes {
         if let Err(error) =

@@ -21,8 +21,5 @@ pub(super) trait VerifierUnderTest: Send + Sync + 'static {
     fn check_jwt(&self, jwt: &str) -> JwtVerdict;
 
     /// Verifies the JWT and returns a future that completes when its session ends.
-    ///
-    /// # Errors
-    /// The verdict, if the verifier does not accept the JWT.
     fn watch(&self, jwt: &str) -> Result<SessionEndFuture, JwtVerdict>;
 }

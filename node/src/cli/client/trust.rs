@@ -49,9 +49,6 @@ impl ServerTrust {
     }
 
     /// Pins the local node's certificate.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     pub(crate) fn pin_certificate(file: &Path) -> Result<Self, String> {
         read_pem(file).map(Self::Pinned)
     }

@@ -169,8 +169,6 @@ fn fetch_nodes(pool: &mut ConnectionPool, endpoint: &Endpoint) -> Result<Vec<Red
     nodes.ok_or_else(|| unexpected_reply(endpoint, "CLUSTER NODES"))
 }
 
-/// # Errors
-/// If a slot does not have exactly one reachable master.
 fn assign_slots(masters: &[RedisNode]) -> Result<Vec<Rc<SlotAssignment>>, String> {
     let mut slots = vec![None; SLOTS];
     for master in masters {

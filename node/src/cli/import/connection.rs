@@ -118,9 +118,6 @@ impl RedisConnection {
     }
 
     /// Sends one command. Error messages never include the arguments.
-    ///
-    /// # Errors
-    /// If the connection fails, or the reply is an error or not a `T`.
     pub(super) fn query<T: FromRedisValue>(
         &mut self,
         command: &str,
@@ -139,9 +136,6 @@ impl RedisConnection {
     }
 
     /// Pipelines several commands. Individual replies may be errors.
-    ///
-    /// # Errors
-    /// If the connection fails.
     pub(super) fn pipeline(&mut self, commands: &Pipeline) -> Result<Vec<Value>, CliError> {
         self.exchange(commands).map_err(|error| {
             CliError::Failed(format!(

@@ -61,8 +61,6 @@ struct ServerScan {
 }
 
 impl SourceStore {
-    /// # Errors
-    /// If some keys have no reachable server.
     pub(super) fn connect(
         address: RedisAddress,
         sentinel_login: RedisCredentials,

@@ -24,8 +24,6 @@ pub(super) struct SourceLayout {
 }
 
 impl Topology {
-    /// # Errors
-    /// If some keys have no reachable server.
     pub(super) fn layout(&mut self, pool: &mut ConnectionPool) -> Result<SourceLayout, CliError> {
         let (owner, epoch, warning) = match self {
             Self::Cluster(cluster) => {

@@ -10,9 +10,6 @@ const SECRET_MAX_BYTES: u64 = 16 * 1024;
 const CONFIRMATION_MAX_BYTES: u64 = 64;
 
 /// Prompts for a secret without echoing it.
-///
-/// # Errors
-/// If echo cannot be disabled, or the input is empty.
 pub(crate) fn read_secret(console: &mut Console<'_>, message: &str) -> Result<String, CliError> {
     let echo_error = |error: io::Error| {
         CliError::Usage(format!(
@@ -53,9 +50,6 @@ impl Drop for EchoGuard {
 }
 
 /// Asks for confirmation; only `yes` confirms.
-///
-/// # Errors
-/// If the user types anything else.
 pub(crate) fn confirm(console: &mut Console<'_>, message: &str) -> Result<(), CliError> {
     console.eprint(&format!("{message}\nType yes to continue:"));
     let mut input = Vec::new();

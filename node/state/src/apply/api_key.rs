@@ -149,7 +149,6 @@ impl State {
     }
 
     /// Whether any API key, including the root key, has this hash.
-    #[must_use]
     pub fn is_hash_in_use(&self, hash: &SecretHash) -> bool {
         self.root_key() == Some(hash) || self.api_key_by_hash(hash).is_some()
     }

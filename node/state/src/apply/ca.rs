@@ -8,13 +8,11 @@ use curfew_model::domain::{CaChange, CaFingerprint, CaRing};
 
 impl State {
     /// Returns the cluster's CAs, which are created on first use.
-    #[must_use]
     pub fn ca_ring(&self) -> Option<&CaRing> {
         self.tables.ca_ring.singleton().map(|ring| &**ring)
     }
 
     /// Returns the number of CAs that a compromise recovery would remove.
-    #[must_use]
     pub fn count_compromised_cas(&self, new_secret_id: [u8; 8]) -> u64 {
         let count = |ring: Option<&CaRing>| ring.map_or(0, |ring| ring.all().count() as u64);
         let retained = self
@@ -25,7 +23,6 @@ impl State {
 
     /// Returns the ID of the cluster secret that encrypts the signing keys. Every member has this
     /// secret.
-    #[must_use]
     pub fn common_secret_id(&self) -> Option<[u8; 8]> {
         let signer = self.keyring().signing()?;
         Some(signer.wrapped.secret_id)

@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 impl State {
     /// Returns a throwaway copy of the applications, API keys, providers, and webhooks. It has
     /// everything that can make a [`Step`] fail.
-    #[must_use]
     pub fn configuration_draft(&self) -> Self {
         let mut draft = Self {
             last_applied: self.last_applied,
@@ -43,9 +42,6 @@ impl State {
     }
 
     /// Applies a step to a [draft](Self::configuration_draft).
-    ///
-    /// # Errors
-    /// If the cluster would reject the step.
     pub fn try_step(&mut self, at: Timestamp, step: Step) -> Result<(), Rejection> {
         let index = self.last_applied + 1;
         let meta = CommandMeta {
@@ -57,7 +53,6 @@ impl State {
         Ok(())
     }
 
-    #[must_use]
     pub fn configuration_version(&self) -> u64 {
         let row = self.tables.configuration_version.singleton();
         row.map_or(0, |version| version.0)
@@ -92,7 +87,6 @@ impl State {
     }
 
     /// Returns `None` unless this secret has been declared, revoked, or replaced.
-    #[must_use]
     pub fn secret_end(&self, hash: &SecretHash) -> Option<SecretEnd> {
         let row = self.tables.used_secrets.get(UsedSecret::prefix(hash));
         row.map(|secret| secret.end)

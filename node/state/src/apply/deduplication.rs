@@ -353,7 +353,6 @@ pub enum IdempotencyMatch {
 
 impl State {
     /// Looks up an earlier write with the same idempotency key, if its record is still retained.
-    #[must_use]
     pub fn check_idempotency(
         &self,
         idempotency: &Idempotency,
@@ -363,7 +362,6 @@ impl State {
             .map(|row| self.match_idempotent_write(&row, idempotency))
     }
 
-    #[must_use]
     pub fn idempotent_write_count(&self) -> u64 {
         self.tables.idempotent_writes.len() as u64
     }

@@ -60,9 +60,6 @@ impl State {
     /// Turns this into the initial state of a new cluster, and returns the index after which its
     /// log begins. Keeps the policy and API keys, deletes the old cluster's retired node IDs and
     /// invitations, and raises the format level to the newest.
-    ///
-    /// # Errors
-    /// If the state is uninitialized or the log index would overflow.
     pub fn restore(&mut self, new: NewCluster) -> Result<LogIndex, LoadError> {
         let cluster = self
             .cluster()
@@ -379,9 +376,6 @@ impl State {
 
     /// Retains a provider logout from a revocation log file, so that an ID token issued
     /// before that logout cannot start a session in the new cluster either.
-    ///
-    /// # Errors
-    /// If the bytes are not an encoded logout.
     pub fn restore_provider_logout(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
         codec::decode(bytes).map(|logout| self.restore_logout_record(logout))
     }
@@ -450,13 +444,11 @@ impl State {
     }
 
     /// Counts the sessions active at `now`, using a full scan.
-    #[must_use]
     pub fn count_active_at(&self, now: Timestamp) -> u64 {
         self.sessions_active_at(now).count() as u64
     }
 
     /// Like [`State::count_active_at`], but counts only anonymous sessions.
-    #[must_use]
     pub fn count_anonymous_at(&self, now: Timestamp) -> u64 {
         let anonymous = self
             .sessions_active_at(now)

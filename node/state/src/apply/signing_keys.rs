@@ -301,7 +301,6 @@ const PRIVATE_KEY_RETENTION_MS: u64 = 600_000;
 impl State {
     /// Returns the longest lifetime of any JWT that may still be valid, including JWTs issued under
     /// an earlier policy.
-    #[must_use]
     pub fn longest_jwt_ttl_seconds(&self) -> u64 {
         self.policy()
             .jwt_ttl_seconds
@@ -310,7 +309,6 @@ impl State {
 
     /// Returns the earliest time that the next key may sign without a forced rotation, or `None` if
     /// there is no next key.
-    #[must_use]
     pub fn next_key_ready_at(&self) -> Option<Timestamp> {
         self.keyring()
             .next()
@@ -320,7 +318,6 @@ impl State {
     /// Returns when the next rotation is due: at the end of the rotation period, or immediately if
     /// the algorithm has changed. Either way, the next key must first be published for
     /// `key_lead_ms`. Returns `None` if there are no keys.
-    #[must_use]
     pub fn next_rotation_at(&self) -> Option<Timestamp> {
         let signer = self.keyring().signing()?;
         let next = self.keyring().next()?;
@@ -329,13 +326,11 @@ impl State {
         self.next_key_ready_at().max(period_end)
     }
 
-    #[must_use]
     pub fn is_rotation_due(&self, now: Timestamp) -> bool {
         self.next_rotation_at().is_some_and(|at| now >= at)
     }
 
     /// Whether any key is due to be unpublished or retired at `now`.
-    #[must_use]
     pub fn is_retirement_due(&self, now: Timestamp) -> bool {
         self.keyring()
             .keys
@@ -345,7 +340,6 @@ impl State {
 
     /// Returns the private keys due for deletion, as pairs of key ID and empty replacement value.
     /// Deleting them protects against a later compromise of the state and the cluster secret.
-    #[must_use]
     pub fn unused_private_keys(&self, now: Timestamp) -> Vec<(String, WrappedSigningKey)> {
         let is_unused = |key: &&SigningKeyRecord| {
             let unused_since = key.signed_until.unwrap_or(key.created_at);

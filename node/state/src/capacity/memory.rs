@@ -38,14 +38,12 @@ const BYTES_PER_AUDIT_ENTRY: u64 = 4_096;
 /// This is half of what the node has available, because it holds a second copy of the rows that
 /// change during a snapshot or a backup. That half also has room for caches and for the records of
 /// logouts, which are accepted beyond the limit.
-#[must_use]
 pub fn state_memory_max(node_bytes: u64) -> u64 {
     (node_bytes.saturating_sub(BASE_BYTES) / 2).max(node_bytes / 16)
 }
 
 /// Returns how much memory a node needs if its state uses `state_bytes`, or `None` if `node_bytes`
 /// is enough. A full cluster is slightly over its limit, so that is enough too.
-#[must_use]
 pub fn required_node_memory(state_bytes: u64, node_bytes: u64) -> Option<u64> {
     let max = state_memory_max(node_bytes);
     (state_bytes > max + max / 100 * 2 * RESERVE_PERCENT).then(|| 2 * state_bytes + BASE_BYTES)
@@ -63,20 +61,17 @@ pub(crate) fn row_memory(key: &[u8], value: &[u8]) -> u64 {
 
 impl State {
     /// Estimates the memory of all rows and indexes.
-    #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.ledger.memory_bytes
     }
 
     /// Returns the memory of the smallest voter, if the leader has recorded it.
-    #[must_use]
     pub fn voter_memory(&self) -> Option<u64> {
         self.tables.voter_memory.singleton().map(|row| row.bytes)
     }
 
     /// Returns the memory below which a new voter would stop logins. A node that is about as large
     /// as the voters always qualifies, even if the cluster is full.
-    #[must_use]
     pub fn memory_to_vote(&self) -> u64 {
         let used = self.memory_bytes();
         let needed = (2 * used + BASE_BYTES).min(16 * used);

@@ -35,7 +35,6 @@ impl Resource {
     ];
 
     /// Returns the name of the limit in the API and in metrics.
-    #[must_use]
     pub fn limit_name(self) -> &'static str {
         match self {
             Self::Sessions => "sessions_max",

@@ -28,7 +28,6 @@ pub struct Consumer {
 pub const CAPACITY_WARNING_PERCENT: u64 = 80;
 
 impl Capacity {
-    #[must_use]
     pub fn percent(&self) -> u64 {
         self.used.saturating_mul(100) / self.max.max(1)
     }
@@ -36,7 +35,6 @@ impl Capacity {
 
 impl State {
     /// Returns the use of each limit. Memory is omitted until the leader has recorded it.
-    #[must_use]
     pub fn capacity(&self, now: Timestamp) -> Vec<Capacity> {
         let protected = self.count_protected_tombstones(now);
         Resource::ALL
@@ -48,7 +46,6 @@ impl State {
 
     /// Returns the use of memory, or `None` if it is too low to matter even with everything that a
     /// login can evict. That is usually so, and much cheaper to find out.
-    #[must_use]
     pub fn memory_capacity_if_low(&self, now: Timestamp) -> Option<Capacity> {
         self.is_memory_above(CAPACITY_WARNING_PERCENT / 2)
             .then(|| self.measure(Resource::Memory, self.count_protected_tombstones(now)))

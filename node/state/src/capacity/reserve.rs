@@ -9,7 +9,6 @@ use curfew_model::domain::{CONSOLE_CLIENT_ID, StoredSessionKey, Timestamp};
 impl State {
     /// Whether the command may be a logout, a step toward one, or an operator's remedy for a full
     /// cluster.
-    #[must_use]
     pub fn may_use_reserve(&self, command: &Command, now: Timestamp) -> bool {
         let is_needed_for_logout = match command {
             Command::Start(start) => self.is_exempt_from_limits(start, None),
@@ -27,13 +26,11 @@ impl State {
     }
 
     /// Whether the application may exceed the limits to lock a key that has no session yet.
-    #[must_use]
     pub fn has_lock_reserve(&self, application: &str) -> bool {
         self.indexes.usage.login_locks(application) < LOCKS_RESERVED
     }
 
     /// Whether the write ends a session, or may end a login whose user is unknown.
-    #[must_use]
     pub fn is_logout(&self, write: &StoredWrite, now: Timestamp) -> bool {
         match write {
             StoredWrite::NonSession(_) => false,
@@ -43,7 +40,6 @@ impl State {
     }
 
     /// Whether the save removes or changes the user of an active login.
-    #[must_use]
     pub fn ends_login(&self, put: &StoreSession, now: Timestamp) -> bool {
         let session = self.active_session_by_token(&put.token, now);
         !put.metadata.is_unreadable

@@ -11,7 +11,6 @@ impl State {
     /// Returns how many more logins fit, or `None` if at least 10% of `sessions_max` is free.
     /// Anonymous sessions and old tombstones count as free capacity, because a login can evict
     /// them.
-    #[must_use]
     pub fn login_capacity_if_low(&self, now: Timestamp) -> Option<u64> {
         let max = self.policy().sessions_max;
         let threshold = max.div_ceil(10);

@@ -13,7 +13,6 @@ pub struct SessionTotals {
 }
 
 impl SessionTotals {
-    #[must_use]
     pub fn user_sessions(self) -> u64 {
         self.sessions.saturating_sub(self.anonymous)
     }
@@ -78,7 +77,6 @@ impl TotalsByApplication {
 }
 
 impl State {
-    #[must_use]
     pub fn active_session_totals(&self) -> SessionTotals {
         SessionTotals {
             sessions: self.active_session_count(),
@@ -87,7 +85,6 @@ impl State {
     }
 
     /// Counts an application's sessions, including tombstones.
-    #[must_use]
     pub fn application_session_totals(&self, name: &str) -> SessionTotals {
         let totals = self.indexes.records.0.get(name);
         totals.copied().unwrap_or_default()

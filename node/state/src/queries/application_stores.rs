@@ -100,21 +100,18 @@ impl StoredIndex {
 
 impl State {
     /// Returns the application's stored-session settings and import state, if any.
-    #[must_use]
     pub fn application_store(&self, application: &str) -> Option<&Arc<ApplicationStore>> {
         let index = self.indexes.stores.get(application)?;
         self.tables.stores.get(*index)
     }
 
     /// Returns the version of the application's field configuration, or 0 if it has none.
-    #[must_use]
     pub fn fields_version(&self, application: &str) -> LogIndex {
         self.application_store(application)
             .map_or(0, |store| store.fields_version)
     }
 
     /// How long after a session ends the same user is blocked from logging in under the same key.
-    #[must_use]
     pub fn quarantine_ms(&self, application: &str) -> u64 {
         let store = self.application_store(application);
         match self.needs_no_store_settings() {
@@ -125,7 +122,6 @@ impl State {
 
     /// Whether Curfew has recently identified a user in the application's stored sessions, even if
     /// nobody is logged in now.
-    #[must_use]
     pub fn has_visible_users(&self, application: &str) -> bool {
         let ended_at = self
             .application_store(application)
@@ -135,7 +131,6 @@ impl State {
     }
 
     /// Whether the application may store logins, in which Curfew can't find a user.
-    #[must_use]
     pub fn hides_its_users(&self, application: &str) -> bool {
         let counts = self.application_stored_counts(application);
         let store = self.application_store(application);
@@ -154,7 +149,6 @@ impl State {
     }
 
     /// Whether the application stores permanent values, and no operator has said what they are.
-    #[must_use]
     pub fn has_undeclared_records(&self, application: &str) -> bool {
         let store = self.application_store(application);
         self.non_session_counts(application).permanent > 0
@@ -162,7 +156,6 @@ impl State {
     }
 
     /// Returns the application's quota for non-session values, in bytes.
-    #[must_use]
     pub fn non_session_quota(&self, application: &str) -> u64 {
         let configured = self
             .application_store(application)
@@ -179,26 +172,22 @@ impl State {
     }
 
     /// Returns the progress of the leader's scan for the users of stored sessions, if any.
-    #[must_use]
     pub fn reindex(&self) -> Option<Reindex> {
         self.tables.reindex.singleton().map(|reindex| **reindex)
     }
 
     /// Returns the running reindex if it has not yet reached the session at `rev`.
-    #[must_use]
     pub fn pending_reindex(&self, rev: LogIndex) -> Option<Reindex> {
         self.reindex()
             .filter(|reindex| (reindex.next..reindex.index).contains(&rev))
     }
 
     /// Returns the stored session counts by application and database number.
-    #[must_use]
     pub fn stored_counts(&self) -> &BTreeMap<String, BTreeMap<u16, StoredCounts>> {
         &self.indexes.stored.0
     }
 
     /// Sums an application's stored session counts over all databases.
-    #[must_use]
     pub fn application_stored_counts(&self, application: &str) -> StoredCounts {
         let databases = self.stored_counts().get(application).into_iter().flatten();
         databases.fold(StoredCounts::default(), |sum, (_, counts)| {
@@ -208,7 +197,6 @@ impl State {
 
     /// Counts the active stored sessions whose application and database match `filter`.
     /// The work is bounded, so the count is briefly too high after more than 1,000 sessions end at once.
-    #[must_use]
     pub fn count_stored_sessions(&self, filter: impl Fn(&str, u16) -> bool, now: Timestamp) -> u64 {
         let live: u64 = (self.stored_counts().iter())
             .flat_map(|(name, databases)| {

@@ -23,7 +23,6 @@ impl Record for Application {
 }
 
 impl State {
-    #[must_use]
     pub fn application(&self, name: &str) -> Option<&Arc<Application>> {
         let index = self.indexes.applications.get(name)?;
         self.tables.applications.get(*index)
@@ -34,14 +33,12 @@ impl State {
         self.tables.applications.values()
     }
 
-    #[must_use]
     pub fn has_applications(&self) -> bool {
         !self.indexes.applications.is_empty()
     }
 
     /// Returns the registered applications, and the application names that only an API key, a
     /// session, or a non-session key has.
-    #[must_use]
     pub fn known_applications(&self) -> BTreeSet<&str> {
         let registered = self.applications().map(|application| &application.name);
         let mut names: BTreeSet<&str> = registered
@@ -55,27 +52,23 @@ impl State {
     }
 
     /// Returns whether any session record, active or ended, has this `client_id`.
-    #[must_use]
     pub fn has_session_records(&self, client_id: &str) -> bool {
         self.indexes.records.contains(client_id)
     }
 
     /// Returns the user ID namespace for sessions with this `client_id`.
-    #[must_use]
     pub fn user_group(&self, client_id: &str) -> UserGroup {
         self.application(client_id)
             .map_or(UserGroup::COMMON, |application| application.users)
     }
 
     /// Returns the oldest application in a user group, or `None` for the common group.
-    #[must_use]
     pub fn first_application(&self, users: UserGroup) -> Option<&Arc<Application>> {
         self.applications()
             .find(|application| application.users == users)
     }
 
     /// Whether two `client_id`s share a user ID namespace.
-    #[must_use]
     pub fn in_same_user_group(&self, a: &str, b: &str) -> bool {
         a == b || self.user_group(a) == self.user_group(b)
     }

@@ -8,7 +8,6 @@ use crate::non_session::NonSessionValue;
 use curfew_model::domain::{Session, TokenHash, non_session_slot};
 
 /// Returns the hash for a key that another database has used first.
-#[must_use]
 pub fn database_variant(mut key: TokenHash, database: u16) -> TokenHash {
     let mask = (u32::from(database) + 1).to_le_bytes();
     for (byte, mask) in key.0.iter_mut().zip(mask) {
@@ -19,7 +18,6 @@ pub fn database_variant(mut key: TokenHash, database: u16) -> TokenHash {
 
 impl State {
     /// Returns the hash under which a database stores the key whose hash is `key`.
-    #[must_use]
     pub fn token_in_database(&self, key: TokenHash, application: &str, database: u16) -> TokenHash {
         let variant = database_variant(key, database);
         let has_variant = self.session_by_token(&variant).is_some()
@@ -31,7 +29,6 @@ impl State {
     }
 
     /// Whether the application stores, or recently stored, something else under this hash.
-    #[must_use]
     pub fn is_in_other_database(
         &self,
         token: &TokenHash,
@@ -58,7 +55,6 @@ impl State {
 
     /// Before level 27, all databases shared their keys. A session whose real database is unknown
     /// stays visible in all of them until the application writes it.
-    #[must_use]
     pub fn is_session_in(&self, session: &Session, database: u16) -> bool {
         let Some(metadata) = session.stored_key.map(|key| key.metadata) else {
             return true;
@@ -75,7 +71,6 @@ impl State {
     }
 
     /// Like [`Self::is_session_in`], for a non-session value.
-    #[must_use]
     pub fn is_record_in(&self, record: &NonSessionValue, database: u16) -> bool {
         record.database == database
             || !self.needs_no_store_settings()
@@ -84,7 +79,6 @@ impl State {
     }
 
     /// Returns the application's non-session value under this hash, even if it has expired.
-    #[must_use]
     pub fn stored_record(&self, token: &TokenHash, application: &str) -> Option<&NonSessionValue> {
         (self.non_session_counts(application).values > 0).then_some(())?;
         Some(self.non_session_row(&non_session_slot(application, token))?)

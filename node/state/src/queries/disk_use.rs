@@ -20,7 +20,6 @@ const TTL_ROUNDING_MS: u64 = 1_000;
 
 impl State {
     /// Returns how `command` would use disk space if it were applied at `now`.
-    #[must_use]
     pub fn disk_use(&self, command: &Command, now: Timestamp) -> DiskUse {
         match command.rules().disk {
             DiskRule::Fixed(disk_use) => disk_use,
@@ -32,7 +31,6 @@ impl State {
         }
     }
 
-    #[must_use]
     pub fn write_disk_use(&self, write: &StoredWrite, now: Timestamp) -> DiskUse {
         match write {
             StoredWrite::Store(store) => self.session_disk_use(store, now),

@@ -15,7 +15,6 @@ use std::sync::Arc;
 impl State {
     /// Describes everything that the command would revoke or invalidate. Omits sessions that are
     /// unknown or already marked as ended.
-    #[must_use]
     pub fn describe_revocations(&self, command: &Command) -> Vec<String> {
         let single_line = |text: String| vec![text];
         match command {

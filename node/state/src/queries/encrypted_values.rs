@@ -40,7 +40,6 @@ pub struct EncryptedPage {
 
 impl State {
     /// Returns a page of the encrypted values that are in use at `now`, starting at slot `from`.
-    #[must_use]
     pub fn encrypted_values(
         &self,
         kind: EncryptedKind,
@@ -147,7 +146,6 @@ impl State {
 
     /// Returns a bound on `rev`. Sessions below it may have had their token stored in an
     /// idempotency record that has since been deleted. Such records remain in logs and backups.
-    #[must_use]
     pub fn pruned_tokens_below(&self) -> LogIndex {
         self.watermarks().pruned_tokens_below
     }

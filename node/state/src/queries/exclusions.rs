@@ -18,7 +18,6 @@ impl State {
     }
 
     /// Whether the application has an open import, during which its logouts are recorded.
-    #[must_use]
     pub fn has_open_import(&self, application: &str) -> bool {
         self.find_import(application)
             .is_some_and(|import| import.is_open)
@@ -26,7 +25,6 @@ impl State {
 
     /// Whether an import must propose `OpenImport` before continuing. An import without a source
     /// does not rely on recorded logouts, so it can continue after they have been discarded.
-    #[must_use]
     pub fn must_open_import(&self, application: &str, has_source: bool, now: Timestamp) -> bool {
         self.find_import(application)
             .is_none_or(|import| match import.is_open {
@@ -36,7 +34,6 @@ impl State {
     }
 
     /// Returns the applications in which an import or reindex may still discover sessions.
-    #[must_use]
     pub fn incomplete_applications(&self) -> BTreeSet<&str> {
         let importing = self
             .open_imports()
@@ -63,7 +60,6 @@ impl State {
     }
 
     /// Whether the key's session has been revoked since the import was opened.
-    #[must_use]
     pub fn is_key_excluded(&self, application: &str, token: TokenHash) -> bool {
         self.is_excluded_after(application, &ExclusionTarget::Key(token), 0)
     }
@@ -71,7 +67,6 @@ impl State {
     /// Whether an import must skip this key, which has no active session, because an earlier
     /// session ended. An imported session that merely expired doesn't count: the source may have
     /// renewed it.
-    #[must_use]
     pub fn tombstone_blocks_import(&self, token: &TokenHash, application: &str) -> bool {
         self.sessions_for_key(token, application).any(|session| {
             let was_imported = session

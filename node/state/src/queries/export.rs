@@ -16,7 +16,6 @@ impl State {
     /// Returns the index of the last entry that changed a stored session's user, if it is later
     /// than `after`. The state at `after` doesn't know the session's new user, so replaying that
     /// user's revocations on it would miss the session.
-    #[must_use]
     pub fn last_user_change_after(&self, after: LogIndex) -> Option<LogIndex> {
         Some(self.watermarks().last_user_change).filter(|index| *index > after)
     }
@@ -24,7 +23,6 @@ impl State {
     /// Returns the sessions modified after the log entry at `after`. `since` is that entry's time.
     /// Changes are found through stored command outcomes and the feed.
     /// Returns `None` if any may be gone.
-    #[must_use]
     pub fn sessions_changed_after(
         &self,
         after: LogIndex,

@@ -18,7 +18,6 @@ use std::sync::Arc;
 impl State {
     /// If the save may be an old copy of an ended session, returns that session's tombstone and the
     /// reason to drop the save. `current` is the key's active session.
-    #[must_use]
     pub fn blocking_tombstone(
         &self,
         current: Option<&Session>,
@@ -102,7 +101,6 @@ impl State {
     }
 
     /// Whether a save that is dropped for this reason may be a real login, and must therefore fail.
-    #[must_use]
     pub fn may_drop_login(&self, put: &StoreSession, reason: DropReason) -> bool {
         reason.is_uncertain()
             && (put.user_id.is_some() || !self.has_visible_users(&put.client_id))
@@ -136,7 +134,6 @@ impl State {
     }
 
     /// Returns whether a save has ended this login by changing or removing its user.
-    #[must_use]
     pub fn was_replaced(&self, rev: LogIndex) -> bool {
         !self.indexes.live.contains(rev)
             && self
@@ -155,7 +152,6 @@ impl State {
 
     /// Returns whether a read of this key must be recorded before responding, because the read
     /// affects which later saves are accepted.
-    #[must_use]
     pub fn must_record_read(&self, token: &TokenHash, client_id: &str, now: Timestamp) -> bool {
         let mut is_empty = true;
         self.sessions_for_key(token, client_id).any(|session| {
@@ -208,7 +204,6 @@ impl State {
 
     /// Returns when and why a save to this key was last dropped, or `None` if no dropped save is
     /// recorded.
-    #[must_use]
     pub fn last_dropped_save(
         &self,
         token: &TokenHash,

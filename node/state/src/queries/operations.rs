@@ -51,7 +51,6 @@ impl Candidate<'_> {
 impl State {
     /// Returns up to `limit` active sessions with a `rev` in `revs`. A page can be short although
     /// more sessions follow.
-    #[must_use]
     pub fn select_sessions(
         &self,
         selection: &Selection,
@@ -84,14 +83,12 @@ impl State {
     }
 
     /// Whether the selection matches this session, regardless of its status.
-    #[must_use]
     pub fn selects(&self, selection: &Selection, session: &Session) -> bool {
         selection.except_session_id != Some(session.id)
             && self.matches_candidate(selection, self.candidate(session))
     }
 
     /// Whether the selection can match sessions of this application.
-    #[must_use]
     pub fn selects_application(&self, selection: &Selection, application: &str) -> bool {
         let shares_users = |name: &str| self.in_same_user_group(name, application);
         let is_within_reach = match &selection.reach {
@@ -128,7 +125,6 @@ impl State {
     /// Returns the user if a single cutoff can revoke the selection. A cutoff applies to JWTs in every
     /// application, and above [`LISTED_SESSIONS_MAX`] sessions, the feed can't hide the user from the
     /// other applications.
-    #[must_use]
     pub fn as_user_cutoff(&self, selection: &Selection, now: Timestamp) -> Option<UserSelector> {
         let user = UserSelector {
             user_id: selection.whole_user()?.to_owned(),
@@ -143,13 +139,11 @@ impl State {
     }
 
     /// Returns the operation that started at this log index, while it is retained.
-    #[must_use]
     pub fn operation(&self, index: LogIndex) -> Option<&Arc<OperationRecord>> {
         self.tables.operations.get(index)
     }
 
     /// Returns the index of an unfinished operation that isn't paused.
-    #[must_use]
     pub fn operation_to_continue(&self, now: Timestamp) -> Option<LogIndex> {
         let unfinished = self.indexes.operations.unfinished.iter();
         // Different operations get a turn, so that a paused one doesn't block the others.

@@ -26,20 +26,17 @@ const SCAN_MAX: usize = 5_000;
 
 impl State {
     /// Returns the cluster's identity, or `None` before initialization.
-    #[must_use]
     pub fn cluster(&self) -> Option<&ClusterMetadata> {
         self.tables.cluster.singleton().map(|cluster| &**cluster)
     }
 
     /// Whether every member can read records of this format level.
-    #[must_use]
     pub fn has_level(&self, level: u32) -> bool {
         self.cluster()
             .is_some_and(|cluster| cluster.format_level >= level)
     }
 
     /// Returns the `iss` claim for new JWTs, or `None` before initialization.
-    #[must_use]
     pub fn issuer(&self) -> Option<&str> {
         let configured = self
             .tables
@@ -60,7 +57,6 @@ impl State {
     }
 
     /// Returns the `typ` header for new JWTs.
-    #[must_use]
     pub fn jwt_typ(&self) -> JwtTyp {
         self.tables
             .jwt_typ
@@ -69,14 +65,12 @@ impl State {
     }
 
     /// Returns the cluster-wide policy, or the default policy before initialization.
-    #[must_use]
     pub fn policy(&self) -> &Arc<Policy> {
         &self.active_policy().policy
     }
 
     /// Returns the policy along with its version and any limits carried over from previous
     /// policies.
-    #[must_use]
     pub fn active_policy(&self) -> &Arc<ActivePolicy> {
         self.tables
             .policy
@@ -85,7 +79,6 @@ impl State {
     }
 
     /// Returns how long a revocation made at `now` must be retained.
-    #[must_use]
     pub fn revocation_retention_ms(&self, now: Timestamp) -> u64 {
         self.active_policy()
             .retention_ms(now, self.longest_jwt_ttl_seconds())
@@ -93,7 +86,6 @@ impl State {
 
     /// Returns a revocation's original retention deadline, or a later one if the policy now
     /// requires it.
-    #[must_use]
     pub(crate) fn retention_deadline(&self, entry: &RevocationEntry, now: Timestamp) -> Timestamp {
         entry
             .until
@@ -101,7 +93,6 @@ impl State {
     }
 
     /// Returns the keyring, which is empty before initialization.
-    #[must_use]
     pub fn keyring(&self) -> &Arc<Keyring> {
         self.tables
             .keyring
@@ -110,13 +101,11 @@ impl State {
     }
 
     /// Returns the hash of the root API key, or `None` before initialization.
-    #[must_use]
     pub fn root_key(&self) -> Option<&SecretHash> {
         self.tables.root_key.singleton().map(|key| &key.hash)
     }
 
     /// Returns the ID of the retired node that used this store, if any.
-    #[must_use]
     pub fn retired_node_id(&self, store_uuid: StoreUuid) -> Option<NodeId> {
         self.tables
             .retired_nodes
@@ -125,7 +114,6 @@ impl State {
             .map(|node| node.node_id)
     }
 
-    #[must_use]
     pub fn last_compromise_recovery(&self) -> Option<&CompromiseRecovery> {
         self.tables
             .compromise_recovery
@@ -135,7 +123,6 @@ impl State {
 
     /// Counts the credentials that `RevokeExposed` would revoke at `now`. `exposed_sessions` is the
     /// number of sessions to revoke, or `None` to revoke all of them.
-    #[must_use]
     pub fn count_exposed_credentials(
         &self,
         now: Timestamp,
@@ -170,7 +157,6 @@ impl State {
     }
 
     /// Returns the UUID of a retired node's store, or `None` if the node is not retired.
-    #[must_use]
     pub fn retired_store_uuid(&self, node_id: NodeId) -> Option<StoreUuid> {
         self.tables
             .retired_nodes
@@ -180,26 +166,22 @@ impl State {
 }
 
 impl State {
-    #[must_use]
     pub fn api_key(&self, id: ApiKeyId) -> Option<&Arc<ApiKey>> {
         self.tables.api_keys.get(self.indexes.api_keys.by_id(id)?)
     }
 
     /// Finds an API key by the hash of its current or previous secret. Use [`ApiKey::status`] to
     /// check whether that secret is valid.
-    #[must_use]
     pub fn api_key_by_hash(&self, hash: &SecretHash) -> Option<&Arc<ApiKey>> {
         self.tables
             .api_keys
             .get(self.indexes.api_keys.by_hash(hash)?)
     }
 
-    #[must_use]
     pub fn has_api_key_named(&self, name: &str) -> bool {
         self.api_key_by_name(name).is_some()
     }
 
-    #[must_use]
     pub fn api_key_by_name(&self, name: &str) -> Option<&Arc<ApiKey>> {
         self.tables
             .api_keys
@@ -207,7 +189,6 @@ impl State {
     }
 
     /// Returns up to `limit` API keys created after index `after`, oldest first.
-    #[must_use]
     pub fn api_keys_after(&self, after: Option<LogIndex>, limit: usize) -> Vec<Arc<ApiKey>> {
         let Some(from) = after.map_or(Some(0), |index| index.checked_add(1)) else {
             return Vec::new();
@@ -221,7 +202,6 @@ impl State {
     }
 
     /// Whether `hash` matches the root key or an API key secret that is valid at `now`.
-    #[must_use]
     pub fn is_api_key_valid(&self, hash: &SecretHash, now: Timestamp) -> bool {
         let matches_api_key = || {
             self.api_key_by_hash(hash)
@@ -230,7 +210,6 @@ impl State {
         self.root_key() == Some(hash) || matches_api_key()
     }
 
-    #[must_use]
     pub fn audit_chain(&self) -> AuditChain {
         self.tables
             .audit_chain
@@ -240,7 +219,6 @@ impl State {
 
     /// Whether `ShareAuditLog` has yet to be applied. Until then, the oldest audit entries are
     /// deleted regardless of their kind.
-    #[must_use]
     pub fn needs_audit_log_sharing(&self) -> bool {
         self.tables.audit_counts.singleton().is_none()
     }
@@ -252,7 +230,6 @@ impl State {
             .range((Bound::Excluded(after), Bound::Unbounded))
     }
 
-    #[must_use]
     pub fn invitation(&self, id: InvitationId) -> Option<&Arc<Invitation>> {
         self.invitations().find(|invitation| invitation.id == id)
     }
@@ -284,7 +261,6 @@ impl State {
 
 impl State {
     /// Looks up an active or ended session by ID.
-    #[must_use]
     pub fn session(&self, id: &SessionId) -> Option<Arc<Session>> {
         self.indexes
             .by_id
@@ -295,14 +271,12 @@ impl State {
 
     /// Looks up an active or ended session by token. Applications can reuse a key for successive
     /// sessions, in which case this returns the newest.
-    #[must_use]
     pub fn session_by_token(&self, token: &TokenHash) -> Option<Arc<Session>> {
         self.sessions_by_token(token).next()
     }
 
     /// Looks up the session that a logout with this token ends, even if the token was replaced.
     /// Never use this to authenticate.
-    #[must_use]
     pub fn session_to_revoke(&self, token: &TokenHash) -> Option<Arc<Session>> {
         let prefix = key_prefix(&token.0);
         let candidates = (prefix, 0)..=(prefix, LogIndex::MAX);
@@ -328,13 +302,11 @@ impl State {
     }
 
     /// Looks up an active or ended session by the log index at which it was created.
-    #[must_use]
     pub fn session_by_rev(&self, rev: LogIndex) -> Option<Arc<Session>> {
         self.tables.sessions.get(rev).map(Arc::new)
     }
 
     /// Returns the session's row, provided that the stored record equals `session`.
-    #[must_use]
     pub fn session_row(&self, session: &Session) -> Option<SessionRow> {
         self.has_record(session)
             .then(|| self.tables.sessions.row(session.rev))
@@ -342,13 +314,11 @@ impl State {
     }
 
     /// Whether the stored record equals `session`.
-    #[must_use]
     pub fn has_record(&self, session: &Session) -> bool {
         self.tables.sessions.has_record(session)
     }
 
     /// Whether the row is still current and its session has not been revoked in bulk.
-    #[must_use]
     pub fn is_unchanged(&self, row: &SessionRow) -> bool {
         let is_revoked = || {
             self.session_by_rev(row.rev())
@@ -376,7 +346,6 @@ impl State {
     /// revocations.
     ///
     /// A session whose deadline passed before the bulk revocation counts as expired, not revoked.
-    #[must_use]
     pub fn session_status(&self, session: &Session, now: Timestamp) -> SessionStatus {
         if session.ended.is_none()
             && let Some(revocation) = self.pending_revocation(session)
@@ -390,7 +359,6 @@ impl State {
     }
 
     /// Returns up to `limit` of a user's sessions with a `rev` above `after`, oldest first.
-    #[must_use]
     pub fn list_user_sessions(
         &self,
         user: &str,
@@ -423,7 +391,6 @@ impl State {
     }
 
     /// Returns up to `limit` of a user's active sessions, newest first.
-    #[must_use]
     pub fn newest_user_sessions(
         &self,
         user: &str,
@@ -436,7 +403,6 @@ impl State {
 
     /// Returns the `rev` of each of an application's active sessions, oldest first, and the `rev`
     /// to resume from. Each call scans a limited number of sessions because it blocks writers.
-    #[must_use]
     pub fn list_application_sessions(
         &self,
         application: &str,
@@ -476,7 +442,6 @@ impl State {
     }
 
     /// Counts the sessions that `selector` would revoke at `now`.
-    #[must_use]
     pub fn count_revocable(&self, selector: &Selector, now: Timestamp) -> u64 {
         match selector {
             Selector::SessionId(id) => self.count_if_active(self.session(id), now),
@@ -570,12 +535,10 @@ impl State {
     }
 
     /// Counts the active sessions, including any not yet marked as expired.
-    #[must_use]
     pub fn active_session_count(&self) -> u64 {
         self.indexes.count_active_below(LogIndex::MAX)
     }
 
-    #[must_use]
     pub fn tombstone_count(&self) -> u64 {
         self.indexes.users.tombstone_count()
     }
@@ -586,7 +549,6 @@ impl State {
 impl State {
     /// Returns the `rev` and deadline of up to `max` sessions that need to be marked as expired,
     /// earliest deadline first.
-    #[must_use]
     pub fn overdue_sessions(&self, now: Timestamp, max: usize) -> Vec<(LogIndex, Timestamp)> {
         self.indexes
             .deadlines
@@ -597,13 +559,11 @@ impl State {
     }
 
     /// Counts the sessions that were revoked in bulk but are not yet marked as ended.
-    #[must_use]
     pub fn unfinalized_session_count(&self) -> u64 {
         self.indexes.live.len() - self.active_session_count()
     }
 
     /// Whether `DeleteExpired` has any work to do at `now`.
-    #[must_use]
     pub fn has_expired_records(&self, now: Timestamp) -> bool {
         let has_session_records =
             self.prunable_tombstone(now).is_some() || self.prunable_revocation(now).is_some();
@@ -691,7 +651,6 @@ impl State {
 
 impl State {
     /// Returns up to `max` retained revocation entries with `after < index <= up_to`, in order.
-    #[must_use]
     pub fn revocations_after(
         &self,
         after: LogIndex,
@@ -711,14 +670,12 @@ impl State {
     }
 
     /// Returns the last retained revocation entry at or below `index`.
-    #[must_use]
     pub fn last_revocation_up_to(&self, index: LogIndex) -> Option<&Arc<RevocationEntry>> {
         self.tables.revocations.range(..=index).next_back()
     }
 
     /// Returns the highest index of any pruned revocation, or 0. A subscriber whose position is
     /// below it has missed a revocation.
-    #[must_use]
     pub fn revocations_floor(&self) -> LogIndex {
         self.watermarks().revocations
     }

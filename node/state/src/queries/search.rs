@@ -27,17 +27,14 @@ type ClientPrefix<'a> = (UserPrefix<'a>, [u8; 32], &'a str);
 type AttributesPrefix<'a> = (ClientPrefix<'a>, u64, u64, u64, Option<u64>, &'a str);
 
 impl<'a> EncodedSession<'a> {
-    #[must_use]
     pub fn user(self) -> &'a str {
         decode_prefix::<UserPrefix>(self.row).map_or("", |prefix| prefix.2)
     }
 
-    #[must_use]
     pub fn client_id(self) -> &'a str {
         decode_prefix::<ClientPrefix>(self.row).map_or("", |prefix| prefix.2)
     }
 
-    #[must_use]
     pub fn attributes(self) -> &'a str {
         decode_prefix::<AttributesPrefix>(self.row).map_or("", |prefix| prefix.5)
     }
@@ -72,7 +69,6 @@ impl State {
     }
 
     /// Returns the `rev` of up to `limit` of a user's sessions before `below`, newest first.
-    #[must_use]
     pub fn newest_user_revs(
         &self,
         user: &str,
@@ -95,7 +91,6 @@ impl State {
     ///
     /// Only the newest sessions are decoded. If the user has more, the counts come from the
     /// indexes, which treat a session as active until it is marked as expired.
-    #[must_use]
     pub fn count_user_sessions(&self, user: &str, now: Timestamp) -> SessionCounts {
         let user = UserHash::for_user(Some(user));
         let revs = || self.indexes.users.newest_revs(user, LogIndex::MAX);

@@ -16,12 +16,10 @@ const SCAN_MAX: usize = 2_000;
 const PAGE_MAX_BYTES: usize = 4 << 20;
 
 impl State {
-    #[must_use]
     pub fn session_data(&self, rev: LogIndex) -> Option<SessionData> {
         self.tables.data.get(rev)
     }
 
-    #[must_use]
     pub fn active_session_by_token(
         &self,
         token: &TokenHash,
@@ -32,7 +30,6 @@ impl State {
     }
 
     /// Returns the version of a key's session or non-session value, or `None` if the key is empty.
-    #[must_use]
     fn stored_version(&self, token: &TokenHash, now: Timestamp) -> Option<StoredVersion> {
         let Some(session) = self.active_session_by_token(token, now) else {
             return self
@@ -46,7 +43,6 @@ impl State {
     }
 
     /// Whether every key has its expected version at `now`.
-    #[must_use]
     pub fn versions_match(
         &self,
         expected: &[(TokenHash, Option<StoredVersion>)],
@@ -69,13 +65,11 @@ impl State {
     }
 
     /// Whether the key has an active or ended session in the application's user group.
-    #[must_use]
     pub fn has_session_history(&self, token: &TokenHash, client_id: &str) -> bool {
         self.sessions_for_key(token, client_id).next().is_some()
     }
 
     /// Returns the key's most recent non-anonymous session, whether active or ended.
-    #[must_use]
     pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
         // The index shows which sessions are anonymous, so those don't have to be decoded.
         let mut revs = self.indexes.by_token.candidates(&token.0);
@@ -86,7 +80,6 @@ impl State {
 
     /// Returns what a read of this missing key must find, so that the application doesn't load the
     /// ended login from its own database.
-    #[must_use]
     pub fn empty_value(&self, token: &TokenHash, client_id: &str) -> Option<[u8; 3]> {
         Some(
             self.last_login(token, client_id)?
@@ -97,7 +90,6 @@ impl State {
 
     /// Returns the user's logins that a request may be moving to a new key,
     /// because it has just deleted the old one.
-    #[must_use]
     pub fn just_deleted_logins(&self, user: &str, now: Timestamp) -> Vec<Arc<Session>> {
         let revs = self.newest_user_revs(user, true, LogIndex::MAX, LISTED_SESSIONS_MAX);
         (revs.into_iter())
@@ -108,7 +100,6 @@ impl State {
     }
 
     /// Whether a PHP request has just deleted this login's key, and may still save it under a new one.
-    #[must_use]
     pub fn may_be_moving(&self, login: &Session, now: Timestamp) -> bool {
         let is_recent = |end: &SessionEnd| now.ms_since(end.at) < REQUEST_DURATION_MAX_MS;
         key_record(login).writer == SessionWriter::ReadsBeforeWrite
@@ -117,7 +108,6 @@ impl State {
     }
 
     /// Computes a stored session's lifetime from the requested TTL and the policy.
-    #[must_use]
     pub fn stored_lifetime(&self, requested_ms: Option<u64>, has_user: bool) -> StoredLifetime {
         let lifetime = match () {
             () if self.needs_no_store_settings() => StoredLifetime::new,
@@ -128,14 +118,12 @@ impl State {
     }
 
     /// Whether the index has exactly one session for this key. This does not decode any rows.
-    #[must_use]
     pub fn has_single_record(&self, token: &TokenHash) -> bool {
         self.indexes.by_token.candidates(&token.0).take(2).count() == 1
     }
 
     /// Returns whether this user's session under the key has ended and no active session has
     /// replaced it.
-    #[must_use]
     pub fn has_login_ended(
         &self,
         token: &TokenHash,
@@ -153,7 +141,6 @@ impl State {
 
     /// Returns up to `limit` active stored sessions that match `filter`, oldest first, and the
     /// `rev` to resume from. The scan starts at the `rev` given by `from`.
-    #[must_use]
     pub fn stored_sessions_page(
         &self,
         filter: impl Fn(&Session) -> bool,
@@ -180,12 +167,10 @@ impl State {
     }
 
     /// The total size of the data attached to all sessions.
-    #[must_use]
     pub fn data_bytes(&self) -> u64 {
         self.indexes.usage.total(Resource::DataBytes).all()
     }
 
-    #[must_use]
     pub fn anonymous_session_count(&self) -> u64 {
         self.indexes.anonymous.len()
     }

@@ -54,7 +54,6 @@ pub(crate) struct BulkRevocation {
 
 impl ApplicationStore {
     /// How long the key of an ended login stays closed.
-    #[must_use]
     pub fn quarantine_ms(&self) -> u64 {
         match self.quarantine_ms {
             0 if !self.has_no_quarantine => DEFAULT_QUARANTINE_MS,
@@ -63,7 +62,6 @@ impl ApplicationStore {
     }
 
     /// Whether keys are still being reclassified after a change to `non_session_patterns`.
-    #[must_use]
     pub fn is_migrating(&self) -> bool {
         self.migration.is_some()
     }

@@ -266,7 +266,6 @@ pub struct OperationTotals {
 }
 
 impl OperationTotals {
-    #[must_use]
     pub fn sessions(&self) -> u64 {
         self.revoked + self.changed + self.too_large
     }

@@ -278,7 +278,6 @@ impl Identity {
     }
 
     /// Returns the random ID that was generated when the store was created.
-    #[must_use]
     pub fn store_uuid(&self) -> StoreUuid {
         self.0.store_id
     }
@@ -297,7 +296,6 @@ impl Identity {
     }
 
     /// Returns the cluster ID, or `None` if the node has not formed or joined a cluster yet.
-    #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         *self
             .0
@@ -307,10 +305,6 @@ impl Identity {
     }
 
     /// Persists the cluster ID, which can't be changed afterward. Blocking.
-    ///
-    /// # Errors
-    /// Returns `AlreadyExists` if the store belongs to another cluster, or an I/O error if the
-    /// write fails.
     pub fn set_cluster_id(&self, id: ClusterId) -> io::Result<()> {
         let mut cluster_id = self
             .0
@@ -412,9 +406,6 @@ pub fn check_vacant(data_dir: &Path) -> Result<(), OpenError> {
 
 /// Renames a data directory that no node is using, and puts `replacement` in its place. Returns
 /// whether there was a directory to rename.
-///
-/// # Errors
-/// Fails if a node is running, `target` exists, or `replacement` contains no store.
 pub fn set_aside(
     data_dir: &Path,
     target: &Path,
@@ -438,7 +429,6 @@ pub fn set_aside(
     Ok(exists)
 }
 
-#[must_use]
 pub fn belongs_to_cluster(data_dir: &Path) -> bool {
     data_dir.join("cluster").exists()
 }

@@ -17,9 +17,6 @@ const RETIRED_HEADER: &str = "FORMAT.retired";
 
 /// Makes the next startup move this store to [`REJOIN_DIR`] and create an empty one. Deletes any
 /// store that was moved there earlier. Blocking.
-///
-/// # Errors
-/// Fails if the earlier store cannot be deleted or the header cannot be renamed.
 pub fn retire_store(data_dir: &Path) -> io::Result<()> {
     disk::remove(&data_dir.join(REJOIN_DIR))?;
     disk::rename(&data_dir.join("FORMAT"), &data_dir.join(RETIRED_HEADER))

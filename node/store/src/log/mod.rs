@@ -125,7 +125,6 @@ impl Log {
     }
 
     /// Returns the last durable vote.
-    #[must_use]
     pub fn vote(&self) -> Option<Vote> {
         self.0.shared.memory().vote
     }
@@ -138,21 +137,16 @@ impl Log {
         memory.committed = committed;
     }
 
-    #[must_use]
     pub fn committed(&self) -> Option<LogPos> {
         self.0.shared.memory().committed
     }
 
     /// Returns the committed position in the marker, which is guaranteed to survive a crash.
-    #[must_use]
     pub fn durable_committed(&self) -> Option<LogPos> {
         self.0.shared.marker.data().committed
     }
 
     /// Durably removes all entries after `after`, or all entries if it is `None`.
-    ///
-    /// # Errors
-    /// Fails if the store fails.
     pub async fn truncate_after(&self, after: Option<LogPos>) -> Result<(), StoreError> {
         self.submit_and_wait(|memory| {
             let was_truncated = memory.truncate_after(after);
@@ -164,9 +158,6 @@ impl Log {
     /// Purges all entries up to `upto`. They become unreadable immediately, and are deleted in
     /// chunks once the tables are durable up to `upto`. If the log ends before `upto`, a snapshot
     /// has replaced it, so the purge doesn't wait for the tables.
-    ///
-    /// # Errors
-    /// Fails if the store has failed.
     pub async fn purge(&self, upto: LogPos) -> Result<(), StoreError> {
         self.submit(0, Box::new(|_| ()), |memory| {
             Ok(memory.purge(upto).then_some(LogOperation::Purge(upto)))
@@ -175,7 +166,6 @@ impl Log {
     }
 
     /// Returns the log's bounds, including unsynced entries.
-    #[must_use]
     pub fn bounds(&self) -> LogBounds {
         self.0.shared.memory().bounds
     }
@@ -190,9 +180,6 @@ impl Log {
 
     /// Like [`Self::read`], but stops once the entries total `bytes_max` bytes. Returns at least
     /// one entry if `range` contains any.
-    ///
-    /// # Errors
-    /// See [`Self::read`].
     pub async fn read_limited(
         &self,
         range: Range<u64>,
@@ -224,9 +211,6 @@ impl Log {
     }
 
     /// Like [`Self::read_limited`], but returns `None` instead of reading from disk.
-    ///
-    /// # Errors
-    /// Fails if the store has failed.
     pub(crate) fn read_cached(
         &self,
         range: Range<u64>,
@@ -238,19 +222,16 @@ impl Log {
     }
 
     /// Returns the total size of the entries after `index`, accurate to about 1 MiB.
-    #[must_use]
     pub fn bytes_after(&self, index: u64) -> u64 {
         self.0.shared.memory().sizes.bytes_after(index)
     }
 
     /// Returns the index at which the last `bytes` bytes of the log start, accurate to about 1 MiB.
-    #[must_use]
     pub fn tail_start_index(&self, bytes: u64) -> u64 {
         self.0.shared.memory().sizes.tail_start_index(bytes)
     }
 
     /// Subscribes to the position of the last synced entry.
-    #[must_use]
     pub fn watch_synced(&self) -> watch::Receiver<Option<LogPos>> {
         self.0.shared.watch_synced()
     }

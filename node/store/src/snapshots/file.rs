@@ -66,18 +66,12 @@ impl SnapshotFile {
     }
 
     /// Reads the whole file and checks every checksum. Blocking.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or damaged.
     pub fn verify(&self) -> Result<(), StoreError> {
         self.rows().try_for_each(|row| row.map(|_| ()))
     }
 
     /// Detects damage to a file that this node has written or verified. The trailer's checksum
     /// covers every row, so this doesn't need to parse the rows, and is much faster. Blocking.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or damaged.
     pub fn verify_checksum(&self) -> Result<(), StoreError> {
         let check = || {
             let mut reader = boxed_reader(self.reader());
@@ -91,17 +85,14 @@ impl SnapshotFile {
         check().map_err(|error| read_error(&self.path, error))
     }
 
-    #[must_use]
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
 
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    #[must_use]
     #[allow(clippy::len_without_is_empty)]
     pub fn len(&self) -> u64 {
         self.len
@@ -114,9 +105,6 @@ impl SnapshotFile {
 
     /// Reads up to `max` bytes at `offset`, capped at 16 MiB. A short read indicates the end of the
     /// file. Blocking.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
     pub fn read_chunk(&self, offset: u64, max: usize) -> Result<Vec<u8>, StoreError> {
         let remaining = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = vec![0; remaining.min(max).min(CHUNK_BYTES_MAX)];
@@ -128,7 +116,6 @@ impl SnapshotFile {
 
     /// Iterates over the rows in key order, verifying each one. An invalid trailer yields an error
     /// after the last row. Blocking.
-    #[must_use]
     pub fn rows(&self) -> SnapshotRows {
         SnapshotRows {
             path: self.path.clone(),
@@ -138,7 +125,6 @@ impl SnapshotFile {
     }
 
     /// Returns a reader over the file's raw bytes.
-    #[must_use]
     pub fn reader(&self) -> impl Read + Send + use<> {
         OffsetReader {
             file: Arc::clone(&self.file),
@@ -252,9 +238,6 @@ fn encode_row_prefix(key: &[u8], value: &[u8]) -> [u8; ROW_PREFIX_LEN] {
 
 /// Starts reading a snapshot that is not a standalone file, such as the one in a backup. `path` is
 /// used in error messages. Blocking.
-///
-/// # Errors
-/// Fails if the header is unreadable or damaged.
 pub fn read_snapshot(
     source: impl Read + Send + 'static,
     path: &Path,

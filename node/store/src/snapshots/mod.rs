@@ -65,7 +65,6 @@ impl Snapshots {
 
     /// Returns the newest verified snapshot, or `None` if there is a gap between it and the log,
     /// which can happen if a newer snapshot was corrupt.
-    #[must_use]
     pub fn newest(&self) -> Option<SnapshotFile> {
         self.files()
             .last()
@@ -97,9 +96,6 @@ impl Snapshots {
     }
 
     /// Starts receiving a snapshot into a temporary file whose name includes `name_hint`.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be created.
     pub fn receive(&self, name_hint: &str) -> Result<SnapshotReceiver, StoreError> {
         Ok(SnapshotReceiver {
             temp: self.create_temp_file(name_hint)?,
@@ -109,7 +105,6 @@ impl Snapshots {
     }
 
     /// Returns how many bytes must be freed to receive the rest of a snapshot and install it.
-    #[must_use]
     pub fn space_shortfall(&self, total_bytes: u64, received_bytes: u64) -> u64 {
         let health = &self.0.health;
         // If the old and the new tables don't both fit, the old ones are deleted first.
@@ -196,9 +191,6 @@ pub struct SnapshotReceiver {
 
 impl SnapshotReceiver {
     /// Writes a chunk at its offset. A chunk may be written more than once. Blocking.
-    ///
-    /// # Errors
-    /// Fails if the chunk would leave a gap, the snapshot exceeds 256 GiB, or the write fails.
     pub fn write_at(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
         if offset > self.received_bytes {
             return Err(StoreError::Rejected("a chunk of a snapshot is missing"));

@@ -136,9 +136,6 @@ impl Tables {
     /// Persists the queued changes once the log has synced their entries, and returns the last
     /// durable position. Changes stay queued if their entries are not in the log or the disk is too
     /// full.
-    ///
-    /// # Errors
-    /// Fails if the store fails before or during the call.
     pub async fn sync(&self) -> Result<Option<LogPos>, StoreError> {
         let last_queued = self.0.state.backlog().last;
         let has_reached = |end: Option<LogPos>, index| end.is_some_and(|end| end.index >= index);

@@ -56,7 +56,6 @@ fn null_or_empty_criterion_fails_instead_of_selecting_more() {
     );
 }
 
-
 #[test]
 fn change_that_does_not_fit_changes_and_ends_nothing() {
     let node = node();

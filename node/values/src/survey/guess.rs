@@ -20,7 +20,6 @@ pub struct Guess {
 ///
 /// Accounts and cache entries have user IDs too. So unless the value has a recognized session
 /// format, it needs a TTL and a key that can be a session's.
-#[must_use]
 pub fn guess_user(
     (key, value): (&[u8], &[u8]),
     inspection: &Inspection,
@@ -50,7 +49,6 @@ pub fn guess_user(
 
 /// Whether an unreadable value is long enough to be an encrypted session, and has such a key. If
 /// other logins are readable, the key must be named like a session.
-#[must_use]
 pub fn may_be_encrypted_session(key: &[u8], value: &[u8], has_other_logins: bool) -> bool {
     value.len() > SHORT_MAX_BYTES
         && match KeyKind::classify(key) {
@@ -61,7 +59,6 @@ pub fn may_be_encrypted_session(key: &[u8], value: &[u8], has_other_logins: bool
 }
 
 /// Whether the key is named like a session or a one-time token.
-#[must_use]
 pub fn is_credential_key(key: &[u8]) -> bool {
     matches!(
         KeyKind::classify(key),

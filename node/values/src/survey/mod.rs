@@ -33,7 +33,6 @@ const SHOWN_PATHS_MAX: usize = 200;
 const PROPOSED_PATHS_MAX: usize = 4;
 
 /// Returns the valid paths that may contain an ID token, excluding form data.
-#[must_use]
 pub fn id_token_paths(value: &[u8]) -> Vec<String> {
     let inventory = decode(value, &Scan::all_fields(), inventory::collect_fields).flatten();
     let paths = inventory.into_iter().flat_map(|inventory| inventory.paths);

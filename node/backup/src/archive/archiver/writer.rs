@@ -43,7 +43,6 @@ pub struct Archiver {
 
 impl Archiver {
     /// Creates an archiver. `tracker` must track the state in `view`.
-    #[must_use]
     pub fn new(
         archive: Archive,
         settings: ArchiverSettings,

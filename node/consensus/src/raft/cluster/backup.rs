@@ -62,7 +62,6 @@ impl Cluster {
     }
 
     /// Whether this node has stopped because it is a copy, or because it lacks archived changes.
-    #[must_use]
     pub fn may_be_copy(&self) -> bool {
         matches!(
             self.0.local.consistency.current_fence(),
@@ -79,7 +78,6 @@ impl Cluster {
     }
 
     /// Describes the copy of a running member that this node recently refused, if any.
-    #[must_use]
     pub fn refused_copy(&self) -> Option<String> {
         self.0.local.holders.refused_copy(self.0.local.clock.boot())
     }
@@ -96,7 +94,6 @@ impl Cluster {
     }
 
     /// Returns whether a majority has agreed with this node's state since the node started.
-    #[must_use]
     pub fn was_state_confirmed(&self) -> bool {
         self.0.local.dispute.was_confirmed()
     }
@@ -107,7 +104,6 @@ impl Cluster {
     }
 
     /// Returns the cluster that fenced this node, or otherwise one that it encountered recently.
-    #[must_use]
     pub fn other_cluster(&self) -> Option<OtherCluster> {
         let local = &self.0.local;
         match local.cluster_id().zip(local.consistency.current_fence()) {
@@ -124,9 +120,6 @@ impl Cluster {
 
     /// Builds a snapshot of everything that this node has applied, unless an intact one exists.
     /// For a large state, this takes minutes.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`].
     pub async fn ensure_snapshot(&self, timeout: Duration) -> Result<SnapshotFile, SnapshotError> {
         if let Some(problem) = self.data_problem() {
             return Err(SnapshotError::UnsafeData(problem));
@@ -189,7 +182,6 @@ impl Cluster {
 ///
 /// # Panics
 /// Does not panic in practice, because the only voter is also a member.
-#[must_use]
 pub fn single_node_membership(
     node_id: NodeId,
     advertised: AdvertisedAddresses,

@@ -20,7 +20,6 @@ pub struct MemberEndpoints {
 
 impl Cluster {
     /// The advertised address of this node's `api` listener.
-    #[must_use]
     pub fn api_address(&self) -> &str {
         &self.0.local.settings.endpoints.api.address
     }

@@ -26,9 +26,6 @@ impl Cluster {
     ///
     /// Returns how many milliseconds the wall clock was ahead of cluster time, or `None` if they
     /// already matched.
-    ///
-    /// # Errors
-    /// See [`ClockRecoveryError`].
     pub async fn accept_clock(&self) -> Result<Option<i64>, ClockRecoveryError> {
         let local = &self.0.local;
         let time = &local.time;
@@ -101,9 +98,6 @@ impl Cluster {
     ///
     /// Comparing against the lower median would not work: with two clocks, the one that is behind
     /// would be compared with itself.
-    ///
-    /// # Errors
-    /// See [`ClockRecoveryError`].
     pub fn check_clock_agreement(&self) -> Result<(), ClockRecoveryError> {
         let local = &self.0.local;
         check_majority_agrees(

@@ -45,10 +45,6 @@ impl Cluster {
     ///
     /// Retries for at most 10 s. On success, it also waits up to 2 s for this node to apply the
     /// entry.
-    ///
-    /// # Errors
-    /// [`ProposeError`] indicates whether the command was definitely not applied or its outcome is
-    /// unknown.
     pub async fn propose(
         &self,
         id: CommandId,
@@ -60,9 +56,6 @@ impl Cluster {
     /// Like [`Self::propose`], with an optional idempotency key. If a write with that key was
     /// already applied, the outcome is
     /// [`Outcome::ReplayedWrite`](curfew_model::command::Outcome::Replayed).
-    ///
-    /// # Errors
-    /// See [`Self::propose`].
     pub async fn propose_idempotent(
         &self,
         id: CommandId,
@@ -75,9 +68,6 @@ impl Cluster {
     }
 
     /// Like [`Self::propose_idempotent`], but with an explicit deadline.
-    ///
-    /// # Errors
-    /// See [`Self::propose`].
     pub async fn propose_with_deadline(
         &self,
         deadline: WriteDeadline,
@@ -93,17 +83,11 @@ impl Cluster {
 
     /// Waits until this node has applied every write that was acknowledged anywhere before the
     /// call. Returns the read index.
-    ///
-    /// # Errors
-    /// See [`BarrierError`].
     pub async fn barrier(&self) -> Result<LogIndex, BarrierError> {
         self.0.reads.barrier().await
     }
 
     /// Waits until this node has applied `index`.
-    ///
-    /// # Errors
-    /// See [`CatchUpError`].
     pub async fn wait_for_applied(
         &self,
         index: LogIndex,
@@ -112,139 +96,116 @@ impl Cluster {
         self.0.reads.wait_for_applied(index, timeout).await
     }
 
-    #[must_use]
     pub fn uptime_seconds(&self) -> u64 {
         let local = &self.0.local;
         local.clock.boot().ms_since(local.started_at) / 1000
     }
 
     /// Returns this node's freshness. Call this before reading the state, not after.
-    #[must_use]
     pub fn freshness(&self) -> Freshness {
         self.freshness_at(self.0.local.clock.read())
     }
 
     /// Returns this node's freshness as of an earlier clock reading.
-    #[must_use]
     pub fn freshness_at(&self, reading: ClockReading) -> Freshness {
         self.0.reads.freshness_at(reading)
     }
 
     /// Returns the current cluster time.
-    #[must_use]
     pub fn now(&self) -> Timestamp {
         self.0.local.time.now()
     }
 
     /// Returns a time that the leader's clock has certainly reached.
-    #[must_use]
     pub fn leader_time(&self) -> Timestamp {
         self.0.local.time.leader_time()
     }
 
-    #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.0.local.clock
     }
 
     /// Returns the reason this node is ignoring its wall clock, if any.
-    #[must_use]
     pub fn clock_rejection(&self) -> Option<ClockRejection> {
         self.0.local.time.rejection()
     }
 
     /// Returns the outage that made the cluster lose track of time, if any.
-    #[must_use]
     pub fn outage(&self) -> Option<Outage> {
         self.0.local.time.outage()
     }
 
     /// Returns the wall clock's offset from cluster time. It is positive if the wall clock is
     /// ahead.
-    #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.0.local.time.offset_ms()
     }
 
     /// Returns a read-only view of the replicated state.
-    #[must_use]
     pub fn view(&self) -> &View {
         &self.0.local.view
     }
 
-    #[must_use]
     pub fn last_applied(&self) -> LogIndex {
         self.0.reads.applied()
     }
 
     /// Returns `None` until this node belongs to a cluster.
-    #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.0.local.cluster_id()
     }
 
-    #[must_use]
     pub fn node_id(&self) -> NodeId {
         self.0.local.node_id()
     }
 
     /// Returns the leader, but only while this node is fresh, because a partitioned node may
     /// remember a former leader.
-    #[must_use]
     pub fn leader_if_fresh(&self) -> Option<NodeId> {
         self.0.reads.live_leader()
     }
 
-    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.0.local.is_leader()
     }
 
-    #[must_use]
     pub fn term(&self) -> u64 {
         self.0.status.term()
     }
 
     /// Returns the number of leader changes that this node has observed.
-    #[must_use]
     pub fn leader_changes(&self) -> u64 {
         self.0.changes.leadership.leader_changes()
     }
 
     /// Returns each follower's lag in log entries, or an empty list if this node is not the leader.
-    #[must_use]
     pub fn replication_lags(&self) -> Vec<(NodeId, LogIndex)> {
         self.0.monitor.replication_lags()
     }
 
     /// Returns the number of voters and, on the leader, how many more can fail without losing
     /// quorum.
-    #[must_use]
     pub fn voter_counts(&self) -> (usize, Option<usize>) {
         self.0.status.voter_count_and_tolerance()
     }
 
     /// Describes what is preventing the cluster from forming, or returns `None` once it has formed.
-    #[must_use]
     pub fn bootstrap_blocker(&self) -> Option<String> {
         self.0.bootstrap.blocker()
     }
 
     /// Describes the rejected handshakes between this node and its peers.
-    #[must_use]
     pub fn peer_problem(&self) -> Option<String> {
         self.0.local.describe_rejections()
     }
 
     /// Describes why other members cannot reach this node's advertised address. Returns `None` if
     /// they can, or if the address has not been checked yet.
-    #[must_use]
     pub fn address_problem(&self) -> Option<String> {
         self.0.changes.announcer.address_problem()
     }
 
     /// Returns each member's peer address.
-    #[must_use]
     pub fn member_addresses(&self) -> BTreeMap<NodeId, String> {
         let membership = self.0.local.effective_membership();
         membership.map_or_else(BTreeMap::new, |stored| {
@@ -257,7 +218,6 @@ impl Cluster {
 
     /// Returns the latest protocol version announced by each peer. The versions must survive a
     /// restart, because a member may be down when this node next becomes the leader.
-    #[must_use]
     pub fn member_protocols(&self) -> BTreeMap<NodeId, u32> {
         self.0.local.member_protocols()
     }
@@ -269,33 +229,28 @@ impl Cluster {
 
     /// If this node's data contradicts the cluster's, describes the problem and the fix. The node
     /// serves no requests in that case.
-    #[must_use]
     pub fn contradiction(&self) -> Option<&str> {
         self.0.local.consistency.stop_reason()
     }
 
     /// Describes which nodes disagree with this node's state, until a majority settles the dispute.
-    #[must_use]
     pub fn dispute(&self) -> Option<String> {
         self.0.local.dispute.describe()
     }
 
     /// Describes the contradiction or dispute that makes this node's data unsafe to serve or back
     /// up, if any.
-    #[must_use]
     pub fn data_problem(&self) -> Option<String> {
         let contradiction = self.contradiction().map(str::to_owned);
         contradiction.or_else(|| self.dispute())
     }
 
     /// Describes what this node is waiting for if the cluster's format level is too old to serve.
-    #[must_use]
     pub fn level_problem(&self) -> Option<String> {
         level_gate::describe(&self.0.local.view.read())
     }
 
     /// Describes why replication to this node, or from this leader, has stalled.
-    #[must_use]
     pub fn replication_problem(&self) -> Option<String> {
         let local = &self.0.local;
         let is_follower = |id| local.is_leader() && local.member(id).is_some();
@@ -306,7 +261,6 @@ impl Cluster {
 
     /// Returns whether this node is in a multi-node cluster, or `None` if the membership is not
     /// known yet.
-    #[must_use]
     pub fn has_other_members(&self) -> Option<bool> {
         let local = &self.0.local;
         let members = self.0.local.members();
@@ -324,13 +278,11 @@ impl Cluster {
     }
 
     /// Returns whether there is enough disk space for new sessions.
-    #[must_use]
     pub fn is_writable(&self) -> bool {
         self.0.local.store.health.is_writable()
     }
 
     /// Returns this node's status without contacting other nodes.
-    #[must_use]
     pub fn node_status(&self) -> NodeStatus {
         self.0.status.node()
     }
@@ -360,9 +312,6 @@ impl Cluster {
     }
 
     /// Forms the cluster now, under the same conditions as the automatic attempts.
-    ///
-    /// # Errors
-    /// See [`InitError`].
     pub async fn init(&self) -> Result<(), InitError> {
         let bootstrap = self.0.bootstrap.clone();
         let result = self
@@ -375,7 +324,6 @@ impl Cluster {
 
     /// Builds an invitation code, or returns `None` if the cluster has not formed. The invitation
     /// itself must be created by a separate command.
-    #[must_use]
     pub fn invitation_code(&self, id: InvitationId, secret: [u8; 32]) -> Option<InvitationCode> {
         let membership = self.0.local.effective_membership()?;
         let voters: Vec<NodeId> = membership.voter_ids().collect();
@@ -395,9 +343,6 @@ impl Cluster {
     }
 
     /// Adds a node as a learner.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn add_learner(&self, member: NewMember) -> Result<LogIndex, MembershipError> {
         let NewMember {
             node_id,
@@ -416,9 +361,6 @@ impl Cluster {
 
     /// Admits an empty node under a new ID. `configured_id` is the ID in that node's settings.
     /// Returns the log index and the new ID.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn admit(
         &self,
         configured_id: NodeId,
@@ -448,27 +390,18 @@ impl Cluster {
     }
 
     /// Promotes a learner to voter.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn promote(&self, id: NodeId) -> Result<LogIndex, MembershipError> {
         self.submit_change(PeerRequest::Promote(id)).await
     }
 
     /// Removes a node and permanently retires its ID. If it is the leader, leadership is
     /// transferred first.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn remove(&self, id: NodeId) -> Result<LogIndex, MembershipError> {
         self.submit_with_leader_transfer(PeerRequest::Remove(id))
             .await
     }
 
     /// Demotes a voter to learner. If it is the leader, leadership is transferred first.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn demote(&self, id: NodeId) -> Result<LogIndex, MembershipError> {
         self.submit_with_leader_transfer(PeerRequest::Demote(id))
             .await
@@ -476,9 +409,6 @@ impl Cluster {
 
     /// Replaces `old` with `new` in a single membership change. If `old` is the leader, leadership
     /// is transferred first.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<LogIndex, MembershipError> {
         self.submit_with_leader_transfer(PeerRequest::Replace(Replacement { old, new }))
             .await
@@ -499,9 +429,6 @@ impl Cluster {
 
     /// Transfers leadership to `target`, or to the healthiest reachable voter if `target` is
     /// `None`.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn transfer_leadership(
         &self,
         target: Option<NodeId>,
@@ -511,9 +438,6 @@ impl Cluster {
 
     /// Prepares a command that rewraps the current and next signing keys with this node's first
     /// cluster secret.
-    ///
-    /// # Errors
-    /// See [`RewrapError`].
     pub async fn prepare_rewrap(&self) -> Result<RewrapPlan, RewrapError> {
         let core = self.0.clone();
         self.0
@@ -525,9 +449,6 @@ impl Cluster {
 
     /// Checks that all members encrypt with this node's first secret, and returns the secret IDs
     /// that each has announced.
-    ///
-    /// # Errors
-    /// See [`RewrapError`].
     pub async fn check_active_secret(&self) -> Result<MemberSecretIds, RewrapError> {
         let core = self.0.clone();
         let check =
@@ -586,13 +507,11 @@ impl Cluster {
         self.0.confirmations.acquire_permit().await
     }
 
-    #[must_use]
     pub fn confirms_in_flight(&self) -> u64 {
         self.0.confirmations.in_flight()
     }
 
     /// Prepares to confirm an earlier write. The lease timer starts now.
-    #[must_use]
     pub fn confirm_target(&self, index: LogIndex) -> ConfirmTarget {
         self.0.confirmations.confirm_target(index)
     }
@@ -617,9 +536,6 @@ impl Cluster {
     }
 
     /// Builds a snapshot on this node and returns its last index. Waits at most a minute.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`].
     pub async fn snapshot(&self) -> Result<LogIndex, SnapshotError> {
         let file = self.ensure_snapshot(Duration::from_secs(60)).await?;
         Ok(file.meta().last.map_or(0, |last| last.index))
@@ -639,9 +555,6 @@ impl Cluster {
     }
 
     /// Stops openraft and syncs the tables.
-    ///
-    /// # Errors
-    /// Returns an error if either step fails.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         self.0.local.is_stopped.store(true, Ordering::Relaxed);
         let raft = self.0.local.raft().cloned();

@@ -61,9 +61,6 @@ pub struct ClusterParams {
 impl Cluster {
     /// Starts consensus on this node. Must be called on the runtime that is reserved for Raft and
     /// its store.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     pub fn start(params: ClusterParams) -> BoxFuture<'static, Result<Self, StartError>> {
         // Boxing instantiates openraft's generics in this crate rather than in the caller's, which
         // is unoptimized in test builds.

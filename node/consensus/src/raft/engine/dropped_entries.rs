@@ -54,16 +54,12 @@ pub struct DroppedEntry {
 }
 
 impl DroppedEntry {
-    #[must_use]
     pub fn index(&self) -> LogIndex {
         self.index
     }
 
     /// Checks that the entry fails on a copy of the preceding state. The tables lag behind the
     /// applied entries, so this is the only way to be sure that the entry was never acknowledged.
-    ///
-    /// # Errors
-    /// Returns an error if the entry applies successfully.
     pub fn reproduce_failure(&self, state: &State) -> Result<FailedEntry, RecoveryError> {
         let index = self.index;
         let proposal = self.proposal.as_ref();
@@ -73,7 +69,6 @@ impl DroppedEntry {
     }
 
     /// See [`State::describe_revocations`].
-    #[must_use]
     pub fn describe_revocations(&self, state: &State) -> Vec<String> {
         match self
             .proposal
@@ -87,7 +82,6 @@ impl DroppedEntry {
     }
 
     /// Returns the cluster time at which the leader wrote the entry.
-    #[must_use]
     pub fn time(&self, state: &State) -> Option<Timestamp> {
         let (stamp, _) = self.proposal.as_ref()?.split()?;
         Some(state.resolve_stamp(stamp))

@@ -49,7 +49,6 @@ impl CommandKind {
 
 impl FailedEntry {
     /// Returns the periodic tasks that could propose the same command again.
-    #[must_use]
     pub fn tasks(&self) -> &'static [PeriodicTask] {
         match self.cause {
             FailureCause::Panicked(kind) => kind.tasks,

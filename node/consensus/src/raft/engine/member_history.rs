@@ -22,7 +22,6 @@ pub struct MemberHistory {
 }
 
 impl MemberHistory {
-    #[must_use]
     pub fn new(members: BTreeSet<NodeId>, started: BootTime) -> Self {
         Self {
             members,
@@ -52,13 +51,11 @@ impl MemberHistory {
     }
 
     /// Returns the current members, including learners.
-    #[must_use]
     pub fn members(&self) -> &BTreeSet<NodeId> {
         &self.members
     }
 
     /// Returns the former members whose leases may still be valid.
-    #[must_use]
     pub(crate) fn recent_departures(&self, now: BootTime, max_staleness_ms: u64) -> Vec<NodeId> {
         let lease_ms = lease_ms(max_staleness_ms);
         self.departures
@@ -69,14 +66,12 @@ impl MemberHistory {
     }
 
     /// Whether a former member that is missing from this history may still hold a lease.
-    #[must_use]
     pub(crate) fn may_be_incomplete(&self, now: BootTime, max_staleness_ms: u64) -> bool {
         self.complete_since.plus_ms(lease_ms(max_staleness_ms)) > now
     }
 
     /// Returns the time by which the leases of all former members, tracked or not, will have
     /// expired, or `None` if they already have.
-    #[must_use]
     pub fn leases_expire_at(&self, now: BootTime, max_staleness_ms: u64) -> Option<BootTime> {
         let last_departure = self
             .departures

@@ -24,18 +24,12 @@ pub struct RecoveredState {
 
 /// Loads the tables into memory and replays the committed entries that follow them. Blocks on disk
 /// I/O.
-///
-/// # Errors
-/// Fails if the store is corrupt or an entry cannot be applied.
 pub fn recover(store: &OpenStore) -> Result<RecoveredState, RecoveryError> {
     recover_with_tracker(store, |_| None)
 }
 
 /// Like [`recover`]. If `track` returns a tracker for the state in the tables, that tracker receives
 /// all later changes, beginning with those of the replayed entries.
-///
-/// # Errors
-/// Same as [`recover`].
 pub fn recover_with_tracker(
     store: &OpenStore,
     track: fn(&State) -> Option<ChangeTracker>,
@@ -72,9 +66,6 @@ pub struct SalvagedState {
 
 /// Loads the tables and replays the entire log. This includes entries that are not known to be
 /// committed, because they may be acknowledged writes. Blocks on disk I/O.
-///
-/// # Errors
-/// Fails if the store is corrupt or the log is empty.
 pub fn recover_entire_log(store: &OpenStore) -> Result<SalvagedState, RecoveryError> {
     store.tables.stop_compacting();
     let mut replay = Replay::from_tables(store)?;
@@ -92,9 +83,6 @@ pub fn recover_entire_log(store: &OpenStore) -> Result<SalvagedState, RecoveryEr
 ///
 /// If the entry is not known to be committed, another leader may have replaced earlier entries with
 /// acknowledged writes. `allow_uncommitted` accepts that risk.
-///
-/// # Errors
-/// See [`RecoveryError`].
 pub fn recover_before(
     store: &OpenStore,
     index: LogIndex,

@@ -194,9 +194,6 @@ pub enum InvalidMembership {
 }
 
 /// Decodes a membership.
-///
-/// # Errors
-/// Fails if the bytes are malformed or the membership is inconsistent.
 pub(crate) fn decode_membership(
     bytes: &[u8],
 ) -> Result<Membership<NodeId, Member>, InvalidMembership> {
@@ -231,9 +228,6 @@ pub(crate) fn to_store_entry(entry: EntryOf<TypeConfig>) -> LogEntry {
 }
 
 /// Converts a stored entry to openraft's type.
-///
-/// # Errors
-/// Fails if the entry contains an invalid membership.
 pub(crate) fn to_raft_entry(entry: LogEntry) -> Result<EntryOf<TypeConfig>, InvalidMembership> {
     let payload = match entry.payload {
         Payload::Blank => EntryPayload::Blank,
@@ -247,9 +241,6 @@ pub(crate) fn to_raft_entry(entry: LogEntry) -> Result<EntryOf<TypeConfig>, Inva
 }
 
 /// Decodes a stored membership into openraft's type.
-///
-/// # Errors
-/// Fails if the membership is invalid.
 pub(crate) fn stored_membership(
     pos: Option<LogPos>,
     bytes: &[u8],
@@ -261,9 +252,6 @@ pub(crate) fn stored_membership(
 }
 
 /// Converts snapshot metadata to openraft's type.
-///
-/// # Errors
-/// Fails if the snapshot's membership is invalid.
 pub(crate) fn snapshot_meta(
     meta: &curfew_store::SnapshotMeta,
 ) -> Result<SnapshotMetaOf<TypeConfig>, InvalidMembership> {

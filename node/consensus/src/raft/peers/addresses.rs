@@ -59,7 +59,6 @@ fn parse_ip(host: &str) -> Option<IpAddr> {
 }
 
 /// Whether an address is a loopback address. The only host name that counts as one is `localhost`.
-#[must_use]
 pub fn is_loopback(address: &str) -> bool {
     let (host, _) = split_host_port(address);
     host.eq_ignore_ascii_case("localhost")
@@ -68,7 +67,6 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// Returns the local IP address that routes to `member`. Resolves the host name but sends no
 /// packets to the member.
-#[must_use]
 pub fn outbound_ip(member: &str) -> Option<IpAddr> {
     let member = member.to_socket_addrs().ok()?.next()?;
     let unspecified = if member.is_ipv4() {

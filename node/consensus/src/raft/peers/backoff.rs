@@ -30,9 +30,6 @@ pub(crate) struct Backoff(Mutex<BTreeMap<NodeId, RetryState>>);
 impl Backoff {
     /// Starts a connection attempt if one is due. The delay is measured from the start of the
     /// attempt, so an attempt that times out can be retried immediately.
-    ///
-    /// # Errors
-    /// Returns the previous error if the next attempt is not due yet.
     pub(crate) fn begin_attempt(&self, id: NodeId) -> Result<(), NotDue> {
         let mut nodes = self.lock();
         let Some(state) = nodes.get_mut(&id) else {

@@ -43,19 +43,16 @@ const HANDSHAKE_RECORD: u8 = 22;
 pub struct NodeKey([u8; 32]);
 
 impl NodeKey {
-    #[must_use]
     pub fn generate() -> Self {
         Self(random::bytes())
     }
 
     /// Encodes the key for storage.
-    #[must_use]
     pub fn to_base64(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.0)
     }
 
     /// Decodes a stored key, or returns `None` if it is malformed.
-    #[must_use]
     pub fn from_base64(text: &str) -> Option<Self> {
         URL_SAFE_NO_PAD
             .decode(text.trim())

@@ -51,7 +51,6 @@ pub(crate) async fn file(call: Call) -> HandlerResult {
 }
 
 /// Returns the content type and contents of an embedded file.
-#[must_use]
 pub fn console_file(name: &str) -> Option<(&'static str, String)> {
     let &(_, media_type, text) = FILES.iter().find(|(file, ..)| *file == name)?;
     // All files are served from one directory, so flatten the import paths.

@@ -36,7 +36,6 @@ impl Route {
     }
 
     /// Returns the name and description of each response header for `status`.
-    #[must_use]
     pub fn headers(&self, status: u16) -> Vec<(&'static str, &'static str)> {
         let mut headers = vec![(
             "X-Request-Id",
@@ -205,7 +204,6 @@ impl Route {
     }
 
     /// Returns the route's documented status codes.
-    #[must_use]
     pub fn statuses(&self) -> BTreeSet<u16> {
         let not_modified = self.is_cacheable().then_some(304);
         self.errors_by_status()

@@ -25,9 +25,6 @@ pub struct ChangeReceipt {
 
 impl ChangeReceipt {
     /// Waits for the requested confirmation level.
-    ///
-    /// # Errors
-    /// See [`ConfirmLevel::wait`].
     pub(crate) async fn wait(
         call: &Call,
         written: &mut AppliedWrite,

@@ -17,9 +17,6 @@ pub(super) fn encode(data: &Blob) -> String {
 }
 
 /// Decodes the data from a JSON field.
-///
-/// # Errors
-/// Fails if the text is not valid Base64 or the data exceeds the policy's size limit.
 pub(super) fn decode(field: &str, text: &str, policy: &Policy) -> Result<Blob, Problem> {
     let bytes = BASE64.decode(text).map_err(|_| {
         Problem::invalid_field(format!(

@@ -68,7 +68,6 @@ impl DeviceInfo {
 
 /// Summarizes the device in a session's JSON attributes, such as "Pixel 9, Chrome on Android,
 /// 203.0.113.69, Lisbon". Returns `None` if there is no device information.
-#[must_use]
 pub fn describe_device(attributes: &str) -> Option<String> {
     let attributes = Attributes::parse(attributes);
     let client = attributes.get_str("user_agent").and_then(device_name);

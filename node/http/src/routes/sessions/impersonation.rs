@@ -44,9 +44,6 @@ impl ActorRequest {
     }
 
     /// Converts the request to the service's representation.
-    ///
-    /// # Errors
-    /// Fails unless exactly one of the session fields is set.
     pub(super) fn to_new_actor(&self) -> Result<NewActor, Problem> {
         let session = match (&self.session_token, &self.session_jwt, &self.session_id) {
             (Some(token), None, None) if !is_jwt(token) => ActorSession::Credential(token.clone()),

@@ -397,9 +397,6 @@ pub(super) fn cap_lifetime(seconds: &mut Option<u64>, cap_ms: Option<u64>) {
 }
 
 /// Checks a lifetime and converts it from seconds to milliseconds.
-///
-/// # Errors
-/// Fails if the lifetime is zero or exceeds `cap_ms`.
 pub(crate) fn validate_lifetime(
     field: &str,
     seconds: Option<u64>,

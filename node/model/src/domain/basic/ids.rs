@@ -241,7 +241,6 @@ fn parse_hex_u32(text: &str) -> Option<u32> {
 
 /// Decodes unpadded base64url into exactly `N` bytes. Returns `None` for any other input, including
 /// input with nonzero trailing bits.
-#[must_use]
 pub fn decode_exact<const N: usize>(text: &str) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     (URL_SAFE_NO_PAD.decode_slice(text, &mut bytes) == Ok(N)).then_some(bytes)

@@ -6,7 +6,6 @@ use serde_json::{Map, Value};
 pub const CLAIMS_MAX_BYTES: usize = 4096;
 
 /// Serializes an object with sorted keys and no whitespace.
-#[must_use]
 pub fn to_canonical_string(fields: &Map<String, Value>) -> String {
     let mut object = Value::Object(fields.clone());
     // Sort explicitly, because any dependency may enable `serde_json`'s `preserve_order`.

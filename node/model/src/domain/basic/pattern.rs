@@ -1,7 +1,6 @@
 //! Redis key patterns: `*`, `?`, `[abc]`, `[^a-z]`, and `\` to escape a character.
 
 /// Returns whether `key` matches `pattern`. Runs in O(pattern length * key length) time.
-#[must_use]
 pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
     let mut rest = pattern;
     let mut pos = 0;

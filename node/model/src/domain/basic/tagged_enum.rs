@@ -24,13 +24,11 @@ macro_rules! tagged {
 
         impl $name {
             /// Returns the persisted tag of this variant.
-            #[must_use]
             $vis fn tag(&self) -> u8 {
                 match self { $( Self::$variant { .. } => $tag ),+ }
             }
 
             /// Returns the variant's name, for logging.
-            #[must_use]
             #[allow(dead_code, reason = "only some of these enums are logged")]
             $vis fn variant(&self) -> &'static str {
                 match self { $( Self::$variant { .. } => stringify!($variant) ),+ }

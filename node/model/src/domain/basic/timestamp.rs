@@ -16,26 +16,22 @@ const TIMESTAMP_MAX_MS: u64 = 253_402_207_200_000;
 
 impl Timestamp {
     /// Adds `ms` milliseconds, saturating at the latest representable timestamp.
-    #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms).min(TIMESTAMP_MAX_MS))
     }
 
     /// Returns the milliseconds elapsed since `earlier`, saturating at 0.
-    #[must_use]
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns whole seconds since the Unix epoch, as used in JWT claims.
-    #[must_use]
     pub fn unix_seconds(self) -> u64 {
         self.0 / 1000
     }
 
     /// Parses an RFC 3339 timestamp, converting it to UTC and truncating it to milliseconds.
     /// Out-of-range times are clamped, which is safe because nothing in the state predates 1970.
-    #[must_use]
     pub fn from_rfc3339(text: &str) -> Option<Self> {
         // `jiff::Timestamp` would reject the last hours of 9999, which callers use for "never".
         let text = truncate_to_milliseconds(text);
@@ -100,7 +96,6 @@ pub struct Stamp {
 
 impl Stamp {
     /// Packs the recovery count into the high bits and the timestamp into the low bits.
-    #[must_use]
     pub fn to_bits(self) -> u64 {
         // `plus_ms` clamps the timestamp so that it fits.
         let at = self.at.plus_ms(0).0;
@@ -108,7 +103,6 @@ impl Stamp {
     }
 
     /// Reverses [`to_bits`](Self::to_bits).
-    #[must_use]
     pub fn from_bits(bits: u64) -> Self {
         let recoveries = u16::try_from(bits >> TIMESTAMP_BITS).expect("16 bits are left");
         Self {

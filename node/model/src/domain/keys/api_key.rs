@@ -100,39 +100,33 @@ pub enum ApiKeyStatus {
 }
 
 impl ApiKey {
-    #[must_use]
     pub fn is_limited_to_own_sessions(&self) -> bool {
         self.scopes & OWN_SESSIONS != 0
     }
 
     /// Returns whether the key is restricted to a registered application. Keys created before their
     /// application was registered are not restricted.
-    #[must_use]
     pub fn is_application_scoped(&self) -> bool {
         self.scopes & APPLICATION_SCOPED != 0
     }
 
     /// Returns whether the application uses a new session key for every login, so that keys are
     /// never reused.
-    #[must_use]
     pub fn uses_new_key_at_login(&self) -> bool {
         self.scopes & NEW_KEY_AT_LOGIN != 0
     }
 
     /// Returns whether the key has the `revocations:read` scope.
-    #[must_use]
     pub fn can_read_revocations(&self) -> bool {
         self.scopes & (1 << 3) != 0
     }
 
     /// Returns whether `scopes` allows anything that this key's scopes don't.
-    #[must_use]
     pub fn is_widened_by(&self, scopes: u32) -> bool {
         limit_scopes(scopes, self.scopes) != scopes
     }
 
     /// Returns whether this later version of `old` has neither replaced nor disabled its secret.
-    #[must_use]
     pub fn still_accepts(&self, old: &Self) -> bool {
         self.hash == old.hash && (old.is_disabled || !self.is_disabled)
     }
@@ -163,7 +157,6 @@ impl ApiKey {
 
     /// Returns the key with only the permissions that this secret has. A replaced secret never
     /// gains any, because whoever holds it may not be entitled to them.
-    #[must_use]
     pub fn for_secret(self: Arc<Self>, hash: &SecretHash) -> Arc<Self> {
         let secret = self.previous_secrets().find(|secret| secret.hash == *hash);
         match secret.and_then(|secret| secret.scopes) {
@@ -177,7 +170,6 @@ impl ApiKey {
 
     /// Checks whether the secret with this hash is valid at `now`. It may be the key's current or
     /// previous secret.
-    #[must_use]
     pub fn status(&self, hash: &SecretHash, now: Timestamp) -> ApiKeyStatus {
         if let Some(at) = self.expires_at.filter(|at| now >= *at) {
             return ApiKeyStatus::Expired(at);
@@ -199,7 +191,6 @@ impl ApiKey {
     }
 
     /// Returns when the last replaced secret expires, if one is still valid at `now`.
-    #[must_use]
     pub fn previous_secret_expiry(&self, now: Timestamp) -> Option<Timestamp> {
         let enabled = self
             .previous_secrets()
@@ -210,7 +201,6 @@ impl ApiKey {
 }
 
 /// Removes from `scopes` whatever `limit` doesn't allow.
-#[must_use]
 pub fn limit_scopes(scopes: u32, limit: u32) -> u32 {
     (scopes & (limit | RESTRICTIONS | NEW_KEY_AT_LOGIN)) | (limit & RESTRICTIONS)
 }
@@ -235,7 +225,6 @@ impl PreviousApiKey {
 
     /// Whether a rotation replaced the secret, and no declaration has updated the key since. Below
     /// level 27, nothing else records that.
-    #[must_use]
     pub fn was_rotated_by_hand(&self) -> bool {
         self.scopes.is_none()
     }

@@ -79,7 +79,6 @@ tagged! {
 }
 
 impl CaRing {
-    #[must_use]
     pub fn new(signing: Ca) -> Self {
         Self {
             signing,
@@ -94,7 +93,6 @@ impl CaRing {
 
     /// Returns the newest CA, which is the only one that clients need to trust at any step of a
     /// rotation. This keeps retired CAs out of their trust stores.
-    #[must_use]
     pub fn trusted(&self) -> &Ca {
         let next = self
             .secondary
@@ -104,7 +102,6 @@ impl CaRing {
     }
 
     /// Adds the next CA. Returns `None` if a rotation is already in progress.
-    #[must_use]
     pub fn with_next(self, next: SecondaryCa) -> Option<Self> {
         (self.secondary.is_none() && next.is_next).then_some(Self {
             signing: self.signing,
@@ -113,7 +110,6 @@ impl CaRing {
     }
 
     /// Makes the next CA the signing CA. Returns `None` if there is no next CA.
-    #[must_use]
     pub fn activate_next(self) -> Option<Self> {
         let next = self.secondary.filter(|secondary| secondary.is_next)?;
         Some(Self {
@@ -128,7 +124,6 @@ impl CaRing {
     }
 
     /// Removes the previous CA. Returns `None` if there isn't one.
-    #[must_use]
     pub fn retire_previous(self) -> Option<Self> {
         let has_previous = self.secondary.is_some_and(|secondary| !secondary.is_next);
         has_previous.then(|| Self::new(self.signing))
@@ -136,7 +131,6 @@ impl CaRing {
 
     /// Returns the CAs that survive a compromise, which are those whose key has only ever been
     /// encrypted with the new cluster secret.
-    #[must_use]
     pub fn without_compromised(&self, new_secret_id: [u8; 8]) -> Option<Self> {
         let is_safe =
             |ca: &&Ca| ca.first_secret_id == new_secret_id && ca.key.secret_id == new_secret_id;

@@ -38,7 +38,6 @@ pub struct Invitation {
 
 impl Invitation {
     /// Returns the reason that the node with this data directory cannot join at `now`, if any.
-    #[must_use]
     pub fn rejection_reason(
         &self,
         store_uuid: StoreUuid,

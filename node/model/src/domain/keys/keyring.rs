@@ -31,7 +31,6 @@ tagged! {
 
 impl JwtTyp {
     /// Returns the header value.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::AccessToken => "at+jwt",
@@ -44,7 +43,6 @@ impl Alg {
     pub const ALL: [Self; 3] = [Self::Es256, Self::Rs256, Self::EdDsa];
 
     /// Returns the JOSE algorithm name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Es256 => "ES256",
@@ -53,7 +51,6 @@ impl Alg {
         }
     }
 
-    #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|alg| alg.name() == name)
     }
@@ -81,7 +78,6 @@ tagged! {
 
 impl SigningKeyState {
     /// Returns the name used in the API and CLI, which report unpublished keys as `verifying`.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Next => "next",
@@ -107,7 +103,6 @@ pub struct WrappedSigningKey {
 
 impl WrappedSigningKey {
     /// Returns the placeholder that replaces a deleted private key.
-    #[must_use]
     pub fn to_tombstone(&self) -> Self {
         Self {
             secret_id: self.secret_id,
@@ -148,7 +143,6 @@ pub struct SigningKeyRecord {
 
 impl SigningKeyRecord {
     /// Returns whether this is the current or next signing key. Only those two need a private key.
-    #[must_use]
     pub fn is_signing_or_next(&self) -> bool {
         matches!(self.state, SigningKeyState::Signing | SigningKeyState::Next)
     }
@@ -165,28 +159,24 @@ pub struct Keyring {
 }
 
 impl Keyring {
-    #[must_use]
     pub fn signing(&self) -> Option<&SigningKeyRecord> {
         self.keys
             .iter()
             .find(|key| matches!(key.state, SigningKeyState::Signing))
     }
 
-    #[must_use]
     pub fn next(&self) -> Option<&SigningKeyRecord> {
         self.keys
             .iter()
             .find(|key| matches!(key.state, SigningKeyState::Next))
     }
 
-    #[must_use]
     pub fn get(&self, kid: &str) -> Option<&SigningKeyRecord> {
         self.keys.iter().find(|key| key.kid == kid)
     }
 
     /// Returns whether the key with this ID can still verify JWTs, including expired JWTs that may
     /// be exchanged.
-    #[must_use]
     pub fn can_verify(&self, kid: &str) -> bool {
         self.get(kid).is_some_and(|key| {
             !matches!(
@@ -197,7 +187,6 @@ impl Keyring {
     }
 
     /// Returns the longest lifetime of any JWT that may still be unexpired.
-    #[must_use]
     pub fn longest_jwt_ttl_seconds(&self) -> u64 {
         self.published()
             .map(|key| key.max_jwt_ttl_seconds)
@@ -207,7 +196,6 @@ impl Keyring {
 
     /// Returns the longest lifetime of any JWT that can still be verified, including expired JWTs
     /// that may be exchanged.
-    #[must_use]
     pub fn longest_verifiable_jwt_ttl_seconds(&self) -> u64 {
         let unpublished = self
             .keys

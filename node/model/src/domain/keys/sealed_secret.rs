@@ -31,7 +31,6 @@ macro_rules! kinds {
             pub const ALL: &[Self] = &[$( Self::$kind ),+];
 
             /// Returns the kind's name in the API.
-            #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $( Self::$kind => $name ),+ }
             }

@@ -47,7 +47,6 @@ impl Default for ActivePolicy {
 
 impl ActivePolicy {
     /// Creates the policy of a newly formed cluster.
-    #[must_use]
     pub fn initial(policy: Policy, since: Timestamp) -> Self {
         Self {
             version: 1,
@@ -63,7 +62,6 @@ impl ActivePolicy {
     /// - A lease acquired under a larger `max_staleness` can last up to that long (G3).
     /// - A verifier may apply the larger leeway to an existing JWT until the JWT expires.
     ///   `longest_jwt_seconds` is the longest lifetime of any JWT that is valid at `now`.
-    #[must_use]
     pub fn next_version(&self, policy: Policy, now: Timestamp, longest_jwt_seconds: u64) -> Self {
         let old = &self.policy;
         let mut bounds: Vec<PreviousBound> = self
@@ -101,7 +99,6 @@ impl ActivePolicy {
     }
 
     /// Returns the largest `max_staleness` that a node or verifier may be using at `now`.
-    #[must_use]
     pub fn max_staleness_ms(&self, now: Timestamp) -> u64 {
         self.previous_staleness_ms(now)
             .max(self.policy.max_staleness_ms)
@@ -109,7 +106,6 @@ impl ActivePolicy {
 
     /// Returns the largest `max_staleness` of any previous policy that still applies, or 0 if there
     /// is none.
-    #[must_use]
     pub fn previous_staleness_ms(&self, now: Timestamp) -> u64 {
         self.unexpired_bounds(now)
             .map(|bound| bound.max_staleness_ms)
@@ -118,7 +114,6 @@ impl ActivePolicy {
     }
 
     /// Returns the largest leeway that a verifier may be using at `now`.
-    #[must_use]
     pub fn leeway_seconds(&self, now: Timestamp) -> u64 {
         self.unexpired_bounds(now)
             .map(|bound| bound.leeway_seconds)
@@ -128,7 +123,6 @@ impl ActivePolicy {
     /// Returns how long a revocation made at `now` must be retained, which is until no verifier can
     /// accept a JWT that it covers. `longest_jwt_seconds` is the longest lifetime of any JWT that
     /// may be valid at `now`.
-    #[must_use]
     pub fn retention_ms(&self, now: Timestamp, longest_jwt_seconds: u64) -> u64 {
         retention_ms(
             longest_jwt_seconds,

@@ -26,7 +26,6 @@ pub struct StoredLifetime {
 
 impl StoredLifetime {
     /// Computes a session's lifetime, using the policy's default if `requested_ms` is `None`.
-    #[must_use]
     pub fn new(policy: &Policy, requested_ms: Option<u64>, has_user: bool) -> Self {
         let (default_ms, max_ms) = limits(policy, has_user);
         Self {
@@ -37,7 +36,6 @@ impl StoredLifetime {
 
     /// Adds as much of the margin as the policy's limit allows. From level 21 to level 26, all
     /// lifetimes are computed this way (G9).
-    #[must_use]
     pub fn with_partial_margin(policy: &Policy, requested_ms: Option<u64>, has_user: bool) -> Self {
         let (_, max_ms) = limits(policy, has_user);
         match requested_ms {
@@ -68,7 +66,6 @@ impl StoredLifetime {
     }
 
     /// Returns the name of the policy setting that caps the lifetime.
-    #[must_use]
     pub fn limit_setting(has_user: bool) -> &'static str {
         if has_user {
             "session_ttl_max_seconds"
@@ -97,7 +94,6 @@ impl StoredLifetime {
     }
 
     /// Returns whether a renewal would change `expires_at` so little that it can be skipped.
-    #[must_use]
     pub fn can_skip_renewal(self, expires_at: Timestamp, now: Timestamp) -> bool {
         let earliest = now.plus_ms(self.requested_ms - self.requested_ms / SKIP_DIVISOR);
         let latest = now.plus_ms(self.stored_ms.saturating_add(DELAY_TOLERANCE_MS));
@@ -105,7 +101,6 @@ impl StoredLifetime {
     }
 
     /// Returns whether the margin in `expires_at` covers a renewal, as `apply` asks below level 21.
-    #[must_use]
     pub fn is_within_margin(self, expires_at: Timestamp, now: Timestamp) -> bool {
         self.stored_ms > self.requested_ms
             && now.plus_ms(self.requested_ms) <= expires_at
@@ -113,7 +108,6 @@ impl StoredLifetime {
     }
 
     /// Returns the remaining lifetime as the application sees it, excluding the margin.
-    #[must_use]
     pub fn remaining_ms(self, expires_at: Timestamp, now: Timestamp) -> u64 {
         expires_at
             .ms_since(now)

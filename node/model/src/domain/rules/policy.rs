@@ -123,7 +123,6 @@ const DATA_TOTAL_MAX_BYTES: u64 = 1 << 30;
 
 impl Policy {
     /// Whether replacing `old` with this policy can end a login that already exists.
-    #[must_use]
     pub fn can_end_logins_of(&self, old: &Self) -> bool {
         let limits = |policy: &Self| {
             let evicting = policy.sessions_per_user;
@@ -139,7 +138,6 @@ impl Policy {
         pairs.any(|(new, old)| new.is_some_and(|new| old.is_none_or(|old| new < old)))
     }
 
-    #[must_use]
     pub fn from_preset(preset: Preset) -> Self {
         let (session_ttl_ms, idle_timeout_ms) = match preset {
             Preset::Aal1 => (30 * DAY_MS, None),
@@ -176,7 +174,6 @@ impl Policy {
 
     /// Returns how long an expired JWT can still be exchanged. `None` means for as long as the
     /// session is active.
-    #[must_use]
     pub fn exchange_window_ms(&self, idle_timeout_ms: Option<u64>) -> Option<u64> {
         match self.refresh_by_expired_jwt {
             RefreshByExpiredJwt::Off => Some(0),
@@ -188,7 +185,6 @@ impl Policy {
     /// Returns the longest exchange window of any session. A key is retained for this long after
     /// its last JWT expires. If neither the policy nor an idle timeout limit bounds the window,
     /// this is the maximum session lifetime.
-    #[must_use]
     pub fn exchange_window_max_ms(&self) -> u64 {
         match self.refresh_by_expired_jwt {
             RefreshByExpiredJwt::Off => 0,
@@ -241,7 +237,6 @@ pub struct AcrTable {
 
 impl AcrTable {
     /// Returns the highest level that the factors satisfy.
-    #[must_use]
     pub fn level(&self, factors: &[Factor]) -> Acr {
         let mut levels = [Acr::Aal3, Acr::Aal2].into_iter();
         let highest = levels.find(|level| self.reached_at(*level, factors).is_some());
@@ -249,7 +244,6 @@ impl AcrTable {
     }
 
     /// Returns when the factors last satisfied this level or a higher one, or `None` if they don't.
-    #[must_use]
     pub fn reached_at(&self, level: Acr, factors: &[Factor]) -> Option<Timestamp> {
         let newest = |sets: &[Vec<String>]| {
             let times = sets.iter().filter_map(|set| satisfied_at(set, factors));

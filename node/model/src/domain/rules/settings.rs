@@ -57,7 +57,6 @@ pub enum SettingUnit {
 
 impl SettingUnit {
     /// Returns the unit's name for use in messages.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Seconds => "seconds",
@@ -197,7 +196,6 @@ pub static EXTRA_SETTINGS: &[Setting] = &[
     },
 ];
 
-#[must_use]
 pub fn find_setting(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }

@@ -35,7 +35,6 @@ pub struct NodeTiming {
 
 impl NodeTiming {
     /// Returns the smallest `max_staleness` that keeps verifiers fresh during a leader election.
-    #[must_use]
     pub fn required_staleness_ms(&self) -> u64 {
         self.refresh_interval_ms
             .saturating_add(self.feed_heartbeat_ms)
@@ -46,7 +45,6 @@ impl NodeTiming {
 impl Policy {
     /// Validates the policy and returns all violations. `preset` is the preset that the operator
     /// selected, if any.
-    #[must_use]
     pub fn violations(&self, preset: Option<Preset>, timing: &NodeTiming) -> Vec<PolicyViolation> {
         let mut validator = PolicyValidator {
             policy: self,
@@ -243,7 +241,6 @@ impl PolicyValidator<'_> {
     }
 }
 
-#[must_use]
 pub fn is_valid_method(text: &str) -> bool {
     (1..=METHOD_MAX_CHARS).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }

@@ -84,9 +84,6 @@ pub(crate) enum LeaderTaskError {
 }
 
 /// Runs each enabled task, proposing one command at a time.
-///
-/// # Errors
-/// Stops at the first command that fails.
 pub(crate) async fn run_round(
     proposer: &dyn Proposer,
     ring: &Arc<SecretRing>,

@@ -56,16 +56,12 @@ impl State {
     }
 
     /// Returns the only session that a browser ID can reach by itself.
-    #[must_use]
     pub fn anonymous_session(&self, browser: BrowserHash, now: Timestamp) -> Option<Arc<Session>> {
         self.browser_sessions(browser, now)
             .find(|session| session.user_id.is_none())
     }
 
     /// Checks that the browser's ID can be used for a login or a write.
-    ///
-    /// # Errors
-    /// [`Rejection::BrowserLoggedOut`].
     pub fn check_browser(&self, browser: BrowserHash, now: Timestamp) -> Result<(), Rejection> {
         let logouts = (browser, 0)..=(browser, LogIndex::MAX);
         let latest = self.indexes.retired_browsers.range(logouts).next_back();

@@ -69,7 +69,6 @@ impl State {
 
     /// Returns the latest expiry allowed by the session's maximum age, its identity provider, and the
     /// impersonation limits.
-    #[must_use]
     pub fn latest_expiry(&self, session: &Session) -> Timestamp {
         let deadlines = [session.max_age_at, self.provider_deadline(session)];
         let limit = deadlines

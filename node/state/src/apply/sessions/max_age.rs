@@ -100,7 +100,6 @@ impl State {
     }
 
     /// Whether a maximum age of `age_ms` would make this active login expire earlier.
-    #[must_use]
     pub fn would_max_age_shorten(&self, session: &Session, age_ms: u64, now: Timestamp) -> bool {
         let deadline = session.authenticated_at().min(now).plus_ms(age_ms);
         session.user_id.is_some()

@@ -71,7 +71,6 @@ pub struct ConfirmTarget {
 }
 
 impl ConfirmTarget {
-    #[must_use]
     pub fn from_write(write: &CommittedWrite) -> Self {
         Self {
             index: write.index,

@@ -24,7 +24,6 @@ pub struct NodeConfirmation {
 
 impl NodeConfirmation {
     /// Creates the result for a node that has not confirmed the revocation.
-    #[must_use]
     pub fn unconfirmed(
         node_id: NodeId,
         status: NodeConfirmStatus,
@@ -205,7 +204,6 @@ pub enum UntrackedReason {
 impl UntrackedVerifiers {
     /// Finds the API keys that each node's report cannot account for. `lagging_node` is this node's
     /// ID if it has not applied the revocation, in which case `keys` may be incomplete.
-    #[must_use]
     pub(crate) fn collect<'a>(
         nodes: &[NodeConfirmation],
         keys: impl Iterator<Item = &'a Arc<StaleAcceptance>> + Clone,

@@ -183,9 +183,6 @@ impl Announcer {
 
     /// Asks every member to check that it can reach this node. Returns whether the leader recorded
     /// the addresses.
-    ///
-    /// # Errors
-    /// Fails with an explanation if a member cannot reach this node.
     async fn announce(&self, advertised: &Addresses) -> Result<bool, String> {
         let peers = self.local.newest_addresses();
         let requests = peers.iter().map(|(id, address)| async move {

@@ -270,7 +270,6 @@ pub struct LeaseRequest {
 impl LeaseRequest {
     /// Both arguments must be read before the request is sent, so that the lease never relies on a
     /// later time or staleness bound.
-    #[must_use]
     pub fn new(sent_at: ClockReading, max_staleness_ms: u64) -> Self {
         Self {
             sent_at,
@@ -280,7 +279,6 @@ impl LeaseRequest {
 
     /// Returns the lease granted by a response, or `None` if `applied` is still below `read_index`.
     /// `applied` is the last index that is visible locally and published to the feed.
-    #[must_use]
     pub fn into_lease(self, read_index: LogIndex, applied: LogIndex) -> Option<Lease> {
         let Self {
             sent_at,
@@ -305,7 +303,6 @@ pub struct Lease {
 impl Lease {
     /// Computes a node's freshness from its lease and the current staleness bound. The caller must
     /// read the clock before reading the state.
-    #[must_use]
     pub fn evaluate(lease: Option<&Self>, now: ClockReading, max_staleness_ms: u64) -> Freshness {
         let Some(lease) = lease else {
             return Freshness {

@@ -35,7 +35,6 @@ pub struct PairLeaderState<'a> {
 impl PairLeaderState<'_> {
     /// Returns the read index for a follower that held `vote` after its read began, or `None` if
     /// the leader must fall back to a round of heartbeats.
-    #[must_use]
     pub fn read_index(&self, follower: NodeId, vote: PairVote) -> Option<LogIndex> {
         let [voters] = self.voters else {
             return None;

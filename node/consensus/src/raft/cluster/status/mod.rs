@@ -130,7 +130,6 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     /// Whether the member is an unreachable spare, which the cluster does without and later removes.
-    #[must_use]
     pub fn is_lost_spare(&self, member: &MemberStatus) -> bool {
         let voters = self.members.iter().filter(|other| other.voter).count();
         member.is_spare

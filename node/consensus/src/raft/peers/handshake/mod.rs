@@ -45,9 +45,6 @@ pub(crate) struct AuthenticatedPeer {
 }
 
 /// Connects to a node and performs the handshake. Rejections are recorded and logged.
-///
-/// # Errors
-/// Fails if the node is unreachable, authentication fails, or either side rejects the other.
 pub(crate) async fn dial(
     local: &LocalNode,
     expected_id: Option<NodeId>,
@@ -80,9 +77,6 @@ pub(crate) async fn dial(
 }
 
 /// Like [`dial`], but backs off after a failed attempt.
-///
-/// # Errors
-/// Same as [`dial`].
 pub(crate) async fn dial_member(
     local: &LocalNode,
     id: NodeId,
@@ -156,9 +150,6 @@ pub(crate) enum InboundConnection {
 }
 
 /// Performs the handshake on an inbound connection.
-///
-/// # Errors
-/// Fails if authentication fails or either side rejects the other.
 pub(crate) async fn accept(
     local: &LocalNode,
     stream: TcpStream,

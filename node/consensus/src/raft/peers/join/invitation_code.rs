@@ -29,7 +29,6 @@ pub struct InvitationCode {
 
 impl InvitationCode {
     /// Returns the hash of the secret.
-    #[must_use]
     pub fn hash(&self) -> SecretHash {
         hash_secret(&self.secret)
     }

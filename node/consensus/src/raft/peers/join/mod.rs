@@ -322,9 +322,6 @@ pub struct JoinError(String);
 ///
 /// `peer_listener` must accept connections to `node.peer`, because the leader checks that the
 /// address is reachable.
-///
-/// # Errors
-/// Fails if a member rejects the node or no member admits it in time.
 pub async fn join(
     code: &InvitationCode,
     node: &NewNode,
@@ -374,9 +371,6 @@ enum JoinOutcome {
 
 /// Tries each member once. Returns `None` if the invitation does not exist yet or no member is
 /// reachable.
-///
-/// # Errors
-/// Fails if a member recognizes the invitation but does not admit this node.
 pub(crate) async fn try_join_once(
     code: &InvitationCode,
     node: &JoinCandidate,

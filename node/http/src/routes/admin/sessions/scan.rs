@@ -26,9 +26,6 @@ pub(crate) struct SessionScan<'a> {
 }
 
 /// Runs `work` on a blocking thread.
-///
-/// # Errors
-/// Returns [`Kind::Overloaded`] if too many scans are already running.
 pub(crate) async fn run<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SessionScan) -> T + Send + 'static,
