@@ -293,9 +293,10 @@ fn forward(
     let mut queue = ChunkQueue::default();
     loop {
         let Some((arrived_us, bytes)) = queue.chunks.front() else {
-            match queue.read(None, &mut reader, &mut buffer) {
-                true => continue,
-                false => break,
+            if queue.read(None, &mut reader, &mut buffer) {
+                continue;
+            } else {
+                break;
             }
         };
         if direction == Direction::Up

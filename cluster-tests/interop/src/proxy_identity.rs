@@ -18,9 +18,10 @@ pub(crate) fn start_backend() -> SocketAddr {
         for mut socket in listener.incoming().flatten() {
             let lines = BufReader::new(&socket).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let status = match head.iter().any(|line| line.contains(" /fails ")) {
-                true => "500 Internal Server Error",
-                false => "200 OK",
+            let status = if head.iter().any(|line| line.contains(" /fails ")) {
+                "500 Internal Server Error"
+            } else {
+                "200 OK"
             };
             let body = read_identity(&head);
             let _ = write!(

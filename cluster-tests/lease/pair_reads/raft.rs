@@ -204,9 +204,10 @@ impl Node {
                 committed,
                 round,
             } => {
-                let (matched, round) = match self.accept_vote(vote) {
-                    true => (self.append(log, committed), round),
-                    false => (0, 0),
+                let (matched, round) = if self.accept_vote(vote) {
+                    (self.append(log, committed), round)
+                } else {
+                    (0, 0)
                 };
                 return Some(Message::AppendResponse {
                     vote: self.save_vote(),

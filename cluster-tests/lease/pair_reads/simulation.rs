@@ -183,9 +183,10 @@ impl<'a> PairSimulation<'a> {
         let node = &self.machines[id].node;
         let current = node.membership();
         let index = node.log.len();
-        let new = match current.is_joint() {
-            true => current.new,
-            false => self.rng.between(1, 1 << self.machines.len()) as NodeSet,
+        let new = if current.is_joint() {
+            current.new
+        } else {
+            self.rng.between(1, 1 << self.machines.len()) as NodeSet
         };
         if node.is_membership_committed() {
             self.propose(
@@ -349,9 +350,10 @@ impl<'a> PairSimulation<'a> {
         };
         let leader = PairLeaderState {
             leader_vote: is_leader.then_some(leader_vote),
-            committed_term: match self.omits(SafetyCheck::HasCommittedInTerm) {
-                true => leader_vote.term,
-                false => node.log[node.committed].term,
+            committed_term: if self.omits(SafetyCheck::HasCommittedInTerm) {
+                leader_vote.term
+            } else {
+                node.log[node.committed].term
             },
             committed_index: node.committed as LogIndex,
             is_membership_committed: node.is_membership_committed()

@@ -57,11 +57,10 @@ impl<'a> LogoutEvidence<'a> {
                     "{name}: a login has reappeared {}after it ended",
                     delay.unwrap_or_default()
                 ),
-                match is_remembered {
-                    false => {
-                        "The old session ID was logged in again, so an old cookie may work. The cause is a real login, a late save, or a remember-me cookie."
-                    }
-                    true => "A remember-me cookie logged a user in after a revocation.",
+                if is_remembered {
+                    "A remember-me cookie logged a user in after a revocation."
+                } else {
+                    "The old session ID was logged in again, so an old cookie may work. The cause is a real login, a late save, or a remember-me cookie."
                 },
                 Self::next_fix(is_remembered),
             )
@@ -127,11 +126,10 @@ impl<'a> LogoutEvidence<'a> {
     }
 
     fn next_fix(is_remembered: bool) -> String {
-        let fix = match is_remembered {
-            true => REPLACE_REMEMBER_ME,
-            false => {
-                "Make the application issue a new session ID at each login, so that old cookies stay invalid. If it can't, and its requests take that long, raise `--quarantine`"
-            }
+        let fix = if is_remembered {
+            REPLACE_REMEMBER_ME
+        } else {
+            "Make the application issue a new session ID at each login, so that old cookies stay invalid. If it can't, and its requests take that long, raise `--quarantine`"
         };
         format!(
             "{fix}. Then revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins"

@@ -33,9 +33,10 @@ pub(super) fn check_capacity(
     );
     let mut is_full = check == Check::CapacityLow && percent >= FULL_PERCENT;
     if let Some(largest) = &capacity.largest_consumer {
-        let name = match is_shown(&largest.application) {
-            true => format!("`{}`", largest.application),
-            false => "another application".to_owned(),
+        let name = if is_shown(&largest.application) {
+            format!("`{}`", largest.application)
+        } else {
+            "another application".to_owned()
         };
         effect += &format!(
             " The largest consumer is {name}, with {} {unit}.",

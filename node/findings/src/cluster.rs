@@ -249,10 +249,11 @@ impl ClusterChecker<'_> {
             .steps(self.peer_rejection_step())
             .steps(self.restart_steps())
             .step("If those nodes are running, check one of them: run `curfew doctor` on its machine, or open its console.")
-            .step(match self.has_current_backup(lost_at) {
-                true => "If a majority of the machines are permanently lost, stop the remaining nodes and run `curfew restore DESTINATION --replace`. The backup is up to date, so a restore preserves sessions.",
-                false => "If a majority of the machines are permanently lost, look for a backup with `curfew backup check DESTINATION`, because this node can't confirm that one is up to date. If you find a recent one, stop the remaining nodes and run `curfew restore DESTINATION --replace`.",
-            })
+            .step(if self.has_current_backup(lost_at) {
+"If a majority of the machines are permanently lost, stop the remaining nodes and run `curfew restore DESTINATION --replace`. The backup is up to date, so a restore preserves sessions."
+} else {
+"If a majority of the machines are permanently lost, look for a backup with `curfew backup check DESTINATION`, because this node can't confirm that one is up to date. If you find a recent one, stop the remaining nodes and run `curfew restore DESTINATION --replace`."
+})
             .step("Only if you have no usable backup, run `curfew recover quorum`, which revokes all sessions.")
     }
 
@@ -365,10 +366,11 @@ impl ClusterChecker<'_> {
             if reports.any(|health| health.rejected_peers.contains(&id)) {
                 return format!("Node {id} is running, but can't take part in the cluster. The `node_not_reached` finding gives the cause and the fix.");
             }
-            let target = match self.has_details {
-                true => format!("`{}`", member.peer),
-                false => "it".to_owned(),
-            };
+            let target = if self.has_details {
+format!("`{}`", member.peer)
+} else {
+"it".to_owned()
+};
             format!(
                 "Restart node {}, or restore the network connection to {target}. The node will catch up automatically.",
                 member.node_id
@@ -572,9 +574,10 @@ impl ClusterChecker<'_> {
     }
 
     fn format_report(&self, id: NodeId, text: &str) -> String {
-        match self.has_details {
-            true => format!("Node {id} reports: {text}."),
-            false => SEE_STATUS.to_owned(),
+        if self.has_details {
+            format!("Node {id} reports: {text}.")
+        } else {
+            SEE_STATUS.to_owned()
         }
     }
 

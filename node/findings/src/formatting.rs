@@ -38,11 +38,12 @@ pub(super) fn format_since(timestamp: Option<Timestamp>) -> String {
 
 /// Quotes text for a shell if necessary.
 pub fn shell_quote(text: &str) -> String {
-    match text
+    if text
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
     {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

@@ -33,18 +33,20 @@ impl LogoutChecker<'_> {
         let providers = self.state.providers().map(|record| &**record);
         let providers: Vec<_> =
             (providers.filter(|record| is_shown(&record.provider.application))).collect();
-        let unlinked = match providers.is_empty() {
-            true => BTreeSet::new(),
-            false => self.state.applications_with_unlinked_logins(self.now),
+        let unlinked = if providers.is_empty() {
+            BTreeSet::new()
+        } else {
+            self.state.applications_with_unlinked_logins(self.now)
         };
         let provider_findings = providers.iter().flat_map(|record| {
             let has_unlinked = unlinked.contains(&record.provider.application);
             [
                 self.check_provider_errors(record),
                 self.check_untested_provider(record, has_unlinked),
-                match has_unlinked {
-                    true => self.check_unlinked_logins(record),
-                    false => self.check_missing_logins(record),
+                if has_unlinked {
+                    self.check_unlinked_logins(record)
+                } else {
+                    self.check_missing_logins(record)
                 },
                 check_signal_stream(record),
                 self.check_logout_url(record),

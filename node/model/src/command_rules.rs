@@ -305,9 +305,10 @@ impl Start {
 impl SessionLimits {
     /// Returns what an update with these limits needs. A lower limit can end the session.
     pub fn permission(self) -> Permission<'static> {
-        match self.is_empty() {
-            true => WRITE,
-            false => Permission::AllOf(&[SessionsWrite, SessionsRevoke]),
+        if self.is_empty() {
+            WRITE
+        } else {
+            Permission::AllOf(&[SessionsWrite, SessionsRevoke])
         }
     }
 }

@@ -406,9 +406,10 @@ fn unknown_command_error(name: &str, args: Args<'_>) -> CommandError {
             && name
                 .bytes()
                 .all(|byte| byte.is_ascii_uppercase() || byte == b'.');
-        match is_name && !OPTIONAL_COMMANDS.contains(&name) {
-            true => CommandError::rejection(RejectionKind::Command, text),
-            false => CommandError::new(text),
+        if is_name && !OPTIONAL_COMMANDS.contains(&name) {
+            CommandError::rejection(RejectionKind::Command, text)
+        } else {
+            CommandError::new(text)
         }
     }
 }

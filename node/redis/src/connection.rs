@@ -149,9 +149,10 @@ impl RedisService {
             if std::mem::take(&mut has_waited) {
                 client.arrival.advance_to(earliest_arrival(&self.clock));
             }
-            let drained_at = match client.arrival.is_aging(self.clock.boot()) {
-                true => self.drain(&mut stream, &mut requests)?,
-                false => None,
+            let drained_at = if client.arrival.is_aging(self.clock.boot()) {
+                self.drain(&mut stream, &mut requests)?
+            } else {
+                None
             };
             buffers.set((requests.pending_bytes() * REQUEST_COPIES).max(buffers.bytes()));
             if let Some(node) = self.node.get() {

@@ -241,9 +241,10 @@ pub(crate) fn ensure_not_replaced(
         0 => policy.rotate_on_reauthentication && predates_factor(verified, session),
         index => change_claim(verified) < index,
     };
-    match is_replaced {
-        true => Err(unknown_credential().with_replaced(true).mark_final()),
-        false => Ok(()),
+    if is_replaced {
+        Err(unknown_credential().with_replaced(true).mark_final())
+    } else {
+        Ok(())
     }
 }
 

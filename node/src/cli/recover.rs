@@ -52,9 +52,10 @@ fn set_aside(console: &mut Console<'_>, args: &SetAsideArgs) -> Result<(), CliEr
     target.push(format!("-before-{}", now.replace([':', '.'], "")));
     let replacement = args.replace_with.as_deref();
     let existed = curfew_store::set_aside(&data_dir, target.as_ref(), replacement);
-    console.print(&match existed.map_err(BootError::from)? {
-        true => format!("moved {} to {}", data_dir.display(), target.display()),
-        false => format!("{} did not exist", data_dir.display()),
+    console.print(&if existed.map_err(BootError::from)? {
+        format!("moved {} to {}", data_dir.display(), target.display())
+    } else {
+        format!("{} did not exist", data_dir.display())
     })?;
     replacement.map_or(Ok(()), |replacement| {
         let (from, to) = (replacement.display(), data_dir.display());
@@ -224,11 +225,10 @@ fn rejoin_instructions(config: &Config) -> &'static str {
 
 fn confirmation_prompt(node: NodeId, plan: RecoveryPlan) -> String {
     if let Some(index) = plan.before {
-        let resurrection_warning = match plan.accepts_resurrection {
-            true => {
-                "\nThis disk may also be missing earlier revocations. If so, those sessions become active again."
-            }
-            false => "",
+        let resurrection_warning = if plan.accepts_resurrection {
+            "\nThis disk may also be missing earlier revocations. If so, those sessions become active again."
+        } else {
+            ""
         };
         return format!(
             "This makes node {node} the only member of a new cluster, discarding entry {index} and \

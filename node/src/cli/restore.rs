@@ -170,9 +170,10 @@ fn run_as_owner(
 }
 
 fn gap_policy(args: &RestoreArgs) -> GapPolicy {
-    match args.accept_resurrection {
-        true => GapPolicy::Accept,
-        false => GapPolicy::Reject,
+    if args.accept_resurrection {
+        GapPolicy::Accept
+    } else {
+        GapPolicy::Reject
     }
 }
 

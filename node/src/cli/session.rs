@@ -116,12 +116,13 @@ fn list_path(args: &ListArgs) -> String {
         ("application", args.application.as_deref()),
     ];
     // Only the route for one user lists ended sessions.
-    let (path, status) = match filters.iter().any(|(_, value)| value.is_some()) {
-        true => ("/v1/sessions", None),
-        false => (
+    let (path, status) = if filters.iter().any(|(_, value)| value.is_some()) {
+        ("/v1/sessions", None)
+    } else {
+        (
             "/v1/users/sessions",
             Some(if args.all { "all" } else { "active" }),
-        ),
+        )
     };
     let limit = args.limit.to_string();
     let common = [

@@ -139,9 +139,10 @@ impl LifecycleTest<'_> {
                         EndCause::Revocation => self.revoke()?,
                         EndCause::Logout => drop(other_browser.open("/logout")?),
                     }
-                    match with_concurrent_read {
-                        true => self.check_logged_out(&mut other_browser, "before the late save"),
-                        false => Ok(()),
+                    if with_concurrent_read {
+                        self.check_logged_out(&mut other_browser, "before the late save")
+                    } else {
+                        Ok(())
                     }
                 })?;
             self.check_logged_out(browser, &format!("after a {cause:?} and a late save"))?;

@@ -196,9 +196,10 @@ impl Identity {
     }
 
     pub fn set_cluster_id(&self, id: ClusterId) -> io::Result<()> {
-        match *self.0.state().cluster_id.get_or_insert(id) == id {
-            true => Ok(()),
-            false => Err(io::ErrorKind::AlreadyExists.into()),
+        if *self.0.state().cluster_id.get_or_insert(id) == id {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::AlreadyExists.into())
         }
     }
 }

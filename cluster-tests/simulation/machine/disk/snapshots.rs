@@ -51,9 +51,10 @@ impl SnapshotFile {
     }
 
     pub fn verify_checksum(&self) -> Result<(), StoreError> {
-        match self.is_damaged.load(Ordering::Relaxed) {
-            true => Err(checksum_error()),
-            false => Ok(()),
+        if self.is_damaged.load(Ordering::Relaxed) {
+            Err(checksum_error())
+        } else {
+            Ok(())
         }
     }
 

@@ -313,9 +313,10 @@ fn consensus_settings(id: Host, plan: &Plan) -> ConsensusSettings {
         peer: peer_address(id),
         api: api(id),
     });
-    let (peers, join) = match id <= plan.initial_nodes {
-        true => (initial_peers.collect(), Vec::new()),
-        false => (Vec::new(), (1..id).map(peer_address).collect()),
+    let (peers, join) = if id <= plan.initial_nodes {
+        (initial_peers.collect(), Vec::new())
+    } else {
+        (Vec::new(), (1..id).map(peer_address).collect())
     };
     let zone = match id {
         2 | 5 if id <= plan.initial_nodes => "b",

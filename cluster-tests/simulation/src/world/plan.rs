@@ -71,18 +71,20 @@ impl Plan {
         let policies = PolicyRanges::generate(staleness_min_ms);
         Self {
             initial_nodes: *pick(&[3, 3, 3, 4, 5, 5]).expect("the list is not empty"),
-            one_way_ms: match is_fault_free || one_in(3) {
-                true => latency_max_ms,
-                false => below(2),
+            one_way_ms: if is_fault_free || one_in(3) {
+                latency_max_ms
+            } else {
+                below(2)
             }..=latency_max_ms,
             packet_loss_one_in: if !faults.is_empty() && one_in(4) {
                 log_uniform(50..=2_000)
             } else {
                 0
             },
-            sync_ms: match is_fault_free || one_in(2) {
-                true => 1,
-                false => log_uniform(2..=40),
+            sync_ms: if is_fault_free || one_in(2) {
+                1
+            } else {
+                log_uniform(2..=40)
             },
             faults,
             scenario,

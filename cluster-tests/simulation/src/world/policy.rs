@@ -39,16 +39,20 @@ impl PolicyRanges {
 
     pub(super) fn random_policy(&self) -> Policy {
         let long_ms = || log_uniform(LONG_LIFETIME_MS..=720 * LONG_LIFETIME_MS);
-        let lifetime_ms = || match self.has_short_lifetimes {
-            true => log_uniform(LIFETIME_MIN_MS..=30_000),
-            false => long_ms(),
+        let lifetime_ms = || {
+            if self.has_short_lifetimes {
+                log_uniform(LIFETIME_MIN_MS..=30_000)
+            } else {
+                long_ms()
+            }
         };
         let session_ttl_ms = lifetime_ms();
         let limit = SessionLimit {
             max: uniform(1..=4),
-            mode: match self.may_evict && !one_in(4) {
-                true => LimitMode::EvictOldest,
-                false => LimitMode::Reject,
+            mode: if self.may_evict && !one_in(4) {
+                LimitMode::EvictOldest
+            } else {
+                LimitMode::Reject
             },
         };
         let key_lead_ms = uniform(10_000..=20_000);

@@ -34,9 +34,10 @@ pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
         verifier.verify(jwt);
     }
     let host = pick(&hosts.nodes).expect("there are nodes");
-    let calls_max = match host.machine.is_running() {
-        true => CALLS_IN_FLIGHT_MAX,
-        false => PAUSED_CALLS_MAX,
+    let calls_max = if host.machine.is_running() {
+        CALLS_IN_FLIGHT_MAX
+    } else {
+        PAUSED_CALLS_MAX
     };
     if host.calls_in_flight() >= calls_max || !host.machine.is_running() && !one_in(50) {
         return;
@@ -55,9 +56,10 @@ pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
 
 /// Rarely picks a nonexistent session, because reading one forces a read barrier.
 fn pick_session_to_read(recorder: &Recorder) -> Option<CallNumber> {
-    let session = match one_in(2) {
-        true => pick_recent(&recorder.targets)?,
-        false => pick_recent(&recorder.starts)?.0,
+    let session = if one_in(2) {
+        pick_recent(&recorder.targets)?
+    } else {
+        pick_recent(&recorder.starts)?.0
     };
     let exists = recorder.history.calls[session].index().is_some();
     (exists || one_in(8)).then_some(session)

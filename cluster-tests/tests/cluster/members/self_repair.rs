@@ -51,9 +51,10 @@ fn check_members(cluster: &TestCluster, voters: &[u64], learners: &[u64]) -> Res
     let is_expected = |view: &BTreeSet<(u64, bool)>| {
         view.is_superset(&expected) && view.difference(&expected).all(|(_, is_voter)| !is_voter)
     };
-    match views.iter().all(is_expected) {
-        true => Ok(()),
-        false => Err(format!("expected {expected:?}, found {views:?}")),
+    if views.iter().all(is_expected) {
+        Ok(())
+    } else {
+        Err(format!("expected {expected:?}, found {views:?}"))
     }
 }
 

@@ -465,9 +465,10 @@ impl<R: io::Read> io::Read for ErrorReporter<R> {
 
 fn describe_gap(search: &Search, last_index: LogIndex) -> Option<String> {
     let end = search.end.filter(|end| last_index < *end)?;
-    let problem = match search.errors.is_empty() {
-        true => "has a gap, because a segment is missing",
-        false => "has damaged files",
+    let problem = if search.errors.is_empty() {
+        "has a gap, because a segment is missing"
+    } else {
+        "has damaged files"
     };
     Some(format!(
         "{problem}: it ends at log index {end}, but can be restored only up to {last_index}"

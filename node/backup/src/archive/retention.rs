@@ -78,9 +78,10 @@ impl Retention {
         if self.pinned.contains(&file) {
             return true;
         }
-        match file.is_base() {
-            true => file.index >= self.continuous_from || self.hourly_bases.contains(&file.index),
-            false => file.index > self.continuous_from,
+        if file.is_base() {
+            file.index >= self.continuous_from || self.hourly_bases.contains(&file.index)
+        } else {
+            file.index > self.continuous_from
         }
     }
 }

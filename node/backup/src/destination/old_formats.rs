@@ -101,12 +101,13 @@ pub(crate) fn contiguous_end(
     from: LogIndex,
     mut read: impl FnMut(&RevocationLogFile) -> Option<LogIndex>,
 ) -> Result<LogIndex, Gap> {
-    log_files
-        .iter()
-        .try_fold(from, |end, file| match file.after > end {
-            true => Err(Gap(end, file.after)),
-            false => Ok(read(file).unwrap_or(0).max(end)),
-        })
+    log_files.iter().try_fold(from, |end, file| {
+        if file.after > end {
+            Err(Gap(end, file.after))
+        } else {
+            Ok(read(file).unwrap_or(0).max(end))
+        }
+    })
 }
 
 /// The revocations between two reads of the state. Empty records are not written.

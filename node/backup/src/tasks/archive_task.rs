@@ -207,9 +207,10 @@ impl ArchiveTask {
         step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,
     ) -> Result<(), String> {
         let may_write = *self.may_write.borrow();
-        match may_write {
-            true => self.run_step(step).await,
-            false => Ok(()),
+        if may_write {
+            self.run_step(step).await
+        } else {
+            Ok(())
         }
     }
 

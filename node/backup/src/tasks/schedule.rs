@@ -72,9 +72,10 @@ impl BackupScheduler {
         may_write: &watch::Sender<bool>,
     ) {
         let interval_seconds = self.settings.interval_seconds;
-        let check_interval = match is_s3(&self.settings.destination) {
-            true => BUCKET_CHECK_INTERVAL.min(Duration::from_secs(interval_seconds)),
-            false => CHECK_INTERVAL,
+        let check_interval = if is_s3(&self.settings.destination) {
+            BUCKET_CHECK_INTERVAL.min(Duration::from_secs(interval_seconds))
+        } else {
+            CHECK_INTERVAL
         };
         let mut last_failure = None;
         let mut backoff = Duration::ZERO;

@@ -81,9 +81,10 @@ impl RefreshToken {
 /// Hashes a generated session secret. A rotating session's secret is hashed with a prefix, so that
 /// a secret extracted from a refresh token cannot be used as a session token.
 pub fn hash_session_secret(secret: &[u8; 32], is_rotating: bool) -> TokenHash {
-    TokenHash(match is_rotating {
-        true => sha256(&[&[0], &secret[..]].concat()),
-        false => sha256(secret),
+    TokenHash(if is_rotating {
+        sha256(&[&[0], &secret[..]].concat())
+    } else {
+        sha256(secret)
     })
 }
 

@@ -123,10 +123,11 @@ pub fn require_level(level: u32) {
 
 /// Returns the level that most requests require, as a hint for [`with_encoded`](super::with_encoded).
 pub fn likely_request_level(has_idempotency_key: bool) -> u32 {
-    match has_idempotency_key {
-        true => 25,
+    if has_idempotency_key {
+        25
+    } else {
         // Write sequence IDs.
-        false => 22,
+        22
     }
 }
 

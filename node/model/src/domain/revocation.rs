@@ -139,9 +139,12 @@ impl Revocation {
     /// JWTs.
     fn redact(&self, users: UserGroup) -> Vec<Self> {
         let is_visible = |session: &RevokedSession| session.users == users;
-        let visible_fields = |is_visible: bool, user_id: &str| match is_visible {
-            true => (user_id.to_owned(), self.reason.clone()),
-            false => (REDACTED_USER.to_owned(), None),
+        let visible_fields = |is_visible: bool, user_id: &str| {
+            if is_visible {
+                (user_id.to_owned(), self.reason.clone())
+            } else {
+                (REDACTED_USER.to_owned(), None)
+            }
         };
         let session_revocation = |session_id, (user_id, reason)| {
             Self::new(

@@ -14,9 +14,10 @@ const HINT_PREFIX_MAX_BYTES: usize = 24;
 pub(crate) async fn incr_or_decr(call: CommandCall<'_>) -> CommandReply {
     let amount = call.args.get(2).map_or(Ok(1), parse_integer)?;
     let name = call.args.name();
-    let amount = match is_option(name, "DECR") || is_option(name, "DECRBY") {
-        true => amount.checked_neg(),
-        false => Some(amount),
+    let amount = if is_option(name, "DECR") || is_option(name, "DECRBY") {
+        amount.checked_neg()
+    } else {
+        Some(amount)
     };
     let amount = amount.ok_or(CommandError::new("ERR decrement would overflow"))?;
     let increment = CounterIncrement {

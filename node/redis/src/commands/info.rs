@@ -42,9 +42,10 @@ pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
 fn default_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
     let availability = &call.connection.availability;
     let node = call.store.call.service;
-    let loading = match availability.has_leader(node) {
-        true => "0",
-        false => "1\r\nloading_eta_seconds:1",
+    let loading = if availability.has_leader(node) {
+        "0"
+    } else {
+        "1\r\nloading_eta_seconds:1"
     };
     // Reporting a replica role makes clients and load balancers choose another node.
     let role = match call.check_availability() {

@@ -28,9 +28,10 @@ const CONFIG_PARAMETERS: [(&str, &str); 7] = [
 pub(crate) async fn ping(call: CommandCall<'_>) -> CommandReply {
     // A request in flight must be able to finish on a stopping node. CodeIgniter keeps its session
     // lock if `PING` fails.
-    match call.connection.has_used_keys.get() {
-        true => call.check_leader()?,
-        false => call.check_availability()?,
+    if call.connection.has_used_keys.get() {
+        call.check_leader()?
+    } else {
+        call.check_availability()?
     }
     match call.args.get(1) {
         None => Ok(Reply::Status("PONG")),

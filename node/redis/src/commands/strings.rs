@@ -103,9 +103,10 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
         return Ok(status_reply(put(call.store, true).await?));
     }
     let transaction = call.store.atomically(async |store| {
-        let previous = match options.return_previous {
-            true => get_string(store, key).await?,
-            false => store.get(key).await?,
+        let previous = if options.return_previous {
+            get_string(store, key).await?
+        } else {
+            store.get(key).await?
         };
         let is_stored = put(store, previous.is_some()).await?;
         Ok(if options.return_previous {

@@ -180,13 +180,15 @@ fn update(
         if others.len() >= PREVIOUS_SECRETS_MAX && seconds > 0 {
             return Err(too_many_secrets(", or set overlap_seconds to 0"));
         }
-        let change = match old.hashes().any(|hash| hash == new.hash) {
-            true => "return to an earlier secret",
-            false => "rotate to a new secret",
+        let change = if old.hashes().any(|hash| hash == new.hash) {
+            "return to an earlier secret"
+        } else {
+            "rotate to a new secret"
         };
-        match has_expired(old.expires_at) || old.is_disabled {
-            true => plan.note("key", change),
-            false => plan.note("key", format!("{change}; the current one {overlap_end}")),
+        if has_expired(old.expires_at) || old.is_disabled {
+            plan.note("key", change)
+        } else {
+            plan.note("key", format!("{change}; the current one {overlap_end}"))
         }
         if plan.method == Method::Put {
             for hash in old.hashes() {
@@ -204,16 +206,18 @@ fn update(
     }
     if is_shortened {
         let change = format!("every secret that was replaced earlier {overlap_end}");
-        match is_blocked {
+        if is_blocked {
             // Another owner may have declared the current secret, which stays the same.
-            true => plan.report(format!("key: {change}")),
-            false => plan.note("key", change),
+            plan.report(format!("key: {change}"))
+        } else {
+            plan.note("key", change)
         }
     }
     let is_edited = is_adopted || (new.scopes, new.expires_at) != (old.scopes, old.expires_at);
-    let overlap_ms = match is_rotated || is_shortened {
-        true => Some(seconds * 1000),
-        false => is_edited.then_some(API_KEY_OVERLAP_MAX_MS),
+    let overlap_ms = if is_rotated || is_shortened {
+        Some(seconds * 1000)
+    } else {
+        is_edited.then_some(API_KEY_OVERLAP_MAX_MS)
     };
     let update = overlap_ms.map(|overlap_ms| Declare::ApiKeyUpdate((new, overlap_ms)));
     // This comes last, because it enables only the secret that is current by then.
@@ -325,9 +329,10 @@ fn build(
     let mut registered = DeclaredApplication::names(state);
     registered.sort();
     if !is_known {
-        let choices = match registered.is_empty() {
-            true => known,
-            false => &registered,
+        let choices = if registered.is_empty() {
+            known
+        } else {
+            &registered
         };
         let remedy = "To add it, run `curfew applications add`";
         return Err(problems::unknown_application(choices, remedy));
@@ -344,12 +349,13 @@ fn build(
     if reaches_all_applications(bits) {
         let had = |scope| session_scopes(old_bits).any(|had| had == scope);
         let is_widened = !session_scopes(bits).all(had);
-        let restriction = match scopes.has_admin() || old.is_some() || registered.is_empty() {
-            true => "Set own_sessions to true (--own-sessions)".to_owned(),
-            false => format!(
+        let restriction = if scopes.has_admin() || old.is_some() || registered.is_empty() {
+            "Set own_sessions to true (--own-sessions)".to_owned()
+        } else {
+            format!(
                 "Set application (--application) to one of {}",
                 problems::list_names(&registered)
-            ),
+            )
         };
         require(
             (wanted.all_applications)

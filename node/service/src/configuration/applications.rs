@@ -205,9 +205,10 @@ fn validate(name: &str, audience: &str) -> Result<(), Problem> {
             "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
         ),
     )?;
-    match RESERVED_AUDIENCES.contains(&audience) {
-        true => Err(problems::audience_taken()),
-        false => Ok(()),
+    if RESERVED_AUDIENCES.contains(&audience) {
+        Err(problems::audience_taken())
+    } else {
+        Ok(())
     }
 }
 

@@ -214,9 +214,10 @@ impl ServiceCall<'_> {
                     change: WebhookChange::Add(NewWebhook { url, .. }) | WebhookChange::SetUrl(url),
                 }) if !is_review => {
                     plan.begin::<DeclaredWebhook>(name);
-                    let hint = match url.contains('@') {
-                        true => "; set the username and password with `curfew webhooks headers`",
-                        false => "",
+                    let hint = if url.contains('@') {
+                        "; set the username and password with `curfew webhooks headers`"
+                    } else {
+                        ""
                     };
                     let invalid = |error| Problem::invalid_field(format!("url: {error}{hint}"));
                     let check = async { outbound.check_url(url).await.map(drop).map_err(invalid) };
@@ -249,9 +250,10 @@ impl ServiceCall<'_> {
             return Err(Problem::new(Kind::Conflict, detail));
         }
         if counts.logins_to_non_session > 0 {
-            let fate = match set.keys.revoke_logins {
-                true => "are revoked",
-                false => "can no longer be revoked",
+            let fate = if set.keys.revoke_logins {
+                "are revoked"
+            } else {
+                "can no longer be revoked"
             };
             let count = counts.logins_to_non_session;
             plan.warn(&format!(

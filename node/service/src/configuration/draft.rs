@@ -210,13 +210,15 @@ impl<'a> Plan<'a> {
         }
         let before = T::read(&self.draft, name).unwrap_or_default().fields();
         let given = declared.fields();
-        let mut wanted = match is_new || T::IS_PATCH {
-            true => Fields::new(),
-            false => before.clone(),
+        let mut wanted = if is_new || T::IS_PATCH {
+            Fields::new()
+        } else {
+            before.clone()
         };
-        let released = match is_new {
-            true => Vec::new(),
-            false => self.release::<T>(name, &given, &mut wanted, true),
+        let released = if is_new {
+            Vec::new()
+        } else {
+            self.release::<T>(name, &given, &mut wanted, true)
         };
         if !T::IS_PATCH {
             for (field, default) in T::defaults(&self.draft, name).fields() {
@@ -503,9 +505,10 @@ impl<'a> Plan<'a> {
 
     /// A review lists the steps that its caller can't take, and never takes them.
     pub(super) fn authorize(&self, permission: Permission<'_>) -> Result<(), Problem> {
-        match self.context.is_review() {
-            true => Ok(()),
-            false => (self.context.caller).authorize(permission, || &self.draft.state),
+        if self.context.is_review() {
+            Ok(())
+        } else {
+            (self.context.caller).authorize(permission, || &self.draft.state)
         }
     }
 
@@ -534,9 +537,10 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn require_enabled<T: Object>(&self, name: &str) -> Result<(), Problem> {
-        match T::is_disabled(&self.draft.state, name) {
-            true => Err(disabled_error(&T::path(name))),
-            false => Ok(()),
+        if T::is_disabled(&self.draft.state, name) {
+            Err(disabled_error(&T::path(name)))
+        } else {
+            Ok(())
         }
     }
 
@@ -545,9 +549,10 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn locate(&self, message: &str) -> String {
-        match self.is_declaration() && !self.label.is_empty() {
-            true => format!("{}: {message}", self.label),
-            false => message.to_owned(),
+        if self.is_declaration() && !self.label.is_empty() {
+            format!("{}: {message}", self.label)
+        } else {
+            message.to_owned()
         }
     }
 

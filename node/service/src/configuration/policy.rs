@@ -103,9 +103,10 @@ fn apply(old: &Settings, wanted: DeclaredPolicy, timing: &NodeTiming) -> Result<
         "sessions_per_user_mode: refuse requires a limit; set sessions_per_user_max too",
     )?;
     // A file that leaves the policy alone must not fail because of this node's timers.
-    let violations = match policy == old.policy && overrides.preset.is_none() {
-        true => Vec::new(),
-        false => policy.violations(overrides.preset, timing),
+    let violations = if policy == old.policy && overrides.preset.is_none() {
+        Vec::new()
+    } else {
+        policy.violations(overrides.preset, timing)
     };
     let messages = (violations.iter())
         .map(|violation| format!("{}: {}", violation.setting, violation.message));

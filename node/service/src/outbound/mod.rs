@@ -156,9 +156,10 @@ impl OutboundClient {
             let ca_pem = self.rules.ca_pem.as_ref();
             let extra_roots =
                 ca_pem.and_then(|pem| curfew_verifier::ca_certificates(pem.as_bytes()));
-            let builder = match is_encrypted {
-                true => builder.tls_certs_merge(extra_roots.unwrap_or_default()),
-                false => builder.tls_certs_only([]),
+            let builder = if is_encrypted {
+                builder.tls_certs_merge(extra_roots.unwrap_or_default())
+            } else {
+                builder.tls_certs_only([])
             };
             builder
                 .build()

@@ -90,12 +90,13 @@ pub(super) fn logout_subjects(provider: &Provider, claims: &Claims) -> Vec<Subje
     let matches_provider = claims.get("iss").is_some_and(|iss| *iss == provider.issuer)
         && has_audience(claims, &provider.client_id)
         && claims.contains_key("events");
-    match matches_provider {
-        true => provider.logout_subjects(
+    if matches_provider {
+        provider.logout_subjects(
             parse_id(claims.get("sub")).as_deref(),
             parse_id(claims.get("sid")).as_deref(),
-        ),
-        false => Vec::new(),
+        )
+    } else {
+        Vec::new()
     }
 }
 

@@ -104,9 +104,10 @@ impl ServiceCall<'_> {
             None => None,
         };
         let may_end_logins = request.sessions_per_user_max.is_some() || browser.is_some();
-        let restrictions = match may_end_logins {
-            true => self.caller.login_restrictions(),
-            false => LoginRestrictions::default(),
+        let restrictions = if may_end_logins {
+            self.caller.login_restrictions()
+        } else {
+            LoginRestrictions::default()
         };
         let generated_token = request.custom_token.is_none().then(random::token_bytes);
         let start = Start {

@@ -69,9 +69,10 @@ impl<'a> StoredSessions<'a> {
         let is_taken = |draft: &RefCell<TransactionDraft>| {
             *(draft.borrow_mut().databases.entry(hash)).or_insert(self.database) != self.database
         };
-        Ok(match token == hash && self.draft.is_some_and(is_taken) {
-            true => database_variant(hash, self.database),
-            false => token,
+        Ok(if token == hash && self.draft.is_some_and(is_taken) {
+            database_variant(hash, self.database)
+        } else {
+            token
         })
     }
 
@@ -156,9 +157,10 @@ impl<'a> StoredSessions<'a> {
             return Err(wrong_application_error());
         }
         if !state.is_session_in(&session, self.database) {
-            return Err(match session.client_id == self.application() {
-                true => problems::key_moved(),
-                false => wrong_application_error(),
+            return Err(if session.client_id == self.application() {
+                problems::key_moved()
+            } else {
+                wrong_application_error()
             });
         }
         let data = state.session_data(session.rev);

@@ -345,16 +345,17 @@ impl StoredSessions<'_> {
             Ok(put)
         };
         Ok(
-            match self
+            if self
                 .with_fresh_deadline(async |store| store.store(build_command).await)
                 .await?
             {
-                true => result,
-                false => match self.find_active(&token)? {
+                result
+            } else {
+                match self.find_active(&token)? {
                     Some(current) if !current.is_imported => ImportOutcome::Changed,
                     _ if self.has_ended_in_cluster(token) => ImportOutcome::Ended,
                     _ => ImportOutcome::Revoked,
-                },
+                }
             },
         )
     }

@@ -195,9 +195,10 @@ impl StoredSessions<'_> {
             let state = self.call.state();
             let is_current = state.fields_version(self.application()) == key.fields_version
                 && !state.is_in_other_database(&key.token, self.application(), self.database);
-            match is_current {
-                true => Ok(state.non_session_value(&key.slot, now).cloned()),
-                false => Err(problems::key_moved()),
+            if is_current {
+                Ok(state.non_session_value(&key.slot, now).cloned())
+            } else {
+                Err(problems::key_moved())
             }
         };
         match self.draft {

@@ -103,12 +103,13 @@ impl StoredSessions<'_> {
             if !has_returned && !state.must_record_read(&token, self.application(), now) {
                 return Ok(());
             }
-            match state.has_applications() {
-                true => Command::NoteApplicationRead(ApplicationRead {
+            if state.has_applications() {
+                Command::NoteApplicationRead(ApplicationRead {
                     token,
                     client_id: self.application().to_owned(),
-                }),
-                false => Command::NoteSessionRead(token),
+                })
+            } else {
+                Command::NoteSessionRead(token)
             }
         };
         self.write_before_read(command).await

@@ -119,9 +119,10 @@ impl StoredSessions<'_> {
             user_id: None,
             rev: read.index,
             is_deleted: true,
-            kind: match may_carry {
-                true => CloseKind::Unused(service.clock.boot().us_since(read.at)),
-                false => CloseKind::Ordinary,
+            kind: if may_carry {
+                CloseKind::Unused(service.clock.boot().us_since(read.at))
+            } else {
+                CloseKind::Ordinary
             },
         };
         self.announce_close(page, may_carry).await;

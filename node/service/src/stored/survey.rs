@@ -84,9 +84,10 @@ impl ServiceCall<'_> {
         }
         let unmatched = self.sample(application, paths, |paths, key, data| {
             paths.retain(|path| extract_text(key, &data.data.0, slice::from_ref(path)).is_none());
-            match paths.is_empty() {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if paths.is_empty() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         });
         unmatched.await
@@ -103,9 +104,10 @@ impl ServiceCall<'_> {
                     *scanned += 1;
                     tokens.extend(find_unlinked_token(key, &data.data.0));
                 }
-                match *scanned == UNLINKED_READ_MAX || tokens.len() == UNLINKED_KINDS_MAX {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
+                if *scanned == UNLINKED_READ_MAX || tokens.len() == UNLINKED_KINDS_MAX {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
                 }
             },
         );

@@ -263,9 +263,10 @@ impl StoredSessions<'_> {
                 self.report_late_write(tombstone);
             }
             if late_saves.iter().any(|(_, may_be_login)| *may_be_login) {
-                return Err(match is_single_key {
-                    true => problems::late_save(),
-                    false => partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save()),
+                return Err(if is_single_key {
+                    problems::late_save()
+                } else {
+                    partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save())
                 });
             }
         } else {

@@ -476,9 +476,10 @@ impl StoredSessions<'_> {
         } else {
             let has_users = self.call.state().has_visible_users(self.application());
             // Encryption changes a value at every save, so all such values count as equal.
-            let compared = match metadata.is_unreadable {
-                true => may_be_encrypted_session(key, value, has_users).then_some(&[][..]),
-                false => (!has_users && !value.is_empty()).then_some(value),
+            let compared = if metadata.is_unreadable {
+                may_be_encrypted_session(key, value, has_users).then_some(&[][..])
+            } else {
+                (!has_users && !value.is_empty()).then_some(value)
             };
             let compared = compared.filter(|_| !reader.has_no_logins());
             metadata.value_digest = compared.map(|value| digest(key, value));

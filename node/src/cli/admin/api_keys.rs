@@ -123,9 +123,10 @@ fn resume(
     let paths: Vec<String> = ids_or_names.iter().map(find).collect::<Result<_, _>>()?;
     for (id_or_name, path) in ids_or_names.iter().zip(paths) {
         let response = client.post(&format!("{path}/resume"), &serde_json::Map::new())?;
-        console.print(&match target.json {
-            true => response.text,
-            false => format!("{} is resumed", render::escape_text(id_or_name)),
+        console.print(&if target.json {
+            response.text
+        } else {
+            format!("{} is resumed", render::escape_text(id_or_name))
         })?;
     }
     Ok(())

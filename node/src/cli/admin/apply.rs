@@ -30,9 +30,10 @@ pub(crate) fn run(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), Cli
 
 fn export(console: &mut Console<'_>, args: &ApplyArgs) -> Result<(), CliError> {
     let response = admin_client(&args.target)?.get("/admin/v1/apply")?;
-    match args.target.json {
-        true => console.print(&response.text),
-        false => console.print(to_toml(&response.parse()?)?.trim_end()),
+    if args.target.json {
+        console.print(&response.text)
+    } else {
+        console.print(to_toml(&response.parse()?)?.trim_end())
     }
 }
 

@@ -65,9 +65,10 @@ impl DeclarationFile {
         if let Some((_, offset)) = fields.max_by_key(|(field, _)| field.len()) {
             message = self.describe(*offset, &message);
         }
-        match is_invalid {
-            true => CliError::Usage(message),
-            false => CliError::Problem { message, document },
+        if is_invalid {
+            CliError::Usage(message)
+        } else {
+            CliError::Problem { message, document }
         }
     }
 

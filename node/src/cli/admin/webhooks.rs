@@ -85,9 +85,10 @@ pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), C
             (response, text)
         }
         WebhooksCommand::Skip { name, id } => {
-            let text = match id.ends_with("_dropped") {
-                true => "the message was skipped, so the receiver will not be notified of the gap",
-                false => "the message was skipped; the receiver gets events.dropped next",
+            let text = if id.ends_with("_dropped") {
+                "the message was skipped, so the receiver will not be notified of the gap"
+            } else {
+                "the message was skipped; the receiver gets events.dropped next"
             };
             let response = client.post(&path(&name, "skip"), &SkipRequest { id })?;
             (response, text.to_owned())

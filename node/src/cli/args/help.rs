@@ -240,9 +240,12 @@ fn hide_unused_flags(command: Command, path: &str) -> Command {
     } else {
         "url"
     };
-    let command = command.mut_args(|arg| match arg.is_global_set() && arg.get_id() == unused {
-        true => arg.hide(true),
-        false => arg,
+    let command = command.mut_args(|arg| {
+        if arg.is_global_set() && arg.get_id() == unused {
+            arg.hide(true)
+        } else {
+            arg
+        }
     });
     let shared: Vec<Arg> = command
         .get_arguments()

@@ -295,15 +295,16 @@ impl TargetArgs {
     /// Prevents a silent fallback to the local node when the other listener's flag points to a
     /// different node.
     fn check_listener_flags(&self, needs_admin: bool) -> Result<(), CliError> {
-        let ((required_flag, variable, has_required_flag), (other_flag, urls)) = match needs_admin {
-            true => (
+        let ((required_flag, variable, has_required_flag), (other_flag, urls)) = if needs_admin {
+            (
                 ("--admin-url", ADMIN_URL_VARIABLE, self.admin_url.is_some()),
                 ("--url", &self.url[..]),
-            ),
-            false => (
+            )
+        } else {
+            (
                 ("--url", URL_VARIABLE, !self.url.is_empty()),
                 ("--admin-url", self.admin_url.as_slice()),
-            ),
+            )
         };
         if urls.is_empty() || has_required_flag || non_empty_variable(variable).is_some() {
             return Ok(());

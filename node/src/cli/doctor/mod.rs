@@ -69,9 +69,10 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
         level: findings::worst_level(&results),
         findings: &results,
     };
-    let text = match args.json {
-        true => serde_json::to_string(&report).expect("findings are JSON"),
-        false => findings::render(&results),
+    let text = if args.json {
+        serde_json::to_string(&report).expect("findings are JSON")
+    } else {
+        findings::render(&results)
     };
     findings::exit_result(console.print(&text), &results)
 }

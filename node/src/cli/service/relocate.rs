@@ -65,9 +65,10 @@ fn copy_and_delete(
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
-    match has_store(from) {
-        true => copy_recursive(&from.join(HEADER), &to.join(PENDING_HEADER))?,
-        false => File::create(to.join(PENDING_HEADER))?.sync_all()?,
+    if has_store(from) {
+        copy_recursive(&from.join(HEADER), &to.join(PENDING_HEADER))?
+    } else {
+        File::create(to.join(PENDING_HEADER))?.sync_all()?
     }
     for name in list_dir(from)?.iter().filter(|name| *name != HEADER) {
         copy_recursive(&from.join(name), &to.join(name))?;

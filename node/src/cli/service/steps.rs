@@ -311,11 +311,12 @@ fn check_settings(data_dir: &Path) -> Result<(), String> {
         .uid(uid)
         .gid(gid)
         .status();
-    match result.is_ok_and(|status| status.success()) {
-        true => Ok(()),
-        false => Err(format!(
+    if result.is_ok_and(|status| status.success()) {
+        Ok(())
+    } else {
+        Err(format!(
             "the user {USER} cannot write to {}: check the permissions of the directory and its parents",
             destination.display()
-        )),
+        ))
     }
 }

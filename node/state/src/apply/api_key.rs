@@ -89,9 +89,10 @@ impl State {
     ) -> Result<CommandResult, Rejection> {
         let mut key = ApiKey::clone(&*self.require_api_key(id)?);
         self.record_rotations_by_hand(&key);
-        match is_disabled {
-            true => key.is_disabled = true,
-            false => key.enable(),
+        if is_disabled {
+            key.is_disabled = true
+        } else {
+            key.enable()
         }
         self.put_api_key(key);
         self.ledger.emit(Event::ApiKeyRevoked(id));

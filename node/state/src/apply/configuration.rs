@@ -187,9 +187,10 @@ impl State {
         let owners = owners.filter(|_| self.versions_configuration());
         for mut owner in Vec::from_iter(owners.map(|owner| DeclarationOwner::clone(owner))) {
             owner.fields.remove(&object);
-            match owner.fields.is_empty() {
-                true => drop(self.tables.owners.remove(owner.index, &mut self.ledger)),
-                false => self.tables.owners.put(owner, &mut self.ledger),
+            if owner.fields.is_empty() {
+                drop(self.tables.owners.remove(owner.index, &mut self.ledger))
+            } else {
+                self.tables.owners.put(owner, &mut self.ledger)
             }
         }
     }
@@ -214,9 +215,10 @@ impl State {
             hash,
             overlap_ms,
         };
-        let mut new = match is_rotated {
-            false => ApiKey::clone(&old),
-            true => rotation.apply_to(&old, entry.at),
+        let mut new = if is_rotated {
+            rotation.apply_to(&old, entry.at)
+        } else {
+            ApiKey::clone(&old)
         };
         let mut secrets: Vec<PreviousApiKey> = new.previous_secrets().cloned().collect();
         secrets.retain(|_| overlap_ms > 0);

@@ -201,9 +201,10 @@ impl State {
             if revoked_count > 0 {
                 record.revoked_at = received_at;
             }
-            match is_signal {
-                true => record.signal_at = at,
-                false => record.logout_at = at,
+            if is_signal {
+                record.signal_at = at
+            } else {
+                record.logout_at = at
             }
             let stream = record.provider.signals.as_ref();
             if !(is_signal && stream.is_some_and(|stream| stream.has_back_channel)) {

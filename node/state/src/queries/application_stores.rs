@@ -114,9 +114,10 @@ impl State {
     /// How long after a session ends the same user is blocked from logging in under the same key.
     pub fn quarantine_ms(&self, application: &str) -> u64 {
         let store = self.application_store(application);
-        match self.needs_no_store_settings() {
-            true => store.map_or(DEFAULT_QUARANTINE_MS, |store| store.quarantine_ms()),
-            false => store.map_or(0, |store| store.quarantine_ms),
+        if self.needs_no_store_settings() {
+            store.map_or(DEFAULT_QUARANTINE_MS, |store| store.quarantine_ms())
+        } else {
+            store.map_or(0, |store| store.quarantine_ms)
         }
     }
 

@@ -22,9 +22,10 @@ impl State {
         let variant = database_variant(key, database);
         let has_variant = self.session_by_token(&variant).is_some()
             || self.stored_record(&variant, application).is_some();
-        match has_variant || self.is_in_other_database(&key, application, database) {
-            true => variant,
-            false => key,
+        if has_variant || self.is_in_other_database(&key, application, database) {
+            variant
+        } else {
+            key
         }
     }
 

@@ -26,11 +26,13 @@ impl State {
     /// Whether an import must propose `OpenImport` before continuing. An import without a source
     /// does not rely on recorded logouts, so it can continue after they have been discarded.
     pub fn must_open_import(&self, application: &str, has_source: bool, now: Timestamp) -> bool {
-        self.find_import(application)
-            .is_none_or(|import| match import.is_open {
-                true => now.ms_since(import.last_run_at) >= LAST_RUN_GRANULARITY_MS,
-                false => has_source,
-            })
+        self.find_import(application).is_none_or(|import| {
+            if import.is_open {
+                now.ms_since(import.last_run_at) >= LAST_RUN_GRANULARITY_MS
+            } else {
+                has_source
+            }
+        })
     }
 
     /// Returns the applications in which an import or reindex may still discover sessions.

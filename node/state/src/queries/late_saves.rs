@@ -43,9 +43,10 @@ impl State {
                 !was_deleted(tombstone) || key_record(tombstone).writer == put.writer
             })
             .find_map(|tombstone| {
-                let reason = match self.needs_no_store_settings() {
-                    true => self.drop_reason(&tombstone, current, put),
-                    false => self.drop_reason_below_27(&tombstone, current, put),
+                let reason = if self.needs_no_store_settings() {
+                    self.drop_reason(&tombstone, current, put)
+                } else {
+                    self.drop_reason_below_27(&tombstone, current, put)
                 }?;
                 Some((tombstone, reason))
             })
@@ -94,9 +95,10 @@ impl State {
         let store = self.application_store(&tombstone.client_id);
         let has_flag = put.metadata.has_login_flag
             || store.is_some_and(|store| has_condition(&store.fields.user));
-        match is_exempt_from_quarantine(tombstone, put, has_read && !has_flag) {
-            true => (!has_read && !key.was_read).then_some(DropReason::NotRead),
-            false => (!key.metadata.was_reopened).then_some(DropReason::Quarantine),
+        if is_exempt_from_quarantine(tombstone, put, has_read && !has_flag) {
+            (!has_read && !key.was_read).then_some(DropReason::NotRead)
+        } else {
+            (!key.metadata.was_reopened).then_some(DropReason::Quarantine)
         }
     }
 

@@ -271,9 +271,10 @@ impl OperationTotals {
     }
 
     pub fn add_revoked(&mut self, session: &Session) {
-        let name = match session.is_console() {
-            true => "console",
-            false => &session.client_id,
+        let name = if session.is_console() {
+            "console"
+        } else {
+            &session.client_id
         };
         *self.applications.entry(name.to_owned()).or_default() += 1;
         self.revoked += 1;

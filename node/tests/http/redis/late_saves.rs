@@ -344,9 +344,10 @@ fn logout_in_any_style_holds_after_a_slow_request_has_deleted_the_old_key() {
         assert_eq!(logout.call(&["EXISTS", &old]), ":0\r\n");
         let key = if is_strict { new_key() } else { old };
         assert_eq!(logout.call(&["GET", &key]), NIL);
-        match deletes {
-            true => assert_eq!(logout.call(&["DEL", &key]), ":0\r\n"),
-            false => assert_eq!(logout.call(&["SETEX", &key, "1440", ""]), OK),
+        if deletes {
+            assert_eq!(logout.call(&["DEL", &key]), ":0\r\n")
+        } else {
+            assert_eq!(logout.call(&["SETEX", &key, "1440", ""]), OK)
         }
         let reply = request.call(&["SETEX", &new, "1440", &login]);
         assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");

@@ -122,9 +122,10 @@ impl<'a> Generator<'a> {
                 user_id: Some(self.user()),
                 rev: state.last_applied(),
                 is_deleted: self.one_in(2),
-                kind: match self.one_in_at_27(2) {
-                    true => CloseKind::Late,
-                    false => CloseKind::Ordinary,
+                kind: if self.one_in_at_27(2) {
+                    CloseKind::Late
+                } else {
+                    CloseKind::Ordinary
                 },
             }),
             Kind::ResumeApiKey => {
@@ -373,12 +374,13 @@ impl Generator<'_> {
                     Reach::UserGroup(self.application()),
                 ]),
             },
-            action: match is_revocation {
-                true => Action::Revoke(None),
-                false => Action::Change(SessionChange {
+            action: if is_revocation {
+                Action::Revoke(None)
+            } else {
+                Action::Change(SessionChange {
                     claims: Some(format!(r#"{{"plan":"{}"}}"#, self.name("plan"))),
                     limits: self.limits(),
-                }),
+                })
             },
             by: "root".to_owned(),
             request: self.request_guard(),

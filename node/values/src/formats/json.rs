@@ -102,9 +102,10 @@ fn read_string<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
         }
     }
     let text = &input[..input.len() - reader.rest().len() - 1];
-    Some(match has_escapes {
-        true => Value::EscapedJson(str::from_utf8(text).ok()?),
-        false => Value::Text(text),
+    Some(if has_escapes {
+        Value::EscapedJson(str::from_utf8(text).ok()?)
+    } else {
+        Value::Text(text)
     })
 }
 

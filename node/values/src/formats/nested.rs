@@ -40,9 +40,10 @@ pub(crate) fn read<T>(
         None => decode_base64(&text),
     };
     let text = decoded.as_deref().unwrap_or(&text);
-    let unknown = match !is_placeholder(text) {
-        true => NestedError::Unreadable,
-        false => NestedError::NotSerialized,
+    let unknown = if !is_placeholder(text) {
+        NestedError::Unreadable
+    } else {
+        NestedError::NotSerialized
     };
     let is_attribute = matches!(field, Value::SpringAttribute(_));
     let (read, error): (Parser, _) = match text {

@@ -100,9 +100,10 @@ pub(super) fn read_variables<'a, 'n>(
     tree.open(GroupKind::Map, None)?;
     let uses_pipes = is_pipe_delimited(value);
     while !reader.is_empty() {
-        let name = match uses_pipes {
-            true => reader.take_until(b'|')?,
-            false => reader.take_prefixed(1)?,
+        let name = if uses_pipes {
+            reader.take_until(b'|')?
+        } else {
+            reader.take_prefixed(1)?
         };
         tree.add(Value::Text(name))?;
         read_value(&mut reader, &mut tree)?;

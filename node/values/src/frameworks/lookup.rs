@@ -23,9 +23,10 @@ impl Lookup {
 
     /// Returns `Found` with an empty string if the value is truthy.
     pub(super) fn flag(fields: &Fields, value: Value) -> Self {
-        match fields.is_truthy(value) {
-            true => Self::Found(String::new()),
-            false => Self::Absent,
+        if fields.is_truthy(value) {
+            Self::Found(String::new())
+        } else {
+            Self::Absent
         }
     }
 

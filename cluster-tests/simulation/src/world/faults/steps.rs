@@ -23,9 +23,10 @@ pub(super) fn pick_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
 }
 
 pub(super) fn pick_leader_or_follower(hosts: &mut Hosts) -> Result<Host, Violation> {
-    match one_in(2) {
-        true => Ok(wait_for_leader(hosts)?.id),
-        false => pick_follower(hosts),
+    if one_in(2) {
+        Ok(wait_for_leader(hosts)?.id)
+    } else {
+        pick_follower(hosts)
     }
 }
 

@@ -188,9 +188,10 @@ impl Archiver {
         progress.barrier_at = barrier_at.or(progress.barrier_at);
         progress.has_quorum = barrier_at.is_some();
         let is_contested = progress.is_contested();
-        let bytes_max = match is_contested {
-            true => CONTESTED_BYTES_MAX,
-            false => usize::MAX,
+        let bytes_max = if is_contested {
+            CONTESTED_BYTES_MAX
+        } else {
+            usize::MAX
         };
         let is_writer = progress.status.is_writer;
         let is_head_due = has_elapsed(progress.head_written_ms, HEAD_INTERVAL_MS, now_ms);

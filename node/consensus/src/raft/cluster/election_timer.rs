@@ -47,12 +47,13 @@ pub(crate) fn timer_config(settings: &ConsensusSettings) -> Config {
 /// Returns the minimum and maximum time to add to the election timeout for network latency. The
 /// range widens with latency, so that two candidates rarely start before hearing from each other.
 fn latency_allowance_ms(settings: &ConsensusSettings, round_trip_ms: u64) -> (u64, u64) {
-    match settings.adaptive_election_timeouts {
-        true => (
+    if settings.adaptive_election_timeouts {
+        (
             extra_timeout_ms(round_trip_ms),
             extra_timeout_ms(round_trip_ms) + 2 * round_trip_ms,
-        ),
-        false => (0, 0),
+        )
+    } else {
+        (0, 0)
     }
 }
 

@@ -120,9 +120,10 @@ impl HealthTracker {
             let is_progressing =
                 seen.is_receiving_snapshot || history.matched != seen.member.matched;
             history.matched = seen.member.matched;
-            history.stalled_ms = match is_working || is_progressing {
-                true => 0,
-                false => history.stalled_ms + elapsed_ms,
+            history.stalled_ms = if is_working || is_progressing {
+                0
+            } else {
+                history.stalled_ms + elapsed_ms
             };
             if is_working {
                 history.working_ms += elapsed_ms;

@@ -99,9 +99,10 @@ impl MemberMonitor {
                 .and_then(|by_node| by_node.get(&id).cloned().flatten())
                 .map(|log_id| log_id.index());
             let announced = self.local.peer_info(id);
-            let report = match id == local_id {
-                true => Some(self.local.report()),
-                false => self.local.known_peers.report(id),
+            let report = if id == local_id {
+                Some(self.local.report())
+            } else {
+                self.local.known_peers.report(id)
             };
             let mut info = MemberInfo {
                 node_id: id,

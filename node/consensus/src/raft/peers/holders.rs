@@ -92,9 +92,10 @@ impl Holders {
         if holder.challengers.len() >= CHALLENGERS_MAX {
             holder.challengers.clear();
         }
-        match holder.alive_at > *holder.challengers.entry(process).or_insert(now) {
-            true => Claim::Copied,
-            false => Claim::Contested,
+        if holder.alive_at > *holder.challengers.entry(process).or_insert(now) {
+            Claim::Copied
+        } else {
+            Claim::Contested
         }
     }
 

@@ -596,9 +596,10 @@ impl LocalNode {
     /// Returns the newest format level that every member can read.
     pub(crate) fn writable_level(&self) -> u32 {
         let is_initialized = self.view.read().cluster().is_some();
-        match is_initialized {
-            true => self.oldest_protocol(),
-            false => self.common_protocol(),
+        if is_initialized {
+            self.oldest_protocol()
+        } else {
+            self.common_protocol()
         }
     }
 

@@ -134,9 +134,10 @@ impl Translation for Declare {
             let file = (call.body().await).and_then(|body| body.deserialize::<Configuration>());
             let is_dry_run = file.as_ref().map(|file| file.dry_run == Some(true));
             // A caller who can't change anything must not push changes out of the audit log.
-            match is_dry_run.unwrap_or(allowed.is_err()) {
-                true => call.service().audit.discard(),
-                false => allowed?,
+            if is_dry_run.unwrap_or(allowed.is_err()) {
+                call.service().audit.discard()
+            } else {
+                allowed?
             }
             (method, declared) = (Method::Apply, file?);
         }
@@ -152,9 +153,12 @@ impl Translation for Declare {
     async fn respond(&self, call: &Call, done: Done<'_>) -> HandlerResult {
         let result = done.configured.map(|configured| configured.result.clone());
         let mut result = result.unwrap_or_default();
-        result.secret = (done.write.secret).map(|secret| match call.has_path_param("webhook") {
-            true => encode_secret(&secret),
-            false => encode_api_key(secret),
+        result.secret = (done.write.secret).map(|secret| {
+            if call.has_path_param("webhook") {
+                encode_secret(&secret)
+            } else {
+                encode_api_key(secret)
+            }
         });
         Ok(HttpResponse::Ok()
             .insert_header((CACHE_CONTROL, "no-store"))

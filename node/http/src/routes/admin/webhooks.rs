@@ -184,9 +184,10 @@ pub(crate) struct ResumeOrRemoveWebhook<const RESUMES: bool>;
 impl<const RESUMES: bool> Translation for ResumeOrRemoveWebhook<RESUMES> {
     async fn parse(call: &mut Call) -> Result<(Self, Change), Problem> {
         call.require_empty_body().await?;
-        let change = match RESUMES {
-            true => WebhookChange::Resume,
-            false => WebhookChange::Remove,
+        let change = if RESUMES {
+            WebhookChange::Resume
+        } else {
+            WebhookChange::Remove
         };
         Ok((Self, Change::Webhook(call.path_param("webhook")?, change)))
     }

@@ -192,9 +192,10 @@ fn request_body(route: &Route, schemas: &mut Schemas) -> Option<Value> {
         let string_schema =
             json!({"type": "string", "description": "The JWT that the provider signed."});
         let form = json!({"type": "object", "properties": {"logout_token": string_schema}, "required": ["logout_token"]});
-        let content = match route.pattern.ends_with("/logout") {
-            true => json!({"application/x-www-form-urlencoded": {"schema": form}}),
-            false => json!({"application/secevent+jwt": {"schema": string_schema}}),
+        let content = if route.pattern.ends_with("/logout") {
+            json!({"application/x-www-form-urlencoded": {"schema": form}})
+        } else {
+            json!({"application/secevent+jwt": {"schema": string_schema}})
         };
         return Some(json!({"required": true, "content": content}));
     }

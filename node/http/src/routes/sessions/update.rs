@@ -70,9 +70,10 @@ impl WriteRequest for UpdateSession {
         let is_immediate = apply == Some(Apply::Now)
             || confirm.is_everywhere()
             || written.session()?.session.changed_at == written.index;
-        let receipt = match is_immediate {
-            true => Some(ChangeReceipt::wait(call, &mut written, confirm).await?),
-            false => None,
+        let receipt = if is_immediate {
+            Some(ChangeReceipt::wait(call, &mut written, confirm).await?)
+        } else {
+            None
         };
         let SessionWithStatus { session, status } = written.session()?;
         let secret = written.secret().filter(|secret| {

@@ -220,9 +220,10 @@ impl State {
                 plan.add(self, rev);
             }
         }
-        match is_enough(plan) || plan.is_full() {
-            true => Ok(()),
-            false => Err(Rejection::Overloaded(resource.into())),
+        if is_enough(plan) || plan.is_full() {
+            Ok(())
+        } else {
+            Err(Rejection::Overloaded(resource.into()))
         }
     }
 

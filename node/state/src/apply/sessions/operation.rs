@@ -345,9 +345,10 @@ impl State {
     }
 
     fn enforce_operation_limit(&mut self) {
-        let max = match self.is_memory_above(100) {
-            true => OPERATIONS_WITHOUT_MEMORY_MAX.min(OPERATIONS_MAX),
-            false => OPERATIONS_MAX,
+        let max = if self.is_memory_above(100) {
+            OPERATIONS_WITHOUT_MEMORY_MAX.min(OPERATIONS_MAX)
+        } else {
+            OPERATIONS_MAX
         };
         if self.tables.operations.len() > max
             && let Some((index, _)) = self.oldest_finished_operation()

@@ -33,9 +33,12 @@ impl State {
         } = revoke;
         let revoked = RevocationDetails {
             by: revoked_by,
-            reason: reason.map(|text| match self.has_typed_reasons() {
-                true => EndReason::Text(text),
-                false => EndReason::from_stored(text),
+            reason: reason.map(|text| {
+                if self.has_typed_reasons() {
+                    EndReason::Text(text)
+                } else {
+                    EndReason::from_stored(text)
+                }
             }),
         };
         match selector {

@@ -149,15 +149,14 @@ impl State {
         is_new_login: bool,
     ) -> Result<Arc<Session>, Rejection> {
         let actor = self.resolve_actor(entry, &start)?;
-        let evicted = match is_new_login {
-            true => {
-                let previous = replaced
-                    .iter()
-                    .filter(|session| is_previous_login(session, &start));
-                let previous: Vec<_> = previous.map(|session| session.rev).collect();
-                self.check_user_session_limit(entry, &start, &previous)?
-            }
-            false => Vec::new(),
+        let evicted = if is_new_login {
+            let previous = replaced
+                .iter()
+                .filter(|session| is_previous_login(session, &start));
+            let previous: Vec<_> = previous.map(|session| session.rev).collect();
+            self.check_user_session_limit(entry, &start, &previous)?
+        } else {
+            Vec::new()
         };
         if replaced.iter().any(|replaced| replaced.user_id.is_some()) {
             let share = if start.user_id.is_some() {
@@ -338,9 +337,12 @@ impl State {
         let revocations = evicted
             .iter()
             .filter_map(|session| session_revocation(session, None));
-        let reason = |session: &Session| match is_previous_login(session, start) {
-            true => EndReason::NewLogin,
-            false => EndReason::Replaced,
+        let reason = |session: &Session| {
+            if is_previous_login(session, start) {
+                EndReason::NewLogin
+            } else {
+                EndReason::Replaced
+            }
         };
         let replacements = replaced
             .iter()

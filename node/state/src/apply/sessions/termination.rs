@@ -46,9 +46,10 @@ impl State {
         id: &SessionId,
     ) -> Result<Arc<Session>, Rejection> {
         let session = self.require_active_session(entry, id)?;
-        match self.settle_session(entry, &session)? {
-            true => self.require_active_session(entry, id),
-            false => Ok(session),
+        if self.settle_session(entry, &session)? {
+            self.require_active_session(entry, id)
+        } else {
+            Ok(session)
         }
     }
 

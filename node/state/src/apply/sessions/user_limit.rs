@@ -87,9 +87,12 @@ impl State {
         let is_limited = |session: &Session| {
             !session.is_console() && session.actor.is_none() && is_counted(session)
         };
-        let is_in_reach = |application: &str| match restrictions.own_sessions {
-            true => application == start.client_id,
-            false => self.in_same_user_group(application, &start.client_id),
+        let is_in_reach = |application: &str| {
+            if restrictions.own_sessions {
+                application == start.client_id
+            } else {
+                self.in_same_user_group(application, &start.client_id)
+            }
         };
         let is_active = |session: &Arc<Session>| {
             self.session_status(session, entry.at) == SessionStatus::Active

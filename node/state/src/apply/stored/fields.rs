@@ -237,9 +237,10 @@ impl State {
                 ..Session::clone(&old)
             };
             // A reindex that also changes the user has already revoked the JWTs.
-            match loses_tag && old.changed_at != entry.index {
-                true => self.update_and_revoke_jwts(entry, &old, new),
-                false => self.update_and_notify(&old, new),
+            if loses_tag && old.changed_at != entry.index {
+                self.update_and_revoke_jwts(entry, &old, new)
+            } else {
+                self.update_and_notify(&old, new)
             }
         }
     }

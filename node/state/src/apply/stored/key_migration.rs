@@ -68,9 +68,10 @@ impl State {
         if has_user {
             let revoked = RevocationDetails {
                 by: OPERATOR.to_owned(),
-                reason: Some(match keeps_value {
-                    true => EndReason::Converted,
-                    false => REASON_DISCARDED.into(),
+                reason: Some(if keeps_value {
+                    EndReason::Converted
+                } else {
+                    REASON_DISCARDED.into()
                 }),
             };
             self.revoke_one(entry, Some(session.clone()), revoked)?;

@@ -100,9 +100,10 @@ impl State {
         application: &str,
         database: u16,
     ) -> Result<(), Rejection> {
-        match self.is_in_other_database(token, application, database) {
-            true => Err(Rejection::VersionConflict(0)),
-            false => Ok(()),
+        if self.is_in_other_database(token, application, database) {
+            Err(Rejection::VersionConflict(0))
+        } else {
+            Ok(())
         }
     }
 

@@ -92,9 +92,10 @@ impl State {
     }
 
     pub(super) fn audit_relogin(&mut self, entry: Entry, revoked: &Session, new: &Session) {
-        let source = match key_record(new).metadata.is_remembered {
-            true => "from a remember-me cookie after",
-            false => "under the key of",
+        let source = if key_record(new).metadata.is_remembered {
+            "from a remember-me cookie after"
+        } else {
+            "under the key of"
         };
         self.append_audit(vec![AuditRecord {
             at: entry.at,

@@ -337,9 +337,10 @@ impl State {
                 ..ClosedKey::new(&tombstone, false)
             });
         }
-        Ok(Some(match self.may_drop_login(put, reason) {
-            true => SaveOutcome::Refused,
-            false => SaveOutcome::NotSaved,
+        Ok(Some(if self.may_drop_login(put, reason) {
+            SaveOutcome::Refused
+        } else {
+            SaveOutcome::NotSaved
         }))
     }
 

@@ -555,16 +555,17 @@ fn replacing_a_token_ends_earlier_jwts_and_impersonations() {
         let mut env = TestEnv::at_newest_level();
         let session = env.start("sam", 1);
         env.run(impersonate(2, 1));
-        let result = env.apply(match is_step_up {
-            true => Command::Patch(Patch {
+        let result = env.apply(if is_step_up {
+            Command::Patch(Patch {
                 token: Some(token(9)),
                 add_factor: Some(Factor {
                     method: "otp".to_owned(),
                     at: env.now,
                 }),
                 ..patch(&session)
-            }),
-            false => Command::StartOperation(Box::new(replace_token(1, 9, None))),
+            })
+        } else {
+            Command::StartOperation(Box::new(replace_token(1, 9, None)))
         });
         let session = env.session(1);
         assert_eq!(session.token, token(9));

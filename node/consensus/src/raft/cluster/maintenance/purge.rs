@@ -51,9 +51,10 @@ pub(crate) async fn purge_log(local: &LocalNode, monitor: &MemberMonitor) {
         .max(log.tail_start_index(SLOW_MEMBER_BYTES_MAX));
     let matched = reachable_matched_indexes(local, monitor);
     let purge_index = last_index_to_purge(target.min(snapshot), retention_floor, matched);
-    let floor = match local.store.health.is_writable() {
-        true => purge_index.min(retention_floor),
-        false => purge_index,
+    let floor = if local.store.health.is_writable() {
+        purge_index.min(retention_floor)
+    } else {
+        purge_index
     };
     local.retention_floor.store(floor, Ordering::Relaxed);
     if purged.is_none_or(|purged| purged < purge_index)

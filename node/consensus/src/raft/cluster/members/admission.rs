@@ -103,9 +103,10 @@ impl Admission {
                 newcomer.peer
             ));
         }
-        let promotion = match has_root_key && self.is_manual_learner_at(&newcomer.peer) {
-            true => Promotion::Manual,
-            false => Promotion::WhenCaughtUp,
+        let promotion = if has_root_key && self.is_manual_learner_at(&newcomer.peer) {
+            Promotion::Manual
+        } else {
+            Promotion::WhenCaughtUp
         };
         self.membership
             .remove_replaced_members(&JoiningNode {
@@ -134,9 +135,10 @@ impl Admission {
             .membership
             .propose_change(ChangeMembers::AddNodes([(id, member)].into()), true)
             .await?;
-        match has_root_key {
-            true => Ok(index),
-            false => self.consume_invitation(&newcomer, id).await,
+        if has_root_key {
+            Ok(index)
+        } else {
+            self.consume_invitation(&newcomer, id).await
         }
     }
 

@@ -82,11 +82,14 @@ impl ChangeDispatcher {
         let memory_to_vote = local.view.read().memory_to_vote();
         let has_excess = intended.is_some_and(|count| voters.len() as u64 >= count);
         // Any member can tell that the cluster has a quorum, but only a spare can take the vote.
-        let is_candidate = |id: &NodeId| match voters.contains(id) {
-            true => has_excess,
-            false => local
-                .member(*id)
-                .is_some_and(|member| member.promotion != Promotion::Manual),
+        let is_candidate = |id: &NodeId| {
+            if voters.contains(id) {
+                has_excess
+            } else {
+                local
+                    .member(*id)
+                    .is_some_and(|member| member.promotion != Promotion::Manual)
+            }
         };
         let others = local.newest_addresses().into_iter().map(|(id, _)| id);
         let probes = others.filter(is_candidate).map(async |id| {

@@ -560,9 +560,10 @@ impl MembershipManager {
         };
         let current_level = (self.local.view.read().cluster()).map(|cluster| cluster.format_level);
         let disabled_tasks = &self.local.settings.disabled_tasks;
-        let level = match disabled_tasks.contains(PeriodicTask::RaiseLevel) {
-            true => OLDEST_PROTOCOL,
-            false => self.local.common_protocol(),
+        let level = if disabled_tasks.contains(PeriodicTask::RaiseLevel) {
+            OLDEST_PROTOCOL
+        } else {
+            self.local.common_protocol()
         };
         if !self.local.is_leader() || current_level.is_none_or(|current| current >= level) {
             return;

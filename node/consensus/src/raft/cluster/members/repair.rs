@@ -127,9 +127,10 @@ impl MemberRepair {
             excess_ms: self.excess_ms,
             has_voters_file: local.settings.has_voters_file,
         };
-        self.excess_ms = match roster.has_excess() {
-            true => self.excess_ms + elapsed_ms,
-            false => 0,
+        self.excess_ms = if roster.has_excess() {
+            self.excess_ms + elapsed_ms
+        } else {
+            0
         };
         let reachable = roster.voters().filter(|node| node.is_reachable).count();
         (reachable * 2 > roster.voters().count()).then_some((membership, roster, members))

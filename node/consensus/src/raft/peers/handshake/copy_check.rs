@@ -23,9 +23,10 @@ pub(super) fn check_identity_is_free(
         return None;
     }
     let now = local.clock.boot();
-    let claim = match id == local.node_id() {
-        true => Claim::Copied,
-        false => local.holders.check_claim(id, process, now),
+    let claim = if id == local.node_id() {
+        Claim::Copied
+    } else {
+        local.holders.check_claim(id, process, now)
     };
     match claim {
         Claim::Uncontested => None,

@@ -96,9 +96,10 @@ pub(crate) async fn dial_with_backoff(
     connection_kind: ConnectionKind,
 ) -> Result<AuthenticatedPeer, WireError> {
     if let Err(not_due) = local.backoff.begin_attempt(id) {
-        return Err(match local.known_peers.has_reported_removal(id) {
-            true => WireError::Removed(not_due.last_error),
-            false => WireError::BackingOff(not_due.last_error),
+        return Err(if local.known_peers.has_reported_removal(id) {
+            WireError::Removed(not_due.last_error)
+        } else {
+            WireError::BackingOff(not_due.last_error)
         });
     }
     let result = dial(local, Some(id), address, connection_kind).await;
@@ -238,9 +239,10 @@ async fn initiate(
     }
     handle_result(local, expected_id, &peer_hello, receive(&mut frames).await?)?;
     if expected_id.is_some_and(|id| id != peer_hello.node_id) {
-        let other = match peer_hello.is_empty {
-            true => "a node with an empty data directory".to_owned(),
-            false => format!("another node, node {},", peer_hello.node_id),
+        let other = if peer_hello.is_empty {
+            "a node with an empty data directory".to_owned()
+        } else {
+            format!("another node, node {},", peer_hello.node_id)
         };
         return Err(WireError::Rejected(format!(
             "{other} responds at this address"

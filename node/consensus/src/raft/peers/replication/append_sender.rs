@@ -99,9 +99,10 @@ impl AppendSender {
     }
 
     fn stall_timeout_ms(&self) -> u64 {
-        let base_ms = match self.carries_entries {
-            true => ENTRIES_STALL_MS,
-            false => HEARTBEAT_STALL_MS,
+        let base_ms = if self.carries_entries {
+            ENTRIES_STALL_MS
+        } else {
+            HEARTBEAT_STALL_MS
         };
         backoff_ms(base_ms, self.timeouts) + self.local.round_trips.extra_timeout_ms(self.target)
     }

@@ -117,12 +117,13 @@ impl SnapshotSender {
 
     /// A disputed state must not be copied, because the copy would count as a second vote for it.
     fn check_undisputed(&self) -> Result<(), WireError> {
-        match self.local.is_data_suspect() {
-            true => Err(WireError::Rejected(format!(
+        if self.local.is_data_suspect() {
+            Err(WireError::Rejected(format!(
                 "the state of the leader, node {}, is disputed",
                 self.local.node_id()
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

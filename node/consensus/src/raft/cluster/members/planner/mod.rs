@@ -280,9 +280,10 @@ impl Roster {
         if let Some(node) = self.worst_follower()
             && let Some(fault) = node.fault
         {
-            let next = match has_spare || self.has_excess() {
-                true => format!("it loses its vote in {} s", seconds(node.unhealthy_ms)),
-                false => "no healthy spare can take its vote".to_owned(),
+            let next = if has_spare || self.has_excess() {
+                format!("it loses its vote in {} s", seconds(node.unhealthy_ms))
+            } else {
+                "no healthy spare can take its vote".to_owned()
             };
             return Some(format!("node {} {fault}; {next}", node.id));
         }
