@@ -3,10 +3,11 @@
 //! Cargo builds `faulty` for the tests of this package. The few tests that need `curfew` or an
 //! example rely on `scripts/test` to build them. `CURFEW_TEST_BIN` selects a different node binary.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 /// Spawns a child process. Between fork and exec, the child holds a copy of every socket in this
 /// process, which could prevent a node from binding its port. To avoid that, no process is spawned
@@ -30,7 +31,7 @@ pub fn clear_curfew_env(command: &mut Command) -> &mut Command {
 /// Prevents other threads from spawning processes until the guard is dropped.
 pub fn spawn_lock() -> MutexGuard<'static, ()> {
     static LOCK: Mutex<()> = Mutex::new(());
-    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+    LOCK.lock()
 }
 
 /// Returns the path of the fault-injecting node binary, unless `CURFEW_TEST_BIN` overrides it.

@@ -4,10 +4,11 @@
 use crate::client::NodeAddresses;
 use crate::clock::{now_us, sleep};
 use crate::sse::{EventStream, SseEvent};
+use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 use std::net::{Shutdown, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// One event, and the connection on which it arrived.
@@ -77,7 +78,7 @@ impl FeedSubscriber {
     }
 
     pub fn received(&self) -> Vec<ReceivedEvent> {
-        lock(&self.shared.received).clone()
+        self.shared.received.lock().clone()
     }
 
     pub fn revocations(&self) -> Vec<ReceivedEvent> {
@@ -91,7 +92,7 @@ impl FeedSubscriber {
     #[track_caller]
     pub fn wait<T>(&self, description: &str, find: impl Fn(&[ReceivedEvent]) -> Option<T>) -> T {
         crate::conditions::wait_for(&format!("the feed delivers {description}"), || {
-            find(&lock(&self.shared.received))
+            find(&self.shared.received.lock())
         })
     }
 
@@ -108,7 +109,7 @@ impl FeedSubscriber {
 
     /// Closes the connection, which makes the subscriber resume on the next node.
     pub fn disconnect(&self) {
-        if let Some(socket) = lock(&self.shared.socket).take() {
+        if let Some(socket) = self.shared.socket.lock().take() {
             // The connection may be closed already.
             let _ = socket.shutdown(Shutdown::Both);
         }
@@ -215,10 +216,6 @@ impl StalledSubscriber {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn run_subscriber(
     shared: &SubscriberState,
     nodes: &[NodeAddresses],
@@ -248,7 +245,7 @@ fn run_subscriber(
             key,
             last_event_id.as_deref(),
         ) {
-            *lock(&shared.socket) = Some(socket);
+            *shared.socket.lock() = Some(socket);
             while !shared.stop.load(Ordering::SeqCst)
                 && let Ok(Some(event)) = stream.next()
             {
@@ -265,7 +262,7 @@ fn run_subscriber(
 
 fn record_event(shared: &SubscriberState, connection: u64, node: u64, event: SseEvent) {
     let SseEvent { id, name, data } = event;
-    lock(&shared.received).push(ReceivedEvent {
+    shared.received.lock().push(ReceivedEvent {
         connection,
         node,
         received_us: now_us(),

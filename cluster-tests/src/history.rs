@@ -2,9 +2,10 @@
 //! the resulting history.
 
 use crate::secrets::SecretTracker;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The outcome of an operation, as observed by the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -118,26 +119,19 @@ pub struct Recorder {
 
 impl Recorder {
     pub fn add(&self, entry: HistoryEntry) {
-        self.entries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(entry);
+        self.entries.lock().push(entry);
     }
 
     /// Returns all entries so far, sorted by start time.
     pub fn entries(&self) -> Vec<HistoryEntry> {
-        let mut entries = self
-            .entries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let mut entries = self.entries.lock().clone();
         entries.sort_by_key(|entry| entry.t0);
         entries
     }
 
     /// Returns the start time of the client's most recent operation.
     pub fn last_start_us(&self, client: &str) -> Option<u64> {
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock();
         Some(entries.iter().rfind(|entry| entry.client == client)?.t0)
     }
 }

@@ -4,12 +4,13 @@
 //! A TCP stream cannot recover from bytes that the proxy dropped, so affected connections are
 //! closed when the link heals.
 
+use parking_lot::{Condvar, Mutex};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The fault applied to a link. Upstream is from the side that opened the connection to its target,
@@ -144,7 +145,7 @@ impl ProxyLink {
     }
 
     fn update(&self, change: impl FnOnce(&mut ProxyState)) {
-        let mut guard = lock(&self.shared);
+        let mut guard = self.shared.0.lock();
         let shared = &mut *guard;
         change(shared);
         shared.changed_at_us = crate::clock::now_us();
@@ -170,7 +171,7 @@ impl ProxyLink {
 
 impl Drop for ProxyLink {
     fn drop(&mut self) {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.0.lock();
         shared.closed = true;
         shared.connections.iter().for_each(ProxiedConnection::close);
         shared.connections.clear();
@@ -194,17 +195,13 @@ impl ProxiedConnection {
 
 type SharedState = (Mutex<ProxyState>, Condvar);
 
-fn lock(shared: &SharedState) -> MutexGuard<'_, ProxyState> {
-    shared.0.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn accept_loop(listener: &TcpListener, target: SocketAddr, shared: &Arc<SharedState>) {
     for id in 0.. {
         let Ok((client, _)) = listener.accept() else {
             return;
         };
         let state = {
-            let shared = lock(shared);
+            let shared = shared.0.lock();
             if shared.closed {
                 return;
             }
@@ -227,11 +224,9 @@ fn connect(id: u64, client: TcpStream, target: SocketAddr, shared: &Arc<SharedSt
                     LinkState::Hold | LinkState::Cut | LinkState::DropUp | LinkState::DropDown
                 )
         };
-        let shared = shared
-            .1
-            .wait_while(lock(shared), is_blocked)
-            .unwrap_or_else(PoisonError::into_inner);
-        if shared.closed || shared.state == LinkState::Reset {
+        let mut proxy = shared.0.lock();
+        shared.1.wait_while(&mut proxy, is_blocked);
+        if proxy.closed || proxy.state == LinkState::Reset {
             return;
         }
     }
@@ -248,7 +243,7 @@ fn connect(id: u64, client: TcpStream, target: SocketAddr, shared: &Arc<SharedSt
         return;
     };
     {
-        let mut shared = lock(shared);
+        let mut shared = shared.0.lock();
         if shared.closed || shared.state == LinkState::Reset {
             return;
         }
@@ -304,7 +299,9 @@ fn forward(
                 .windows(STREAM_REQUEST.len())
                 .any(|window| window == STREAM_REQUEST)
         {
-            lock(shared)
+            shared
+                .0
+                .lock()
                 .connections
                 .iter_mut()
                 .filter(|connection| connection.id == id)
@@ -333,7 +330,7 @@ fn forward(
             break;
         }
     }
-    let mut shared = lock(shared);
+    let mut shared = shared.0.lock();
     shared.connections.retain(|connection| {
         if connection.id == id {
             connection.close();
@@ -413,7 +410,7 @@ fn next_action(
     length: usize,
     shared: &Arc<SharedState>,
 ) -> Option<Action> {
-    let mut guard = lock(shared);
+    let mut guard = shared.0.lock();
     loop {
         let proxy = &mut *guard;
         let index = proxy
@@ -455,11 +452,7 @@ fn next_action(
             // Cap the wait at a minute, because held traffic has a delay of `u64::MAX`. A state
             // change wakes this thread early.
             let wait = Duration::from_micros(remaining_us.min(60_000_000));
-            guard = shared
-                .1
-                .wait_timeout(guard, wait)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            shared.1.wait_for(&mut guard, wait);
             continue;
         }
         return Some(match (state, direction) {

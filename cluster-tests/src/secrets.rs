@@ -1,10 +1,11 @@
 //! Collects the secrets that clients sent or received, and checks that none of them leak into logs
 //! or data directories.
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Shorter strings are ignored because they could appear in a file by chance.
 const SECRET_MIN_BYTES: usize = 16;
@@ -21,10 +22,7 @@ impl SecretTracker {
     /// Adds a secret. Strings that are too short to be secrets are ignored.
     pub fn add(&self, secret: &str) {
         if secret.len() >= SECRET_MIN_BYTES {
-            self.0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(secret.to_owned());
+            self.0.lock().insert(secret.to_owned());
         }
     }
 
@@ -48,13 +46,13 @@ impl SecretTracker {
     }
 
     pub fn count(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.lock().len()
     }
 
     /// Scans files and directories, and returns a message for each file that contains a secret.
     /// Messages reveal only the first 6 bytes of the secret.
     pub fn find_leaks(&self, paths: &[PathBuf]) -> Vec<String> {
-        let secrets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let secrets = self.0.lock();
         let index = SecretIndex::new(&secrets);
         let mut files = Vec::new();
         paths

@@ -4,10 +4,10 @@
 //! that another thread has just forked keeps a copy of the listener.
 
 use crate::DEADLINE;
+use parking_lot::Mutex;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::ops::Range;
-use std::sync::Mutex;
 
 /// Stays below the ephemeral port range, even after Redis Cluster adds 10,000 for its bus port.
 const PORTS: Range<u16> = 12_000..22_000;
@@ -21,7 +21,7 @@ pub fn free_address() -> SocketAddr {
 /// Reserves `count` consecutive ports and returns the first.
 pub fn free_ports(count: u16) -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
-    let mut unused = UNUSED.lock().expect("the lock is not poisoned");
+    let mut unused = UNUSED.lock();
     loop {
         if unused.len() < usize::from(count) {
             *unused = reserve_block();

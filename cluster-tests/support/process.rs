@@ -1,6 +1,7 @@
 //! Spawns child processes, captures their output, signals them, and kills them when a test ends.
 
 use crate::{retry_until_ok, wait_until};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -8,7 +9,6 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Builds a command that inherits none of the developer's Curfew, Redis, or AWS settings.
 pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
@@ -51,7 +51,7 @@ impl Process {
     }
 
     pub fn id(&self) -> u32 {
-        self.child().id()
+        self.child.lock().id()
     }
 
     /// Sends a signal, unless the process has exited. After `SIGSTOP`, waits until all threads have
@@ -60,7 +60,7 @@ impl Process {
         if self.exit_status().is_some() {
             return;
         }
-        let pid = Pid::from_child(&self.child());
+        let pid = Pid::from_child(&self.child.lock());
         kill_process(pid, signal).expect("a child can be signaled");
         if signal == Signal::STOP {
             let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -71,7 +71,10 @@ impl Process {
 
     /// Returns the exit status, or `None` if the process is still running.
     pub fn exit_status(&self) -> Option<ExitStatus> {
-        self.child().try_wait().expect("a child can be waited for")
+        self.child
+            .lock()
+            .try_wait()
+            .expect("a child can be waited for")
     }
 
     #[track_caller]
@@ -88,7 +91,7 @@ impl Process {
 
     /// Kills the process. If it had already exited, returns that earlier status.
     pub fn kill(&self) -> Option<ExitStatus> {
-        let mut child = self.child();
+        let mut child = self.child.lock();
         let _ = child.kill();
         child.wait().ok()
     }
@@ -142,10 +145,6 @@ impl Process {
             stdout,
             stderr,
         })
-    }
-
-    fn child(&self) -> MutexGuard<'_, Child> {
-        self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

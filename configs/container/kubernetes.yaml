@@ -177,7 +177,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
       - name: curfew
-        image: registry.example.org/curfew:0.7.0
+        image: registry.example.org/curfew:0.8.0
         securityContext:
           allowPrivilegeEscalation: false
           capabilities:

@@ -5,10 +5,10 @@
 
 use crate::world::{self, Summary};
 use curfew_platform::clock::Clock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::{Child, Command, ExitCode, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{env, io, thread};
 
@@ -64,7 +64,7 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
                     if seeds.end - seeds.start <= TRACED_SEEDS_MAX {
                         println!("seed {seed} has trace {:016x}", summary.trace);
                     }
-                    total.lock().expect("lock poisoned").add(&summary);
+                    total.lock().add(&summary);
                 }
                 Err(_) if has_failed.swap(true, Ordering::Relaxed) => {}
                 Err(reason) => {
@@ -81,7 +81,7 @@ fn search(seeds: Range<u64>, seconds: u64) -> bool {
             scope.spawn(worker);
         }
     });
-    print!("{}", total.into_inner().expect("lock poisoned"));
+    print!("{}", total.into_inner());
     !has_failed.into_inner()
 }
 
@@ -95,9 +95,9 @@ impl Children {
         command.arg(seed.to_string()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("the binary can run again");
         let stdout = child.stdout.take().expect("stdout is piped");
-        self.0.lock().expect("lock poisoned").insert(seed, child);
+        self.0.lock().insert(seed, child);
         let output = io::read_to_string(stdout).unwrap_or_default();
-        let child = self.0.lock().expect("lock poisoned").remove(&seed);
+        let child = self.0.lock().remove(&seed);
         let status = child
             .expect("the child was registered")
             .wait()
@@ -110,7 +110,7 @@ impl Children {
     }
 
     fn kill_all(&self) {
-        for child in self.0.lock().expect("lock poisoned").values_mut() {
+        for child in self.0.lock().values_mut() {
             let _ = child.kill();
         }
     }

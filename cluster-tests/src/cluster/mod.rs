@@ -21,11 +21,11 @@ use crate::http::HttpResponse;
 use crate::proxy::LinkState;
 use layout::Layout;
 use node::NodeProcess;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitStatus;
-use std::sync::Mutex;
 
 /// Settings that keep the leader stable and the nodes fresh while a browser saturates every CPU for
 /// several seconds.
@@ -194,7 +194,7 @@ impl TestCluster {
 
     /// Returns the IDs of the nodes that are running and not paused.
     pub fn running(&self) -> Vec<u64> {
-        let mut nodes = self.nodes.lock().expect("the lock is not poisoned");
+        let mut nodes = self.nodes.lock();
         nodes
             .iter_mut()
             .filter_map(|(id, node)| node.is_running().then_some(*id))
@@ -490,10 +490,7 @@ impl TestCluster {
     }
 
     fn with_node<T>(&self, id: u64, f: impl FnOnce(&mut NodeProcess) -> T) -> T {
-        let mut nodes = self
-            .nodes
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         f(nodes
             .get_mut(&id)
             .unwrap_or_else(|| panic!("there is no node {id}")))
@@ -528,10 +525,7 @@ impl TestCluster {
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        let nodes = self
-            .nodes
-            .get_mut()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let nodes = self.nodes.get_mut();
         nodes.values_mut().for_each(NodeProcess::kill);
         let leaks = self.find_leaks();
         if std::thread::panicking() || !leaks.is_empty() {

@@ -10,9 +10,9 @@ use crate::cluster::TestCluster;
 use crate::conditions::wait_for;
 use crate::history::{HistoryEntry, Operation, OperationOutcome};
 use crate::load::with_workers;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// In a history, IDs above this value identify verifiers, and IDs below it identify nodes.
@@ -100,24 +100,15 @@ impl SharedSessions {
     }
 
     pub fn add(&self, session: &StartedSession) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(session.clone());
+        self.0.lock().push(session.clone());
     }
 
     pub fn remove(&self, session: &StartedSession) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|candidate| candidate.id != session.id);
+        self.0.lock().retain(|candidate| candidate.id != session.id);
     }
 
     fn snapshot(&self) -> Vec<StartedSession> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 }
 

@@ -6,9 +6,10 @@ use crate::http::{HttpResponse, http_client, read_response};
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use test_support::DEADLINE;
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
@@ -68,7 +69,7 @@ impl MockProvider {
         let counter = key_fetches.clone();
         let keys = jwks.clone();
         let server = Server::start(move |issuer, request| {
-            let Some(keys) = keys.lock().expect("lock not poisoned").clone() else {
+            let Some(keys) = keys.lock().clone() else {
                 return Some((503, String::new()));
             };
             let body = match request.path.as_str() {
@@ -99,7 +100,7 @@ impl MockProvider {
 
     /// Replaces the published key. `None` makes the provider respond with 503.
     pub fn publish(&self, key: Option<&ProviderKey>) {
-        *self.jwks.lock().expect("lock not poisoned") = key.map(ProviderKey::key_set);
+        *self.jwks.lock() = key.map(ProviderKey::key_set);
     }
 
     /// Returns the provider's `iss` claim.

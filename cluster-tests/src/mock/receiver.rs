@@ -5,7 +5,8 @@ use super::unix_seconds;
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// The clock skew that the Standard Webhooks libraries tolerate.
 const TOLERANCE_SECONDS: u64 = 300;
@@ -60,7 +61,7 @@ impl MockReceiver {
         let shared = inbox.clone();
         let server = Server::start(move |_, request| {
             let header = |name: &str| request.headers.get(name).cloned().unwrap_or_default();
-            let mut inbox = lock(&shared);
+            let mut inbox = shared.lock();
             let status = inbox.status;
             inbox.messages.push(WebhookMessage {
                 id: header("webhook-id"),
@@ -81,15 +82,11 @@ impl MockReceiver {
 
     /// Sets the status of subsequent responses. `None` closes each connection without a response.
     pub fn respond_with(&self, status: Option<u16>) {
-        lock(&self.inbox).status = status;
+        self.inbox.lock().status = status;
     }
 
     /// Returns all delivery attempts so far, in arrival order.
     pub fn messages(&self) -> Vec<WebhookMessage> {
-        lock(&self.inbox).messages.clone()
+        self.inbox.lock().messages.clone()
     }
-}
-
-fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
-    inbox.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,11 +2,11 @@
 
 use super::cookies::{JWT_COOKIE, SESSION_COOKIE};
 use super::shop::{Device, LogoutResponse};
+use parking_lot::Mutex;
 use reqwest::header::{CONTENT_TYPE, COOKIE, HOST, SET_COOKIE, USER_AGENT};
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Long enough for the shop to try every node, at up to 5 seconds each.
@@ -52,7 +52,7 @@ impl DeviceBrowser {
     }
 
     pub(super) fn jwt(&self) -> String {
-        self.cookies().jwt.clone()
+        self.cookies.lock().jwt.clone()
     }
 
     /// Returns `None` if the shop could not start a session.
@@ -63,17 +63,17 @@ impl DeviceBrowser {
         let response = try_send(request.body(json!({"user": user}).to_string())).await?;
         let session = cookie_value(&response, SESSION_COOKIE)?;
         let jwt = cookie_value(&response, JWT_COOKIE)?;
-        *self.cookies() = Cookies { session, jwt };
+        *self.cookies.lock() = Cookies { session, jwt };
         Some(())
     }
 
     /// Gets a new JWT, if the session is still active.
     pub(super) async fn renew(&self) {
-        let session = self.cookies().session.clone();
+        let session = self.cookies.lock().session.clone();
         let Some(response) = try_send(self.request(Method::POST, "/session/renew")).await else {
             return;
         };
-        let mut cookies = self.cookies();
+        let mut cookies = self.cookies.lock();
         match cookie_value(&response, JWT_COOKIE) {
             // The device has logged in again meanwhile.
             _ if cookies.session != session => {}
@@ -108,7 +108,7 @@ impl DeviceBrowser {
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let Device { host, port, .. } = self.device;
-        let Cookies { session, jwt } = self.cookies().clone();
+        let Cookies { session, jwt } = self.cookies.lock().clone();
         let cookies = [(SESSION_COOKIE, session), (JWT_COOKIE, jwt)]
             .into_iter()
             .filter(|(_, value)| !value.is_empty());
@@ -121,10 +121,6 @@ impl DeviceBrowser {
             .header(USER_AGENT, self.user_agent)
             .header(COOKIE, cookies.join("; "))
             .timeout(RESPONSE_TIMEOUT)
-    }
-
-    fn cookies(&self) -> MutexGuard<'_, Cookies> {
-        self.cookies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

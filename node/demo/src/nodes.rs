@@ -7,6 +7,7 @@ use curfew_http::types::{ApiKeySecretResponse, NewKeyRequest, ProblemDocument, R
 use curfew_platform::clock::wait;
 use curfew_platform::faults;
 use curfew_platform::random;
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::Value;
@@ -16,7 +17,6 @@ use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(super) const NODE_COUNT: usize = 3;
@@ -317,9 +317,7 @@ impl DemoNodes {
     }
 
     fn process(&self, index: usize) -> MutexGuard<'_, Option<Child>> {
-        self.processes[index]
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.processes[index].lock()
     }
 
     fn log_file(&self, index: usize) -> PathBuf {

@@ -4,9 +4,9 @@
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use parking_lot::Mutex;
 use reqwest::Client;
 use serde::{Deserialize, Serialize};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const JWKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,23 +69,19 @@ impl PlainJwtService {
     async fn find_key(&self, jwt: &str) -> Option<DecodingKey> {
         let kid = jsonwebtoken::decode_header(jwt).ok()?.kid?;
         for node in &self.nodes {
-            if self.keys().find(&kid).is_some() {
+            if self.keys.lock().find(&kid).is_some() {
                 break;
             }
             if let Some(keys) = self.fetch_keys(node).await {
-                *self.keys() = keys;
+                *self.keys.lock() = keys;
             }
         }
-        DecodingKey::from_jwk(self.keys().find(&kid)?).ok()
+        DecodingKey::from_jwk(self.keys.lock().find(&kid)?).ok()
     }
 
     async fn fetch_keys(&self, node: &str) -> Option<JwkSet> {
         let request = self.client.get(format!("{node}/.well-known/jwks.json"));
         let response = request.timeout(JWKS_TIMEOUT).send().await.ok()?;
         serde_json::from_slice(&response.bytes().await.ok()?).ok()
-    }
-
-    fn keys(&self) -> MutexGuard<'_, JwkSet> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

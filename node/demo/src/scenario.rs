@@ -11,9 +11,10 @@ use curfew_http::types::LeaseWaitView;
 use curfew_platform::clock::{BootTime, Clock, wait};
 use curfew_verifier::Verifier;
 use futures::future::{join, join_all};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const USER: &str = "ada";
@@ -314,6 +315,6 @@ impl Scenario {
     }
 
     fn logouts(&self) -> MutexGuard<'_, LogoutHistory> {
-        self.logouts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logouts.lock()
     }
 }

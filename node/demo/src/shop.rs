@@ -14,10 +14,11 @@ use curfew_verifier::middleware::actix::Verify;
 use curfew_verifier::middleware::{Carrier, CrossSite};
 use curfew_verifier::{Reason, Verified, Verifier};
 use futures::stream::{self, StreamExt as _};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 const USER_AGENT_MAX_CHARS: usize = 512;
 
@@ -71,19 +72,11 @@ impl LogoutTimer {
     }
 
     fn restart(&self) {
-        *self
-            .started_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = self.clock.boot();
+        *self.started_at.lock() = self.clock.boot();
     }
 
     fn elapsed_us(&self) -> u64 {
-        self.clock.boot().us_since(
-            *self
-                .started_at
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        self.clock.boot().us_since(*self.started_at.lock())
     }
 }
 

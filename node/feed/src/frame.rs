@@ -8,12 +8,13 @@ use curfew_model::domain::{
     Timestamp, UserGroup,
 };
 use curfew_model::serde_string::AsText;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// The client's reconnect delay, sent in the `retry:` field.
 const RETRY_MS: u64 = 1_000;
@@ -137,7 +138,7 @@ impl RevocationFrames {
             return self.unredacted.get_or_init(encode).with_id();
         };
         let cache_key = self.entry.affects(users).then_some(users);
-        let mut frames = self.redacted.lock().expect("encoding does not panic");
+        let mut frames = self.redacted.lock();
         if let Some((_, frame)) = frames.iter().find(|(key, _)| *key == cache_key) {
             return frame.with_id();
         }

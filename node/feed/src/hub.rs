@@ -19,9 +19,10 @@ use curfew_platform::clock::{BootTime, Clock};
 use curfew_platform::random;
 use curfew_state::View;
 use curfew_telemetry::names;
+use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -229,7 +230,7 @@ impl Hub {
             .iter()
             .any(|event| matches!(event, Event::SigningKeys));
         let policy = keys_changed.then(|| self.0.view.read().active_policy().clone());
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         if let Some(initial_policy) = policy.filter(|_| !inner.has_policy) {
             inner.staleness_bounds =
                 StalenessBounds::new(initial_policy.max_staleness_ms(initial_policy.since));
@@ -304,7 +305,7 @@ impl Hub {
     /// Each stream sends its missed revocations, or `resync`, before a heartbeat with that index.
     pub fn publish_snapshot(&self, applied: LogIndex) {
         let policy = self.0.view.read().active_policy().clone();
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         if applied <= inner.last_published {
             return;
         }
@@ -326,7 +327,7 @@ impl Hub {
     pub fn publish_heartbeat(&self, freshness: FreshnessSample) {
         let cluster = self.cluster();
         let freshness = freshness.cap_max_staleness(self.max_staleness_ms());
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         inner.update_freshness(freshness);
         let freshness = inner.freshness;
         let Some(cluster) = cluster else { return };
@@ -347,7 +348,7 @@ impl Hub {
     /// Closes the streams whose API key has been revoked or replaced, or has expired. This also
     /// runs on every heartbeat, because neither expiration nor a snapshot produces an event.
     fn close_unauthorized_streams(&self, now: Timestamp) {
-        let keys = self.lock().stream_registry.keys();
+        let keys = self.0.inner.lock().stream_registry.keys();
         let invalid_keys: HashSet<SecretHash> = {
             let state = self.0.view.read();
             keys.into_iter()
@@ -359,7 +360,11 @@ impl Hub {
                 .collect()
         };
         if !invalid_keys.is_empty() {
-            self.lock().stream_registry.close_streams(&invalid_keys);
+            self.0
+                .inner
+                .lock()
+                .stream_registry
+                .close_streams(&invalid_keys);
             self.0.wake.send(Urgency::Immediate);
         }
     }
@@ -376,7 +381,7 @@ impl Hub {
         let floor = self.0.view.read().revocations_floor();
         let max_staleness_ms = self.max_staleness_ms();
         let min_fresh_index = self.min_fresh_index(&subscription.key_name, subscription.verifier);
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         if self.is_closed() {
             return Err(SubscribeError::Draining);
         }
@@ -480,7 +485,7 @@ impl Hub {
         index: LogIndex,
         ack_delay_ms: u64,
     ) -> Result<(), AckError> {
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         inner
             .stream_registry
             .get(subscriber)
@@ -532,18 +537,18 @@ impl Hub {
     /// after the request has arrived.
     pub fn freshness_fields(&self) -> FreshnessFields {
         let reading = self.0.clock.read();
-        let inner = self.lock();
+        let inner = self.0.inner.lock();
         inner
             .freshness
             .fields_at(reading, inner.last_published, &self.0.boot_id)
     }
 
     pub fn last_published(&self) -> LogIndex {
-        self.lock().last_published
+        self.0.inner.lock().last_published
     }
 
     pub fn stats(&self) -> HubStats {
-        let inner = self.lock();
+        let inner = self.0.inner.lock();
         let count = |predicate: fn(&Subscriber) -> bool| {
             inner
                 .stream_registry
@@ -592,7 +597,7 @@ impl Hub {
     pub(crate) fn unsubscribe(&self, subscriber: &Subscriber) {
         let now = self.0.clock.boot();
         let lease_bound_ms = self.lease_bound_ms(now);
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         inner.stream_registry.remove(subscriber);
         inner.leases.close(&subscriber.id, now, lease_bound_ms);
         self.update_min_acked(&inner);
@@ -601,7 +606,7 @@ impl Hub {
     /// Returns the largest `max_staleness` whose leases may still be valid at `now`.
     pub fn lease_bound_ms(&self, now: BootTime) -> u64 {
         let previous_ms = {
-            let inner = self.lock();
+            let inner = self.0.inner.lock();
             inner.staleness_bounds.effective_bound(now).max(
                 inner
                     .inherited_policy
@@ -624,7 +629,7 @@ impl Hub {
 
     /// Asks all streams to acknowledge everything up to `index`, unless they were already asked.
     pub(crate) fn request_acks(&self, index: LogIndex) {
-        let mut inner = self.lock();
+        let mut inner = self.0.inner.lock();
         if inner.requested_ack_index >= index {
             return;
         }
@@ -639,7 +644,9 @@ impl Hub {
 
     pub(crate) fn ack_status(&self, required_index: LogIndex, now: BootTime) -> AckStatus {
         let lease_bound_ms = self.lease_bound_ms(now);
-        self.lock()
+        self.0
+            .inner
+            .lock()
             .leases
             .ack_status(required_index, now, lease_bound_ms)
     }
@@ -651,7 +658,7 @@ impl Hub {
         now: BootTime,
     ) -> AckReport {
         let lease_bound_ms = self.lease_bound_ms(now);
-        let inner = self.lock();
+        let inner = self.0.inner.lock();
         let caught_up_index = inner.caught_up_index.unwrap_or(LogIndex::MAX);
         AckReport {
             caught_up_index,
@@ -664,7 +671,7 @@ impl Hub {
     /// Counts the connected verifiers as `(bounded, unbounded)`. Unbounded verifiers accept JWTs
     /// while stale.
     pub fn verifier_counts(&self) -> (u64, u64) {
-        self.lock().leases.verifier_counts()
+        self.0.inner.lock().leases.verifier_counts()
     }
 
     pub(crate) fn watch_min_acked(&self) -> watch::Receiver<LogIndex> {
@@ -681,7 +688,7 @@ impl Hub {
         if self.0.head.is_at(offset) {
             return RingRead::Items(Vec::new());
         }
-        let inner = self.lock();
+        let inner = self.0.inner.lock();
         match inner.ring.read(offset, max) {
             Ok(items) => RingRead::Items(items.cloned().collect()),
             Err(Lagged) => {
@@ -694,7 +701,7 @@ impl Hub {
     /// Counts a `resync` and returns the position from which the stream continues.
     pub(crate) fn resync(&self) -> (LogIndex, RingOffset) {
         self.0.counters.resyncs.fetch_add(1, Ordering::Relaxed);
-        let inner = self.lock();
+        let inner = self.0.inner.lock();
         (inner.last_published, inner.ring.head())
     }
 
@@ -703,7 +710,7 @@ impl Hub {
     pub(crate) fn pending_confirm_index(&self) -> Option<LogIndex> {
         let has_waiters = self.0.min_acked.receiver_count() > 0;
         has_waiters
-            .then(|| self.lock().requested_ack_index)
+            .then(|| self.0.inner.lock().requested_ack_index)
             .filter(|index| *index > 0)
     }
 
@@ -717,10 +724,6 @@ impl Hub {
         }
         let cluster = self.0.view.read().cluster()?.cluster_id;
         Some(*self.0.cluster.get_or_init(|| cluster))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.0.inner.lock().expect("hub lock poisoned")
     }
 }
 

@@ -12,8 +12,9 @@ use actix_web::{HttpRequest, HttpResponse};
 use curfew_platform::clock::Clock;
 use curfew_service::error::{Kind, Problem};
 use curfew_telemetry::Telemetry;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A shared handle to a node's startup progress.
 #[derive(Clone)]
@@ -26,13 +27,13 @@ impl StartupProgress {
 
     /// Sets the current step. It is formatted for each response, so it can show live values.
     pub fn set(&self, step: impl fmt::Display + Send + 'static) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Box::new(step);
+        *self.0.lock() = Box::new(step);
     }
 }
 
 impl fmt::Display for StartupProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fmt(f)
+        self.0.lock().fmt(f)
     }
 }
 

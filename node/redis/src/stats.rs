@@ -1,10 +1,11 @@
 //! This process's command statistics for `INFO`. Each thread has its own counters, so that no two
 //! threads write to the same memory.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The counters of all threads.
 static COMMAND_STATS: Mutex<Vec<Arc<CommandStats>>> = Mutex::new(Vec::new());
@@ -39,7 +40,7 @@ impl CommandStats {
 }
 
 fn register<T>(list: &Mutex<Vec<Arc<T>>>, counters: T) -> Arc<T> {
-    let mut list = list.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut list = list.lock();
     list.push_mut(Arc::new(counters)).clone()
 }
 
@@ -52,14 +53,14 @@ pub(crate) fn record_traffic(received: usize, sent: usize) {
 
 /// Formats the `Stats` section of `INFO`.
 pub(crate) fn format_totals() -> String {
-    let all_stats = COMMAND_STATS.lock().unwrap_or_else(PoisonError::into_inner);
+    let all_stats = COMMAND_STATS.lock();
     let sum = |counter: fn(&CommandStats) -> &AtomicU64| {
         all_stats
             .iter()
             .map(|stats| counter(stats).load(Relaxed))
             .sum::<u64>()
     };
-    let traffic = TRAFFIC.lock().unwrap_or_else(PoisonError::into_inner);
+    let traffic = TRAFFIC.lock();
     let bytes = |index: usize| {
         traffic
             .iter()
@@ -80,11 +81,7 @@ pub(crate) fn format_totals() -> String {
 /// Formats the `Commandstats` section of `INFO`.
 pub(crate) fn format_command_stats() -> String {
     let mut commands = BTreeMap::<_, (u64, u64, u64)>::new();
-    for stats in COMMAND_STATS
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .iter()
-    {
+    for stats in COMMAND_STATS.lock().iter() {
         let (calls, us, failed) = commands.entry(stats.command).or_default();
         let thread_calls = stats.calls.load(Relaxed);
         *calls += thread_calls;

@@ -8,11 +8,12 @@
 use crate::caller::Caller;
 use curfew_platform::budget::FREE_BYTES;
 use curfew_platform::clock::{BootTime, Clock};
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, oneshot};
 
 /// How long the node counts as shared after it has served two applications.
@@ -125,7 +126,7 @@ impl Fairness {
     }
 
     fn windows(&self) -> MutexGuard<'_, Windows> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.lock()
     }
 }
 
@@ -258,13 +259,13 @@ mod tests {
                     tokio::task::yield_now().await;
                 }
                 wait_for_bytes(&Caller::UNAUTHENTICATED, bytes).await;
-                order.lock().unwrap().push(bytes);
+                order.lock().push(bytes);
             })
         };
         let mut tasks: Vec<_> = (0..50).map(|_| request(LISTING_BYTES, 0)).collect();
         tasks.push(request(100, 5));
         futures::future::join_all(tasks).await;
-        let order = order.lock().unwrap();
+        let order = order.lock();
         assert_eq!(order.len(), 51);
         assert!(order[..10].contains(&100), "{order:?}");
     }

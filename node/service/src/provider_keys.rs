@@ -4,10 +4,11 @@ use crate::outbound::{OutboundClient, OutboundError};
 use curfew_crypto::tokens::{ProviderJwt, ProviderKeySet};
 use curfew_model::domain::{Provider, ProviderUrls};
 use curfew_platform::clock::BootTime;
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Memory budget for tokens that are waiting for keys. It is split evenly across key sets, so
 /// forged tokens for one provider cannot starve another.
@@ -151,7 +152,7 @@ pub struct ProviderKeys(pub(crate) Mutex<BTreeMap<KeySource, Arc<KeySet>>>);
 
 impl ProviderKeys {
     pub(crate) fn key_set(&self, source: &KeySource) -> Arc<KeySet> {
-        lock(&self.0).entry(source.clone()).or_default().clone()
+        self.0.lock().entry(source.clone()).or_default().clone()
     }
 
     /// Reserves memory for a token that is waiting for keys. Returns `None` if the key set's budget
@@ -163,7 +164,7 @@ impl ProviderKeys {
     ) -> Option<KeyWaitPermit> {
         let set = self.key_set(source);
         let bytes = bytes.max(TOKEN_MIN_BYTES);
-        let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
+        let share = (WAITING_MAX_BYTES / self.0.lock().len().max(1)).max(SHARE_MIN_BYTES);
         let used_bytes = set.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         // Dropping a refused permit gives its bytes back.
         let permit = KeyWaitPermit { set, bytes };
@@ -211,10 +212,6 @@ pub(crate) enum SignatureStatus {
     KeysUnavailable,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Verifies a token's signature at most once per successful key fetch.
 pub(crate) struct SignatureCheck<'a> {
     jwt: &'a ProviderJwt,
@@ -233,7 +230,7 @@ impl<'a> SignatureCheck<'a> {
     }
 
     pub(crate) fn evaluate(&mut self, set: &KeySet) -> SignatureStatus {
-        let cache = lock(&set.cache).clone();
+        let cache = set.cache.lock().clone();
         let Some((keys, fetched_at)) = cache.keys else {
             return SignatureStatus::KeysUnavailable;
         };

@@ -7,8 +7,8 @@ use curfew_consensus::raft::Cluster;
 use curfew_model::domain::{LogIndex, RejectedCommands, RejectionKind};
 use curfew_state::State;
 use curfew_telemetry::names;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 /// How long a rejection is reported after it last occurred.
 const RETENTION_MS: u64 = 24 * 3_600_000;
@@ -64,7 +64,7 @@ impl RejectionCounts {
     ) -> bool {
         let now = cluster.now();
         let settings = settings_version(&cluster.view().read(), application);
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         let shared_key = (application.to_owned(), kind, String::new());
         let distinct_key = (application.to_owned(), kind, error.to_owned());
         let siblings = entries
@@ -96,7 +96,7 @@ impl RejectionCounts {
     pub fn recent(&self, cluster: &Cluster) -> Vec<RejectedCommands> {
         let now = cluster.now();
         let state = cluster.view().read();
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.retain(|(application, ..), entry| {
             entry.settings == settings_version(&state, application)
                 && now.ms_since(entry.rejected.last_at) < RETENTION_MS

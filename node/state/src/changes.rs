@@ -3,8 +3,9 @@
 use crate::{Row, State};
 use curfew_model::digest::Digest;
 use curfew_model::domain::{HistoryPoint, LogIndex};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A row key that needs no allocation: the table's tag, plus a row number for multi-row tables.
 type CompactKey = (u8, Option<u64>);
@@ -93,7 +94,7 @@ impl ChangeTracker {
     /// # Panics
     /// If a key is not a tag followed by an optional 64-bit number, which indicates a bug.
     pub fn record(&self, state: &State, rows: &[Row]) {
-        let mut changes = self.lock();
+        let mut changes = self.0.lock();
         let index = state.last_applied();
         changes.index = index;
         changes.digest = state.ledger.digest;
@@ -116,7 +117,7 @@ impl ChangeTracker {
     /// Starts over after a snapshot has replaced the state, because the changes in between are
     /// unknown.
     pub fn reset(&self, state: &State) {
-        let mut changes = self.lock();
+        let mut changes = self.0.lock();
         let index = state.last_applied();
         changes.after = index;
         changes.index = index;
@@ -126,7 +127,7 @@ impl ChangeTracker {
 
     /// Returns the changes since the previous call.
     pub fn take(&self) -> ChangeSet {
-        let mut changes = self.lock();
+        let mut changes = self.0.lock();
         let empty = ChangeSet {
             after: changes.index,
             rows: BTreeMap::new(),
@@ -136,9 +137,5 @@ impl ChangeTracker {
         drop(changes);
         taken.discard_through(taken.after);
         taken
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ChangeSet> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

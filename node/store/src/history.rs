@@ -9,11 +9,12 @@ use super::error::OpenError;
 use curfew_model::domain::{
     ClusterId, Fence, KnownDisk, LogIndex, NodeId, StartHistory, StoreUuid,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The contents of the `history` file.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -83,12 +84,12 @@ impl HistoryFile {
     }
 
     pub fn read(&self) -> DiskHistory {
-        self.lock().clone()
+        self.0.history.lock().clone()
     }
 
     /// Updates and persists the history. If the write fails, the history is unchanged. Blocking.
     pub fn update(&self, change: impl FnOnce(&mut DiskHistory)) -> io::Result<()> {
-        let mut current = self.lock();
+        let mut current = self.0.history.lock();
         let mut history = current.clone();
         change(&mut history);
         if history == *current {
@@ -111,13 +112,6 @@ impl HistoryFile {
     /// Saves the fence in a separate file, which an operator can move aside to lift it. Blocking.
     pub fn save_fence(&self, fence: Fence) -> io::Result<()> {
         disk::replace(&self.0.directory.fence_path(), &serde_json::to_vec(&fence)?)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, DiskHistory> {
-        self.0
-            .history
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -13,9 +13,9 @@ use super::disk;
 use super::entry::{LogPos, Vote};
 use super::error::{OpenError, StoreError};
 use curfew_model::domain::StoreUuid;
+use parking_lot::Mutex;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const MAGIC: &[u8; 8] = b"CURFMARK";
 const VERSION: u16 = 1;
@@ -71,7 +71,7 @@ impl Marker {
     }
 
     pub(crate) fn data(&self) -> MarkerData {
-        *self.lock()
+        *self.data.lock()
     }
 
     /// Persists the vote if it has changed.
@@ -92,7 +92,7 @@ impl Marker {
     }
 
     fn update(&self, change: impl FnOnce(&mut MarkerData)) -> Result<(), StoreError> {
-        let mut current = self.lock();
+        let mut current = self.data.lock();
         let mut data = *current;
         change(&mut data);
         if data == *current {
@@ -102,10 +102,6 @@ impl Marker {
             .map_err(|error| StoreError::io("write", &self.path, error))?;
         *current = data;
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, MarkerData> {
-        self.data.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

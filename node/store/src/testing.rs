@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use curfew_model::domain::StoreUuid;
 use curfew_store::{DataSettings, LogEntry, LogPos, OpenError, OpenStore, Payload, Store, Syncer};
+use parking_lot::{Condvar, Mutex};
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 
 pub(crate) const STORE_ID: StoreUuid = StoreUuid([0xcf; 16]);
 
@@ -65,18 +66,15 @@ impl SyncGate {
     }
 
     pub(crate) fn completed_syncs(&self) -> usize {
-        self.state.lock().unwrap().completed_syncs
+        self.state.lock().completed_syncs
     }
 
     pub(crate) fn wait_for_blocked_sync(&self) {
-        let _guard = self
-            .state_changed
-            .wait_while(self.state.lock().unwrap(), |state| state.waiting_syncs == 0)
-            .unwrap();
+        (self.state_changed).wait_while(&mut self.state.lock(), |state| state.waiting_syncs == 0);
     }
 
     fn update(&self, change: impl FnOnce(&mut GateState)) {
-        change(&mut self.state.lock().unwrap());
+        change(&mut self.state.lock());
         self.state_changed.notify_all();
     }
 }
@@ -84,10 +82,8 @@ impl SyncGate {
 impl Syncer for SyncGate {
     fn sync(&self, _path: &Path, file: &File) -> io::Result<()> {
         self.update(|state| state.waiting_syncs += 1);
-        let mut state = self
-            .state_changed
-            .wait_while(self.state.lock().unwrap(), |state| state.is_closed)
-            .unwrap();
+        let mut state = self.state.lock();
+        (self.state_changed).wait_while(&mut state, |state| state.is_closed);
         state.waiting_syncs -= 1;
         if state.should_fail {
             return Err(io::Error::other("the disk is broken"));

@@ -21,8 +21,9 @@ pub use stdio::{FlushOnDrop, format_fatal, log_fatal, log_fatal_and_close, log_f
 use curfew_platform::clock::wait;
 use curfew_platform::{budget, memory};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How often buffered histogram samples are drained into their buckets between scrapes.
@@ -78,20 +79,12 @@ impl Telemetry {
     /// Registers a hook that runs before each scrape, to update metrics whose values are tracked
     /// elsewhere.
     pub fn on_scrape(&self, hook: impl Fn() + Send + Sync + 'static) {
-        self.scrape_hooks
-            .lock()
-            .expect("scrape hooks do not panic")
-            .push(Box::new(hook));
+        self.scrape_hooks.lock().push(Box::new(hook));
     }
 
     /// Renders all metrics in the Prometheus text format, version 0.0.4.
     pub fn render(&self) -> String {
-        for hook in self
-            .scrape_hooks
-            .lock()
-            .expect("scrape hooks do not panic")
-            .iter()
-        {
+        for hook in self.scrape_hooks.lock().iter() {
             hook();
         }
         metrics::counter!(names::LOG_LINES_DROPPED_TOTAL).absolute(stdio::dropped_log_lines());

@@ -5,11 +5,12 @@
 //! their count.
 
 use curfew_platform::clock::wait;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Large enough for several thousand log lines.
@@ -139,15 +140,14 @@ impl Write for &Output {
 
 impl OutputState {
     fn lock(&self) -> MutexGuard<'_, LineQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Blocks until the queue is non-empty, then takes its contents.
     fn take_batch(&self) -> LineQueue {
-        let queue = self
-            .not_empty
-            .wait_while(self.lock(), |queue| queue.is_empty());
-        std::mem::take(&mut *queue.unwrap_or_else(PoisonError::into_inner))
+        let mut queue = self.lock();
+        (self.not_empty).wait_while(&mut queue, |queue| queue.is_empty());
+        std::mem::take(&mut *queue)
     }
 }
 
@@ -406,10 +406,7 @@ mod tests {
             if len == 0 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            self.contents
-                .lock()
-                .unwrap()
-                .extend_from_slice(&bytes[..len]);
+            self.contents.lock().extend_from_slice(&bytes[..len]);
             Ok(len)
         }
 
@@ -432,7 +429,7 @@ mod tests {
             output.flush(TEST_TIMEOUT);
         }
         assert_eq!(
-            String::from_utf8(contents.lock().unwrap().clone()).unwrap(),
+            String::from_utf8(contents.lock().clone()).unwrap(),
             "one\ntw\ndropped 1\nthree\nfour\n"
         );
     }

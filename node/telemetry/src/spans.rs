@@ -11,8 +11,8 @@
 use crate::WRITES_TARGET;
 use curfew_model::command::Request;
 use curfew_model::domain::{CommandId, LogIndex};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::{Span, debug, debug_span};
 
 /// The spans of the steps in progress. This is global, like the `tracing` subscriber.
@@ -88,5 +88,5 @@ fn find(step: WriteStep) -> Span {
 }
 
 fn open_spans() -> MutexGuard<'static, BTreeMap<WriteStep, Span>> {
-    OPEN_SPANS.lock().unwrap_or_else(PoisonError::into_inner)
+    OPEN_SPANS.lock()
 }

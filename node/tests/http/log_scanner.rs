@@ -1,10 +1,11 @@
 //! Captures this process's logs, including `debug` lines, and checks that they contain no secret
 //! that a node issued or a client sent.
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use std::sync::Once;
 use test_support::http::HttpResponse;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
@@ -77,7 +78,7 @@ static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 static SCAN_STATE: Mutex<Option<(SecretMatcher, usize)>> = Mutex::new(None);
 
 fn lock_log() -> MutexGuard<'static, Vec<u8>> {
-    LOG.lock().unwrap_or_else(PoisonError::into_inner)
+    LOG.lock()
 }
 
 /// A writer that appends to `LOG`.
@@ -161,7 +162,7 @@ pub(crate) fn register_secrets<'a>(secrets: impl IntoIterator<Item = &'a str>, l
         let tail = lock_log()[log_offset..].to_vec();
         assert_no_secrets(&new_secrets, &tail);
     }
-    let mut state = SCAN_STATE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = SCAN_STATE.lock();
     let (matcher, scanned_len) = state.get_or_insert_with(|| (SecretMatcher::new(), 0));
     secrets.iter().for_each(|secret| matcher.add(secret));
     let from = scanned_len.saturating_sub(SECRET_MAX_BYTES);

@@ -18,6 +18,7 @@ use curfew_crypto::tokens::initial_keyring;
 use curfew_model::codec;
 use curfew_model::domain::{AuditRecord, ClusterId, Policy, SecretHash, Session, Timestamp};
 use curfew_state::{ChangeTracker, NewCluster, SessionRestoreMode, State, StateWriter};
+use parking_lot::{Mutex, MutexGuard};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::strategy::ValueTree as _;
@@ -25,7 +26,7 @@ use proptest::test_runner::TestRunner;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 /// The time of a barrier is this value plus the number of committed entries, so that a reported
@@ -58,7 +59,7 @@ struct MemoryStorage(Mutex<Files>);
 
 impl MemoryStorage {
     fn files(&self) -> MutexGuard<'_, Files> {
-        self.0.lock().expect("no thread panicked")
+        self.0.lock()
     }
 
     fn paths(&self, suffix: &str) -> Vec<PathBuf> {

@@ -55,6 +55,7 @@ samples! {
     level_24: "level-24",
     level_25: "level-25",
     level_26: "level-26",
+    level_27: "level-27",
 }
 
 #[test]

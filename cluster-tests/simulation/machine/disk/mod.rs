@@ -11,11 +11,12 @@ use curfew_platform::clock::wait::sleep;
 use curfew_platform::random;
 use curfew_store::{LogPos, Stats, StoreError};
 use log::{Log, LogBounds, LogEvent, LogFile};
+use parking_lot::{Mutex, MutexGuard};
 use snapshots::{SnapshotFile, Snapshots};
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tables::{Tables, TablesFile};
 
@@ -148,7 +149,7 @@ impl Disk {
     }
 
     fn state(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Sleeps for the duration of one sync.

@@ -7,11 +7,12 @@ use curfew_consensus::raft::Cluster;
 use curfew_crypto::tokens::{SigningKeys, hash_api_key};
 use curfew_model::domain::ROOT_KEY_NAME;
 use futures::{SinkExt as _, StreamExt as _};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use simulated_machine::network::{self, Host};
 use simulated_machine::process::{TcpListener, TcpStream, page_size};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::Poll;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
@@ -73,7 +74,7 @@ async fn respond(
     let request = serde_json::from_slice(&connection.next().await?.ok()?);
     let body = match request.expect("a well-formed request") {
         ApiRequest::Keys if !cluster.freshness().fresh => return None,
-        ApiRequest::Keys => keys.lock().ok()?.as_ref()?.combined_jwks().to_owned(),
+        ApiRequest::Keys => keys.lock().as_ref()?.combined_jwks().to_owned(),
         ApiRequest::List { nonce, after } => {
             let page = hub.list(after, page_size(PAGE_LIMIT), None)?;
             let count_after =

@@ -266,7 +266,7 @@ impl Node {
     }
 
     pub(super) fn keys(&self) -> Option<Arc<SigningKeys>> {
-        self.listener.keys.lock().expect("lock poisoned").clone()
+        self.listener.keys.lock().clone()
     }
 
     pub(super) fn is_disabled(&self) -> bool {
@@ -376,7 +376,7 @@ impl EventListener {
         let keyring = self.view.read().keyring().clone();
         if !keyring.keys.is_empty() {
             let keys = SigningKeys::load(&keyring, &self.secrets).expect("the secret is the same");
-            *self.keys.lock().expect("lock poisoned") = Some(Arc::new(keys));
+            *self.keys.lock() = Some(Arc::new(keys));
         }
     }
 

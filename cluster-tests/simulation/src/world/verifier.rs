@@ -17,9 +17,10 @@ use curfew_verifier::Settings;
 use curfew_verifier::core::Core;
 use curfew_verifier::feed::{AckDue, Tracker};
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use simulated_machine::network::{Host, now_ms};
 use simulated_machine::rng::{log_uniform, one_in, uniform};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -125,7 +126,7 @@ async fn sync_keys(core: Arc<Core>, upstream: Arc<Mutex<Host>>) {
     loop {
         needs_fetch |= core.keys_wanted();
         let changes = core.key_changes();
-        let node = *upstream.lock().expect("lock poisoned");
+        let node = *upstream.lock();
         if needs_fetch
             && let Some(body) = send_request(node, &ApiRequest::Keys).await
             && changes == core.key_changes()
@@ -141,7 +142,7 @@ async fn follow_feed(core: Arc<Core>, upstream: Arc<Mutex<Host>>) {
     let mut tracker = Tracker::new(core);
     loop {
         let node = random_node();
-        *upstream.lock().expect("lock poisoned") = node;
+        *upstream.lock() = node;
         follow_node(&mut tracker, node).await;
         tracker.closed();
         sleep(RETRY_DELAY).await;

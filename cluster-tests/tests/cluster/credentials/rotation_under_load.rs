@@ -18,9 +18,9 @@ use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::feed::FeedSubscriber;
 use cluster_tests::load::SetOnDrop;
 use cluster_tests::verifier::{JwksVerifier, jwt_key_id};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -57,7 +57,8 @@ fn key_rotation_rejects_no_valid_jwt() {
             })
             .collect();
         let count = |new: bool| -> u64 {
-            lock(&jwts_per_key)
+            jwts_per_key
+                .lock()
                 .iter()
                 .filter(|(kid, _)| (**kid != old_key_id) == new)
                 .map(|(_, count)| count)
@@ -100,7 +101,7 @@ fn key_rotation_rejects_no_valid_jwt() {
         "the keys rotated once: {keys:?}"
     );
     assert_eq!(
-        lock(&jwts_per_key).len(),
+        jwts_per_key.lock().len(),
         2,
         "JWTs of two signers were seen"
     );
@@ -113,12 +114,6 @@ fn check_at_least(count: u64, min: u64) -> Result<(), String> {
     } else {
         Err(format!("{count} of {min}"))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 fn fetch_jwks(cluster: &TestCluster, node: u64) -> JwksVerifier {
@@ -196,7 +191,8 @@ fn run_client(
         let node = 1 + (iteration + number) % 3;
         if let WriteOutcome::Applied(session) = client.start(node, &format!("user-{number}")) {
             assert_jwt_not_rejected(client, checks, &mut feed_verifier, &session);
-            *lock(jwts_per_key)
+            *jwts_per_key
+                .lock()
                 .entry(jwt_key_id(&session.jwt))
                 .or_default() += 1;
             // The previous JWT must still be valid.

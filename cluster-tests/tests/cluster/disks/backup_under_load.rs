@@ -10,10 +10,10 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::{self, wait_until};
 use cluster_tests::load;
 use cluster_tests::rng::Rng;
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Runs `curfew backup` and returns its output.
@@ -81,7 +81,7 @@ fn backup_under_load_is_consistent() {
                 .with_extension(format!("{attempt}.backup"));
             let is_last = stop.load(Ordering::SeqCst);
             match save_backup(&cluster, number + 1, &file) {
-                Ok(_) => saved.lock().expect("no thread panicked").push(file),
+                Ok(_) => saved.lock().push(file),
                 Err(error) => assert!(!is_last && !file.exists(), "{error}"),
             }
             if is_last {
@@ -102,7 +102,7 @@ fn backup_under_load_is_consistent() {
     });
     conditions::check_final_state(&cluster);
 
-    let saved = saved.into_inner().expect("no thread panicked");
+    let saved = saved.into_inner();
     assert!(saved.len() > 3, "only the last backups succeeded");
     saved
         .iter()

@@ -11,8 +11,8 @@ use cluster_tests::conditions::{assert_holds_for, wait_for, wait_until};
 use cluster_tests::proxy::LinkState;
 use cluster_tests::redis_client::{RedisClient, RedisReply};
 use cluster_tests::stored_sessions::{login_value, new_key};
+use parking_lot::{Mutex, MutexGuard};
 use std::io::ErrorKind;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Longer than the 1.5 s deadline after which a node rejects a queued save.
@@ -222,7 +222,7 @@ impl PendingLogout {
     }
 
     fn connection(&self) -> MutexGuard<'_, Connection> {
-        self.connection.lock().expect("one thread uses it")
+        self.connection.lock()
     }
 }
 

@@ -22,8 +22,8 @@ use cluster_tests::load::readers::{self, CredentialReader, SharedSessions, count
 use cluster_tests::proxy::LinkState;
 use cluster_tests::rng::Rng;
 use cluster_tests::stored_sessions::{StoredSessionClient, is_stored};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ fn confirmed_revocations_hold_under_random_faults() {
                 inject_fault(&cluster, &verifiers, &mut rng);
             }
             wait_until("the history has enough operations", || {
-                let revoked = revoked.lock().expect("no thread has panicked").clone();
+                let revoked = revoked.lock().clone();
                 has_enough_operations(&cluster, &names, &revoked)
                     .inspect_err(|_| inject_fault(&cluster, &verifiers, &mut rng))
             });
@@ -111,7 +111,7 @@ fn redis_reader(cluster: &TestCluster, node: u64) -> CredentialReader<'_> {
     let client = Mutex::new(StoredSessionClient::new(cluster, &name));
     CredentialReader::new(&name, NODE_POLL_INTERVAL, move |session| {
         if is_stored(session) {
-            client.lock().expect("one thread reads").get(node, session);
+            client.lock().get(node, session);
         }
     })
 }
@@ -152,10 +152,7 @@ fn run_revoker(
             drop(client.revoke_user(1 + rng.below(3), &session.user, None));
         }
         recent.push_back(session.clone());
-        revoked
-            .lock()
-            .expect("no thread has panicked")
-            .push(session);
+        revoked.lock().push(session);
         count += 1;
         if recent.len() > RECENT_SESSIONS_MAX
             && let Some(old) = recent.pop_front()

@@ -13,9 +13,9 @@ use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::TestCluster;
 use cluster_tests::conditions::{self, wait_for, wait_until};
 use cluster_tests::http::HttpResponse;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const CLIENTS: u64 = 6;
@@ -40,10 +40,7 @@ fn idempotent_logins_apply_once_across_leader_crashes() {
                 for i in 0..LOGINS_PER_CLIENT {
                     let user = format!("user-{client_id}-{i}");
                     let (original, attempts) = start_with_failover(&client, client_id + i, &user);
-                    responses
-                        .lock()
-                        .expect("lock poisoned")
-                        .insert(user, original);
+                    responses.lock().insert(user, original);
                     completed.fetch_add(1, Ordering::SeqCst);
                     retries.fetch_add(attempts - 1, Ordering::SeqCst);
                 }
@@ -65,7 +62,7 @@ fn idempotent_logins_apply_once_across_leader_crashes() {
         retries.load(Ordering::SeqCst) > 0,
         "the leader crashes did not cause any retries"
     );
-    let responses = responses.into_inner().expect("lock poisoned");
+    let responses = responses.into_inner();
     assert_eq!(responses.len() as u64, CLIENTS * LOGINS_PER_CLIENT);
     for (user, original) in &responses {
         assert_replayed_on_all_nodes(&cluster, user, original);

@@ -15,8 +15,9 @@ use cluster_tests::cluster::TestCluster;
 use cluster_tests::conditions::{self, wait_for, wait_until};
 use cluster_tests::verifier::jwt_key_id;
 use curfew_verifier::{Fact, Reason, Refused, Verifier};
+use parking_lot::Mutex;
 use serde_json::json;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";

@@ -1,9 +1,9 @@
 //! Shows the operator of a command that a bucket is still being read.
 
 use curfew_platform::clock::wait::Deadline;
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -33,10 +33,7 @@ impl ProgressReporter {
     }
 
     pub(super) fn report(&self, message: fmt::Arguments<'_>) {
-        let mut next_line = self
-            .next_line
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut next_line = self.next_line.lock();
         if next_line.has_passed() {
             *next_line = Deadline::after(INTERVAL);
             (self.print)(&message.to_string());

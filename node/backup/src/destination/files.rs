@@ -2,12 +2,13 @@
 
 use crate::bucket::{Bucket, BucketObject, S3Address, S3Settings, Upload, is_s3};
 use crate::format::{Backup, BackupError, BackupHeader, PendingBackupFile};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Blocking access to backup files. Clones share connections.
 #[derive(Clone, Default)]
@@ -33,10 +34,7 @@ impl BackupFiles {
 
     /// Makes the next request read the credentials again, in case they have been replaced.
     pub(crate) fn reconnect(&self) {
-        self.buckets
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.buckets.lock().clear();
     }
 
     /// Creates or replaces an object with a single request.
@@ -170,7 +168,7 @@ impl BackupFiles {
     }
 
     fn bucket(&self, address: &S3Address) -> io::Result<Bucket> {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if let Some(bucket) = buckets.get(&address.bucket) {
             return Ok(bucket.clone());
         }

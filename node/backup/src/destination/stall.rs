@@ -1,8 +1,9 @@
 //! Detects file writes that hang, as they can on a network file system.
 
 use curfew_platform::clock::wait::Deadline;
+use parking_lot::Mutex;
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,34 +21,31 @@ pub(super) struct WatchedWriter<'a, W>(pub(super) &'a WatchedWrite, pub(super) W
 impl StallDetector {
     pub(super) fn watch(&self) -> WatchedWrite {
         let deadline = Arc::new(Mutex::new(Deadline::after(STALL_TIMEOUT)));
-        let mut writes = lock(&self.0);
+        let mut writes = self.0.lock();
         writes.retain(|write| write.strong_count() > 0);
         writes.push(Arc::downgrade(&deadline));
         WatchedWrite(deadline)
     }
 
     pub(super) fn has_stalled(&self) -> bool {
-        lock(&self.0)
+        self.0
+            .lock()
             .iter()
             .filter_map(Weak::upgrade)
-            .any(|deadline| lock(&deadline).has_passed())
+            .any(|deadline| deadline.lock().has_passed())
     }
 }
 
 impl<W: Write> Write for WatchedWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Self(WatchedWrite(deadline), writer) = self;
-        *lock(deadline) = Deadline::after(STALL_TIMEOUT);
+        *deadline.lock() = Deadline::after(STALL_TIMEOUT);
         writer.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.1.flush()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -58,7 +56,7 @@ mod tests {
     fn stall_lasts_until_that_write_progresses_or_ends() {
         let detector = StallDetector::default();
         let write = detector.watch();
-        let expire = || *lock(&write.0) = Deadline::after(Duration::ZERO);
+        let expire = || *write.0.lock() = Deadline::after(Duration::ZERO);
         expire();
         WatchedWriter(&detector.watch(), io::sink())
             .write_all(b"head")

@@ -8,8 +8,9 @@ use crate::destination::files::BackupFiles;
 use crate::format::BackupHeader;
 use curfew_consensus::raft::{ArchiveStatus, Cluster};
 use curfew_platform::clock::{BootTime, wait};
+use parking_lot::Mutex;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -229,7 +230,7 @@ impl ArchiveTask {
     }
 
     fn report(&self, job: Job, result: Result<(), String>) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         if let Err(reason) = &result {
             self.files.reconnect();
             if failures[job as usize].is_none() {

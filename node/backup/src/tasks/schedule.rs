@@ -13,9 +13,10 @@ use curfew_crypto::secret::{SecretRing, hex};
 use curfew_model::domain::Timestamp;
 use curfew_platform::clock::wait;
 use curfew_store::read_snapshot;
+use parking_lot::Mutex;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 use tokio::sync::{Notify, watch};
@@ -114,10 +115,6 @@ impl BackupScheduler {
         }
     }
 
-    fn last_backup(&self) -> MutexGuard<'_, Option<(PathBuf, u64)>> {
-        (self.last_backup.lock()).unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns a value that changes when earlier backups become outdated: after the CA or secret is
     /// replaced, or an upgrade finishes. A secret rotation is complete once one secret remains.
     fn config_fingerprint(&self) -> String {
@@ -143,7 +140,7 @@ impl BackupScheduler {
             files: BackupFiles::new(self.settings.s3.clone()),
             path: self.settings.destination.clone(),
             node: self.cluster.node_id(),
-            last_backup: self.last_backup().clone(),
+            last_backup: self.last_backup.lock().clone(),
         };
         let now = self.cluster.clock().wall_ms() / 1_000;
         let status = self.check_destination(directory.clone(), now).await?;
@@ -235,7 +232,7 @@ impl BackupScheduler {
             Ok((cleanup_result, directory.last_backup))
         })
         .await?;
-        *self.last_backup() = last_backup;
+        *self.last_backup.lock() = last_backup;
         record_backup(&self.cluster, "schedule", position, is_current);
         if let Err(error) = cleanup_result {
             tracing::warn!(

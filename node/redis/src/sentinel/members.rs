@@ -5,8 +5,9 @@ use crate::connection::RedisService;
 use crate::error::{CommandError, CommandResult};
 use curfew_consensus::raft::RedisEndpoint;
 use curfew_model::domain::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// Maximum queued events per subscriber. A subscriber that falls further behind is disconnected.
@@ -43,7 +44,7 @@ impl Sentinel {
     }
 
     pub(super) fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, RedisEndpoint>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
     /// Returns an error if clients should not use this node.

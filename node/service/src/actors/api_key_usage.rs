@@ -3,8 +3,8 @@
 use curfew_model::command::NoteApiKeys;
 use curfew_model::domain::{ApiKeyId, Timestamp};
 use curfew_state::{API_KEY_USAGE_BATCH_MAX, API_KEY_USAGE_INTERVAL_MS, State};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 
 /// When each API key was last used. Holds at most as many keys as fit into one log entry.
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl ApiKeyUsage {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ApiKeyId, Timestamp>> {
-        self.0.lock().expect("API key usage lock poisoned")
+        self.0.lock()
     }
 }
 

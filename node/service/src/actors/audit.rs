@@ -8,8 +8,8 @@ use curfew_model::domain::{AuditRecord, CommandId, Timestamp};
 use curfew_platform::random;
 use curfew_state::AUDIT_BATCH_MAX;
 use curfew_telemetry::names;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
 
 /// The maximum number of queued revocations. Any more are dropped and counted. Admin changes are
 /// always queued.
@@ -140,7 +140,7 @@ impl AuditQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, PendingRecords> {
-        self.pending.lock().expect("audit queue lock poisoned")
+        self.pending.lock()
     }
 }
 

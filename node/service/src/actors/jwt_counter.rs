@@ -2,7 +2,7 @@
 
 use curfew_model::domain::Timestamp;
 use curfew_state::{ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 /// A ring buffer of (interval number, count) pairs that covers one hour.
 pub(super) struct SignedJwtCounter(Mutex<Vec<(u64, u64)>>);
@@ -14,7 +14,7 @@ impl SignedJwtCounter {
 
     pub(super) fn increment(&self, now: Timestamp) {
         let (interval, index) = locate_interval(now);
-        let mut ring = self.lock();
+        let mut ring = self.0.lock();
         let (stored_interval, count) = ring[index];
         ring[index] = (
             interval,
@@ -29,16 +29,12 @@ impl SignedJwtCounter {
     /// Returns the count for the interval containing `at`.
     pub(super) fn count_at(&self, at: Timestamp) -> u64 {
         let (interval, index) = locate_interval(at);
-        let (stored_interval, count) = self.lock()[index];
+        let (stored_interval, count) = self.0.lock()[index];
         if stored_interval == interval {
             count
         } else {
             0
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

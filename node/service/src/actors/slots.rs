@@ -7,9 +7,10 @@ use actix::Recipient;
 use arc_swap::ArcSwapOption;
 use curfew_crypto::tokens::MintedJwt;
 use curfew_model::domain::{LogIndex, Session, Timestamp};
+use parking_lot::RwLock;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 /// The map is sharded to reduce lock contention.
 const SHARDS: u64 = 64;
@@ -215,7 +216,7 @@ impl Slots {
         shard: &RwLock<HashMap<LogIndex, Arc<ActorEntry>>>,
         f: impl FnOnce(&HashMap<LogIndex, Arc<ActorEntry>>) -> T,
     ) -> T {
-        f(&shard.read().unwrap_or_else(PoisonError::into_inner))
+        f(&shard.read())
     }
 
     fn write<T>(
@@ -223,6 +224,6 @@ impl Slots {
         shard: &RwLock<HashMap<LogIndex, Arc<ActorEntry>>>,
         f: impl FnOnce(&mut HashMap<LogIndex, Arc<ActorEntry>>) -> T,
     ) -> T {
-        f(&mut shard.write().unwrap_or_else(PoisonError::into_inner))
+        f(&mut shard.write())
     }
 }

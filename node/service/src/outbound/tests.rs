@@ -3,9 +3,9 @@
 
 use super::*;
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use std::net::IpAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -25,7 +25,7 @@ fn client(allowlist: &[&str], addresses: &[&str]) -> OutboundClient {
         .map(|address| address.parse().unwrap());
     let addresses = Mutex::new(addresses.collect::<Vec<IpAddr>>());
     let dns_lookup = move |_| {
-        let mut remaining = addresses.lock().unwrap();
+        let mut remaining = addresses.lock();
         let next = if remaining.len() > 1 {
             remaining.pop()
         } else {

@@ -1,7 +1,7 @@
 //! Decides when a node fetches an identity provider's keys. Providers with the same issuer share
 //! keys.
 
-use crate::provider_keys::{KeySet, KeySource, SignatureCheck, SignatureStatus, TokenKind, lock};
+use crate::provider_keys::{KeySet, KeySource, SignatureCheck, SignatureStatus, TokenKind};
 use crate::service::Service;
 use curfew_platform::clock::wait;
 use curfew_state::ProviderRecord;
@@ -30,7 +30,7 @@ impl Service {
         }
         let _guard = set.fetch_lock.lock().await;
         let now = self.clock.boot();
-        let last_triggered_at = lock(&set.cache).last_triggered_at;
+        let last_triggered_at = set.cache.lock().last_triggered_at;
         let may_fetch =
             last_triggered_at.is_none_or(|at| now.ms_since(at) >= TRIGGERED_FETCH_INTERVAL_MS);
         if may_fetch
@@ -39,7 +39,7 @@ impl Service {
                 SignatureStatus::Inconclusive | SignatureStatus::KeysUnavailable
             )
         {
-            lock(&set.cache).last_triggered_at = Some(now);
+            set.cache.lock().last_triggered_at = Some(now);
             self.refresh_key_set(source, &set).await;
         }
         check.evaluate(&set)
@@ -47,13 +47,22 @@ impl Service {
 
     /// Returns the time until a token may trigger another fetch.
     pub(super) fn time_until_next_fetch(&self, source: &KeySource) -> Duration {
-        let last_triggered_at = lock(&self.provider_keys.key_set(source).cache).last_triggered_at;
+        let last_triggered_at = self
+            .provider_keys
+            .key_set(source)
+            .cache
+            .lock()
+            .last_triggered_at;
         let elapsed_ms = last_triggered_at.map_or(u64::MAX, |at| self.clock.boot().ms_since(at));
         Duration::from_millis(TRIGGERED_FETCH_INTERVAL_MS.saturating_sub(elapsed_ms))
     }
 
     fn last_fetch_error(&self, source: &KeySource) -> Option<String> {
-        let error = lock(&self.provider_keys.key_set(source).cache)
+        let error = self
+            .provider_keys
+            .key_set(source)
+            .cache
+            .lock()
             .error
             .clone()?;
         Some(self.fetch_error_prefix() + &error)
@@ -80,7 +89,7 @@ impl Service {
         let mut failing: Vec<_> = failing.cloned().collect();
         drop(state);
         let is_fetched = |source: KeySource| {
-            let cache = lock(&self.provider_keys.key_set(&source).cache).clone();
+            let cache = self.provider_keys.key_set(&source).cache.lock().clone();
             cache.keys.is_some() && cache.error.is_none()
         };
         failing.retain(|record| {
@@ -93,9 +102,9 @@ impl Service {
 
     async fn refresh_key_set(&self, source: &KeySource, set: &KeySet) {
         let started_at = self.clock.boot();
-        lock(&set.cache).last_attempt_at = Some(started_at);
+        set.cache.lock().last_attempt_at = Some(started_at);
         let result = source.fetch(&self.outbound).await;
-        let mut cache = lock(&set.cache);
+        let mut cache = set.cache.lock();
         match result {
             Ok(metadata) => {
                 cache.keys = Some((Arc::new(metadata.keys), started_at));
@@ -119,7 +128,7 @@ impl Service {
         for record in providers {
             for source in key_sources(&record) {
                 let set = self.provider_keys.key_set(&source);
-                let mut cache = lock(&set.cache);
+                let mut cache = set.cache.lock();
                 let interval_ms = match cache.error {
                     Some(_) => RETRY_INTERVAL_MS,
                     None => REFRESH_INTERVAL_MS,
@@ -134,7 +143,10 @@ impl Service {
                 needed.insert(source);
             }
         }
-        lock(&self.provider_keys.0).retain(|source, _| needed.contains(source));
+        self.provider_keys
+            .0
+            .lock()
+            .retain(|source, _| needed.contains(source));
         due
     }
 }

@@ -1,7 +1,6 @@
 //! Logs the logouts that a node abandons, so that an operator can revoke their sessions.
 
 use super::claims::ReportedLogout;
-use crate::provider_keys::lock;
 use crate::service::Service;
 use curfew_platform::clock::wait;
 use std::cmp::Ordering;
@@ -59,7 +58,7 @@ impl<'a> LogoutGuard<'a> {
     /// Increments this minute's count of unverified logouts and returns the previous count.
     fn count_unverified(&self) -> u32 {
         let minute = self.service.clock.boot().0 / 60_000_000;
-        let mut window = lock(&self.service.provider_limits.abandoned_logouts);
+        let mut window = self.service.provider_limits.abandoned_logouts.lock();
         if window.0 < minute {
             *window = (minute, BTreeMap::new());
         }

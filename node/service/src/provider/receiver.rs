@@ -23,7 +23,7 @@ use curfew_model::domain::{
 use curfew_platform::clock::wait::{self, Deadline};
 use curfew_state::ProviderRecord;
 use curfew_telemetry::names;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -413,7 +413,7 @@ impl Service {
     fn should_report(&self, record: &ProviderRecord, is_status_update: bool) -> bool {
         let now = self.clock.boot();
         let last_reported = self.provider_limits.last_reported.lock();
-        let mut last_reported = last_reported.unwrap_or_else(PoisonError::into_inner);
+        let mut last_reported = last_reported;
         last_reported.retain(|_, at| now.ms_since(*at) < REPORT_INTERVAL_MS);
         let is_first = !last_reported.contains_key(&(record.index, is_status_update));
         last_reported

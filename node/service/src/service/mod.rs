@@ -12,9 +12,10 @@ use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
 use curfew_model::domain::{LogIndex, NodeTiming, SecretHash, TokenHash};
 use curfew_platform::clock::{BootTime, Clock};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::{RwLock, Semaphore};
 
 /// This node's signing keys. Empty until the cluster has formed, and replaced whenever the keyring

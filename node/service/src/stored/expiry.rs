@@ -12,7 +12,6 @@ use curfew_model::command::{
 use curfew_model::domain::{RejectionKind, StoredLifetime};
 use curfew_state::DiskUse;
 use curfew_telemetry::names;
-use std::sync::PoisonError;
 
 /// Two TTLs are treated as equal if they differ by at most 1/50.
 const TTL_TOLERANCE_DIVISOR: u64 = 50;
@@ -180,10 +179,7 @@ impl StoredSessions<'_> {
         let setting = StoredLifetime::limit_setting(has_user);
         metrics::counter!(names::LIFETIMES_CUT_TOTAL, "application" => application.clone(), "setting" => setting).increment(1);
         let logged_caps = self.call.service.logged_lifetime_caps.lock();
-        if logged_caps
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert((application, setting))
-        {
+        if logged_caps.insert((application, setting)) {
             tracing::warn!(
                 application = self.application(),
                 setting,

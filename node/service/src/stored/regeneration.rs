@@ -8,7 +8,6 @@ use curfew_model::command::{CloseKind, ClosedKey, Command, MovedLogin, Selector}
 use curfew_model::domain::{SessionStatus, SessionWriter, TokenHash};
 use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_values::{Writer, is_copy, move_stamp};
-use std::sync::PoisonError;
 
 impl StoredSessions<'_> {
     /// Records that the application's client picks a node for each connection.
@@ -39,7 +38,7 @@ impl StoredSessions<'_> {
         if read.is_some_and(|read| read.found != Found::Nothing && read.found != Found::Anonymous) {
             let service = self.call.service;
             let closed_at = service.login_closed_at.lock();
-            *closed_at.unwrap_or_else(PoisonError::into_inner) = Some(service.clock.boot());
+            *closed_at = Some(service.clock.boot());
         }
     }
 
@@ -64,10 +63,7 @@ impl StoredSessions<'_> {
     /// Whether a login may be between its old key and its new one.
     pub(super) fn may_be_regenerating(self) -> bool {
         let service = self.call.service;
-        let closed_at = *service
-            .login_closed_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let closed_at = *service.login_closed_at.lock();
         closed_at.is_some_and(|at| service.clock.boot().ms_since(at) <= RECONNECT_MAX_MS)
     }
 

@@ -143,7 +143,7 @@ pub(super) async fn run_verifier(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use tokio::sync::oneshot;
 
     /// A verifier with fixed verdicts; the test ends its session.
@@ -176,7 +176,7 @@ mod tests {
             if self.before != JwtVerdict::Accepted {
                 return Err(self.before.clone());
             }
-            let end_rx = self.end_rx.lock().unwrap().take().unwrap();
+            let end_rx = self.end_rx.lock().take().unwrap();
             Ok(Box::pin(async {
                 end_rx.await.unwrap();
             }))

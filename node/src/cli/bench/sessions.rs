@@ -7,10 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_http::types::{RevokeRequest, SessionResponse, StartRequest};
 use curfew_platform::random;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 pub(super) const SESSIONS_PATH: &str = "/v1/sessions";
 const WORKER_THREADS: usize = 8;
@@ -123,10 +123,7 @@ impl SessionFactory {
                 .is_ok()
             {
                 let session = self.start(&client)?;
-                sessions
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .push(session);
+                sessions.lock().push(session);
             }
             Ok(())
         };
@@ -138,11 +135,7 @@ impl SessionFactory {
                 .into_iter()
                 .try_for_each(|worker| worker.join().expect("starting a session does not panic"))
         });
-        result.map(|()| {
-            sessions
-                .into_inner()
-                .unwrap_or_else(PoisonError::into_inner)
-        })
+        result.map(|()| sessions.into_inner())
     }
 }
 

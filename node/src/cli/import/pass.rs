@@ -12,11 +12,11 @@ use curfew_crypto::tokens::hash_session_key;
 use curfew_http::types::ImportResult;
 use curfew_model::domain::TokenHash;
 use curfew_platform::clock::{BootTime, Clock};
+use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Mutex, PoisonError};
 use std::{mem, thread};
 
 const BATCH_SESSIONS_MAX: usize = 500;
@@ -361,6 +361,6 @@ impl Importer {
 }
 
 fn next_batch(batch_rx: &Mutex<Receiver<Vec<ImportItem>>>) -> Option<Vec<ImportItem>> {
-    let batch_rx = batch_rx.lock().unwrap_or_else(PoisonError::into_inner);
+    let batch_rx = batch_rx.lock();
     batch_rx.recv().ok()
 }

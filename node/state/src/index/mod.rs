@@ -32,9 +32,10 @@ use curfew_model::domain::{
 use cutoffs::{ApplicationCutoffs, CutoffSeries};
 use live_sessions::{UserHash, UserIndex};
 use operations::{Label, OperationIndex};
+use parking_lot::Mutex;
 use session_totals::TotalsByApplication;
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// All indexes. A session is *live* until its record is marked as ended, even if it has already
 /// expired or been revoked in bulk.
@@ -574,13 +575,13 @@ impl SessionIndexEntries {
             let users: Vec<_> = users.map(UserHash::for_user).collect();
             let revs = batch.iter().map(|(session, _)| session.rev);
             let data_sizes: Vec<_> = revs.map(|rev| tables.data.row_size(rev)).collect();
-            let mut entries = entries.lock().expect("no loader thread has panicked");
+            let mut entries = entries.lock();
             for (((session, bytes), user), data_bytes) in batch.iter().zip(users).zip(data_sizes) {
                 entries.usage.resize_data(session, 0, data_bytes);
                 entries.add(session, user, *bytes);
             }
         })?;
-        Ok(entries.into_inner().expect("no loader thread has panicked"))
+        Ok(entries.into_inner())
     }
 
     /// Adds a session. `bytes` is the length of its row.

@@ -25,12 +25,13 @@ use super::files::{DirectoryLock, HEADER_FILES, STORE_FILES, lock};
 use super::marker::Marker;
 use super::{DataSettings, disk};
 use curfew_model::domain::{ClusterId, StoreUuid};
+use parking_lot::Mutex;
 use rejoin::{has_retired_store, move_retired_store};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tracing::info;
 
 const FORMAT_VERSION: u16 = 5;
@@ -297,20 +298,12 @@ impl Identity {
 
     /// Returns the cluster ID, or `None` if the node has not formed or joined a cluster yet.
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        *self
-            .0
-            .cluster_id
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.0.cluster_id.lock()
     }
 
     /// Persists the cluster ID, which can't be changed afterward. Blocking.
     pub fn set_cluster_id(&self, id: ClusterId) -> io::Result<()> {
-        let mut cluster_id = self
-            .0
-            .cluster_id
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut cluster_id = self.0.cluster_id.lock();
         match *cluster_id {
             Some(current) if current == id => Ok(()),
             Some(current) => Err(io::Error::new(

@@ -8,8 +8,9 @@ use super::files::LogFiles;
 use super::memory::{LogMemory, ReadBudget};
 use super::recovery::RecoveredLog;
 use super::segments::SegmentScan;
+use parking_lot::{Mutex, MutexGuard};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 pub(crate) struct LogState {
@@ -33,12 +34,8 @@ pub(crate) struct LogWatcher {
 impl LogWatcher {
     /// Returns the last entry's position, even if it is not synced yet.
     pub(crate) fn last_pos(&self) -> Option<LogPos> {
-        lock(&self.memory).bounds.last
+        self.memory.lock().bounds.last
     }
-}
-
-fn lock(memory: &Mutex<LogMemory>) -> MutexGuard<'_, LogMemory> {
-    memory.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LogState {
@@ -63,7 +60,7 @@ impl LogState {
     }
 
     pub(super) fn memory(&self) -> MutexGuard<'_, LogMemory> {
-        lock(&self.memory)
+        self.memory.lock()
     }
 
     pub(crate) fn watch_synced(&self) -> watch::Receiver<Option<LogPos>> {

@@ -11,7 +11,7 @@ use super::recovery::next_index;
 use super::segments::SegmentWriter;
 use curfew_platform::clock::Clock;
 use futures::executor::block_on;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -93,11 +93,7 @@ impl LogWriter {
     ) -> Result<Self, StoreError> {
         let bounds = shared.memory().bounds;
         let committed = shared.memory().committed;
-        let scan = (shared
-            .segment_scan
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner))
-        .take();
+        let scan = (shared.segment_scan.lock()).take();
         let segments = SegmentWriter::resume(
             shared.files.segments.clone(),
             scan.expect("a log has only one writer"),

@@ -14,11 +14,12 @@ use super::error::{OpenError, StoreError};
 use super::health::{Health, Stats};
 use super::maintenance::free_bytes;
 use super::row::SnapshotMeta;
+use parking_lot::{Mutex, MutexGuard};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing::warn;
 
 const EXTENSION: &str = "snap";
@@ -178,7 +179,7 @@ impl Snapshots {
     }
 
     fn files(&self) -> MutexGuard<'_, Vec<SnapshotFile>> {
-        self.0.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.files.lock()
     }
 }
 

@@ -8,9 +8,10 @@ use super::super::snapshots::SnapshotFile;
 use super::backlog::{Backlog, Checkpoint, QueuedRows};
 use super::row_store::RowStore;
 use curfew_platform::clock::wait::{self, Deadline};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tracing::{info, warn};
@@ -56,14 +57,12 @@ impl TableState {
     }
 
     pub(super) fn row_store(&self) -> MutexGuard<'_, RowStore> {
-        self.row_store
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.row_store.lock()
     }
 
     /// Locks the backlog and advances it to the log's synced position.
     pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        let mut backlog = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut backlog = self.backlog.lock();
         let synced = *self.log.synced.borrow();
         if let Some(synced) = synced {
             backlog.advance(synced);
@@ -81,7 +80,7 @@ impl TableState {
         &self,
         take: impl FnOnce(&mut Backlog) -> Vec<QueuedRows>,
     ) -> MutexGuard<'_, Checkpoint> {
-        let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ready = self.ready.lock();
         let batches = take(&mut self.backlog());
         ready.merge(batches);
         ready

@@ -3,9 +3,9 @@
 use super::*;
 use crate::row::stored_size;
 use curfew_platform::clock::wait::{Deadline, sleep_thread};
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
 impl ExpectedRows {
@@ -118,7 +118,7 @@ fn churn_does_not_grow_the_tables() {
         let data_dir = test_dir.settings().data_dir;
         let shared_peak = Arc::clone(&peak);
         let store = open_with_sync_hook(&test_dir, move |_| {
-            let mut peak = shared_peak.lock().unwrap();
+            let mut peak = shared_peak.lock();
             *peak = table_files_size(&data_dir).max(*peak);
             Ok(())
         });
@@ -137,7 +137,7 @@ fn churn_does_not_grow_the_tables() {
                 )),
             );
         }
-        let peak = *peak.lock().unwrap();
+        let peak = *peak.lock();
         assert!(
             peak <= 3 * expected.total_bytes() + 32_000_000,
             "{peak} bytes with rows of {len}"
@@ -207,7 +207,7 @@ fn old_values_are_freed_while_the_table_writer_is_busy() {
         value
     };
     let kept = std::thread::scope(|scope| {
-        let _closed = gate.lock().unwrap();
+        let _closed = gate.lock();
         queue_version(0);
         scope.spawn(|| block_on(store.tables.sync()).unwrap());
         blocked_rx.recv().unwrap();

@@ -5,10 +5,11 @@ use super::s3::S3Server;
 use crate::node::{ApiClient, LocalNode, TestDir, path_str};
 use curfew_backup::bucket::{Bucket, S3Address};
 use curfew_platform::clock::wait;
+use parking_lot::Mutex;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use test_support::{free_address, wait_until};
 
@@ -62,7 +63,7 @@ impl Proxy {
 
     /// Applies `fault` to the next `hits_max` requests whose first line contains `pattern`.
     fn inject(&self, fault: Fault, pattern: &str, hits_max: usize) {
-        *self.rule.lock().expect("the lock") = Some(Rule {
+        *self.rule.lock() = Some(Rule {
             fault,
             pattern: pattern.to_owned(),
             hits_max,
@@ -71,20 +72,15 @@ impl Proxy {
     }
 
     fn heal(&self) {
-        *self.rule.lock().expect("the lock") = None;
+        *self.rule.lock() = None;
     }
 
     fn hits(&self) -> usize {
-        self.rule
-            .lock()
-            .expect("the lock")
-            .as_ref()
-            .expect("a fault")
-            .hits
+        self.rule.lock().as_ref().expect("a fault").hits
     }
 
     fn select_fault(&self, request_line: &str) -> Option<Fault> {
-        let mut rule = self.rule.lock().expect("the lock");
+        let mut rule = self.rule.lock();
         let rule = rule
             .as_mut()
             .filter(|rule| rule.hits < rule.hits_max && request_line.contains(&rule.pattern))?;

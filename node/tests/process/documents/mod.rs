@@ -11,9 +11,9 @@ mod sandbox;
 mod tours;
 
 use markdown::{CodeBlock, Section};
+use parking_lot::Mutex;
 use sandbox::Sandbox;
 use std::net::TcpListener;
-use std::sync::Mutex;
 use std::thread;
 use test_support::repository::{pages, root};
 
@@ -510,18 +510,18 @@ fn documented_commands_produce_documented_output() {
     }
     let pages = Mutex::new(pages());
     let failures = Mutex::new(String::new());
-    let next_page = || pages.lock().expect("no thread panics").pop();
+    let next_page = || pages.lock().pop();
     thread::scope(|scope| {
         for _ in 0..CONCURRENT_PAGES {
             scope.spawn(|| {
                 while let Some(page) = next_page() {
                     let error = check_page(&page).err().unwrap_or_default();
-                    *failures.lock().expect("no thread panics") += &error;
+                    *failures.lock() += &error;
                 }
             });
         }
     });
-    let failures = failures.into_inner().expect("no thread panics");
+    let failures = failures.into_inner();
     assert!(failures.is_empty(), "\n{failures}");
 }
 

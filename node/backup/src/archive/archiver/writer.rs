@@ -6,7 +6,7 @@ use crate::archive::layout::ArchiveFile;
 use crate::format::BackupHeader;
 use curfew_model::domain::{HistoryPoint, NodeId, Timestamp};
 use curfew_state::{ChangeSet, ChangeTracker, View};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The minimum time between writes of the `head` file: about every other `write_changes` call.
 const HEAD_INTERVAL_MS: u64 = 3_000;
@@ -252,7 +252,7 @@ impl Archiver {
         &self,
         bytes_max: Option<usize>,
     ) -> Result<Option<(HistoryPoint, Timestamp)>, ArchiveError> {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         // Read the timestamp first, so that the changes taken next include every write before it.
         let until = self.authorize_write();
         pending.append(self.tracker.take());
@@ -313,10 +313,7 @@ impl Archiver {
         writer: Option<NodeId>,
         now_ms: u64,
     ) -> Result<(), ArchiveError> {
-        let _guard = self
-            .head_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.head_lock.lock();
         let may_write = self.status().is_writer && self.authorize_write().is_some();
         let progress = self.progress();
         let archived = archived.or(progress.archived.zip(progress.status.until));
@@ -341,6 +338,6 @@ impl Archiver {
     }
 
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 }

@@ -14,7 +14,6 @@ use curfew_platform::clock::wait::{self, Deadline};
 use curfew_store::SnapshotFile;
 use openraft::Membership;
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -22,14 +21,7 @@ const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 impl Cluster {
     /// Updates the backup status that this node reports to other members.
     pub fn update_backup_status(&self, update: impl FnOnce(&mut BackupStatus)) {
-        update(
-            &mut self
-                .0
-                .status
-                .backups
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        );
+        update(&mut self.0.status.backups.lock());
     }
 
     /// Sets a function that adds current values to each readiness report. Only the first call counts.
@@ -43,7 +35,7 @@ impl Cluster {
     /// Gives access to the production readiness that this node reports to other members.
     pub fn with_readiness<T>(&self, visit: impl FnOnce(&mut ProductionReadiness) -> T) -> T {
         let readiness = &self.0.status.production_readiness;
-        visit(&mut readiness.lock().unwrap_or_else(PoisonError::into_inner))
+        visit(&mut readiness.lock())
     }
 
     /// Sets the memory limit that this node reports to the other members.

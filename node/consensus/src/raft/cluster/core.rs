@@ -22,8 +22,9 @@ use crate::raft::peers::wire::RedisEndpoint;
 use arc_swap::ArcSwapOption;
 use curfew_model::command::Init;
 use curfew_model::domain::{ClusterId, Timestamp};
+use parking_lot::Mutex;
 use std::error::Error;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// Builds the `Init` command for a new cluster.

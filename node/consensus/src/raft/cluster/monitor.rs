@@ -8,8 +8,9 @@ use curfew_model::domain::{LogIndex, NodeId};
 use curfew_platform::clock::{BootTime, ClockReading};
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A member is considered unreachable after this long without an acknowledgment, plus an allowance
 /// for its round-trip time.
@@ -44,19 +45,16 @@ impl MemberMonitor {
     }
 
     pub(crate) fn health(&self) -> MutexGuard<'_, HealthTracker> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+        self.health.lock()
     }
 
     pub(crate) fn repair_status(&self) -> Option<String> {
         let status = self.repair_status.lock();
-        status.unwrap_or_else(PoisonError::into_inner).clone()
+        status.clone()
     }
 
     pub(crate) fn set_repair_status(&self, status: Option<String>) {
-        *self
-            .repair_status
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = status;
+        *self.repair_status.lock() = status;
     }
 
     pub(crate) async fn fetch_repair_status(&self, leader: Option<NodeId>) -> Option<String> {
@@ -165,11 +163,11 @@ impl MemberMonitor {
     /// The offset is computed on demand from the current local wall clock. A stored offset would
     /// still show agreement after the local clock jumped, and so appear to confirm the jump.
     pub(crate) fn record_wall_clock(&self, id: NodeId, wall_ms: u64, sampled_at: BootTime) {
-        self.wall_clocks().insert(id, (wall_ms, sampled_at));
+        self.wall_clocks.lock().insert(id, (wall_ms, sampled_at));
     }
 
     fn member_clock_offset(&self, id: NodeId) -> Option<i64> {
-        let wall_clocks = self.wall_clocks();
+        let wall_clocks = self.wall_clocks.lock();
         wall_clocks.get(&id).and_then(|(wall_ms, sampled_at)| {
             clock_offset_ms(
                 *wall_ms,
@@ -183,7 +181,7 @@ impl MemberMonitor {
     /// Returns the members' wall clock offsets from `local_reading` in milliseconds, including 0
     /// for this node. Skips samples older than `age_max_ms`.
     pub(crate) fn clock_offsets(&self, local_reading: ClockReading, age_max_ms: u64) -> Vec<i64> {
-        let wall_clocks = self.wall_clocks();
+        let wall_clocks = self.wall_clocks.lock();
         let members = self.local.members();
         let samples = wall_clocks
             .iter()
@@ -214,12 +212,6 @@ impl MemberMonitor {
             Ok(PeerResponse::Members(states)) => Some(states),
             _ => None,
         }
-    }
-
-    fn wall_clocks(&self) -> MutexGuard<'_, BTreeMap<NodeId, (u64, BootTime)>> {
-        self.wall_clocks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,7 +12,6 @@ use crate::raft::peers::wire::{Hello, InvitedNode, PeerRequest, PeerResponse};
 use bytes::Bytes;
 use curfew_model::codec;
 use curfew_model::command::{Command, Request};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// How long to wait for a newly admitted node to appear in the local membership.
@@ -78,10 +77,7 @@ impl Handler for ClusterCore {
             )
         };
         let was_recently_removed = || {
-            let history = self
-                .member_history
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let history = self.member_history.lock();
             history
                 .recent_departures(self.local.clock.boot(), AUDIT_GRACE_PERIOD_MS)
                 .contains(&from.node_id)

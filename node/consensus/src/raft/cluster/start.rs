@@ -29,7 +29,8 @@ use curfew_platform::random;
 use curfew_store::OpenStore;
 use futures::future::BoxFuture;
 use openraft::{Config, SnapshotPolicy};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

@@ -13,8 +13,9 @@ use crate::raft::peers::wire::{
 use curfew_model::domain::{LogIndex, NodeId};
 use curfew_model::serde_string::AsText;
 use curfew_platform::clock::BootTime;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The leader stops forwarding a member's counts once they are this old.
 const FORWARD_AGE_MAX_MS: u64 = 1_000;
@@ -39,9 +40,7 @@ impl VerifierTracker {
     }
 
     pub(crate) fn peer_counts(&self) -> MutexGuard<'_, PeerVerifierCounts> {
-        self.peer_counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.peer_counts.lock()
     }
 }
 

@@ -6,9 +6,10 @@ use crate::machine;
 use curfew_model::domain::{Fence, HistoryPoint, LogIndex, NodeId};
 use curfew_state::View;
 use curfew_store::HistoryFile;
+use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 
 /// The retained digests must cover one round trip at the highest write rate.
@@ -106,12 +107,12 @@ impl ConsistencyGuard {
 
     /// Makes the next read round fence this node unless the cluster's history contains `point`.
     pub(crate) fn require_history(&self, point: HistoryPoint) {
-        let mut required = self.required();
+        let mut required = self.0.required.lock();
         *required = Some(point).max(*required);
     }
 
     pub(crate) fn required_history(&self) -> Option<HistoryPoint> {
-        *self.required()
+        *self.0.required.lock()
     }
 
     pub(crate) fn finish_archive_check(&self) {
@@ -132,7 +133,7 @@ impl ConsistencyGuard {
         view: &View,
     ) {
         self.require_history(point);
-        let mut peers = self.rolled_back_peers();
+        let mut peers = self.0.rolled_back_peers.lock();
         peers.insert(peer);
         peers.retain(|id| other_voters.contains(id));
         if peers.len() * 2 > other_voters.len() + 1 && !view.read().history_contains(point) {
@@ -154,24 +155,10 @@ impl ConsistencyGuard {
                 self.fence(Fence::RolledBack(point));
                 return None;
             }
-            self.required().take_if(|current| *current == point);
-            self.rolled_back_peers().clear();
+            self.0.required.lock().take_if(|current| *current == point);
+            self.0.rolled_back_peers.lock().clear();
         }
         Some(index)
-    }
-
-    fn rolled_back_peers(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.0
-            .rolled_back_peers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn required(&self) -> MutexGuard<'_, Option<HistoryPoint>> {
-        self.0
-            .required
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stops serving. Returns `false` if the node was already stopped.
@@ -200,7 +187,7 @@ impl ConsistencyGuard {
 
     /// Records the state digest after applying the entry at `index`.
     pub(crate) fn record_digest(&self, index: LogIndex, digest: [u8; 32]) {
-        let mut digests = self.digests();
+        let mut digests = self.0.digests.lock();
         if digests.len() >= DIGESTS_MAX {
             digests.pop_front();
         }
@@ -208,17 +195,17 @@ impl ConsistencyGuard {
     }
 
     pub(crate) fn last_applied(&self) -> LogIndex {
-        self.digests().back().map_or(0, |(index, _)| *index)
+        self.0.digests.lock().back().map_or(0, |(index, _)| *index)
     }
 
     /// Returns the last applied index and the state digest at that index.
     pub(crate) fn latest_digest(&self) -> Option<(LogIndex, [u8; 32])> {
-        self.digests().back().copied()
+        self.0.digests.lock().back().copied()
     }
 
     /// Returns the state digest at `index`, if that entry was applied recently.
     pub(crate) fn digest_at(&self, index: LogIndex) -> Option<[u8; 32]> {
-        let digests = self.digests();
+        let digests = self.0.digests.lock();
         let position = digests
             .binary_search_by_key(&index, |(index, _)| *index)
             .ok()?;
@@ -227,15 +214,8 @@ impl ConsistencyGuard {
 
     /// Replaces the digest history after a snapshot is installed.
     pub(crate) fn reset_digests(&self, index: LogIndex, digest: [u8; 32]) {
-        self.digests().clear();
+        self.0.digests.lock().clear();
         self.record_digest(index, digest);
-    }
-
-    fn digests(&self) -> MutexGuard<'_, VecDeque<(LogIndex, [u8; 32])>> {
-        self.0
-            .digests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,9 +6,9 @@
 //! `consensus/src/raft/peers/state_comparison.rs` collects the digests.
 
 use curfew_model::domain::{LogIndex, NodeId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// The state digests that nodes had after the same log entry.
@@ -114,7 +114,7 @@ impl Dispute {
 
     pub(crate) fn mismatches(&self) -> MutexGuard<'_, BTreeMap<NodeId, LogIndex>> {
         let mismatches = self.mismatches.lock();
-        mismatches.unwrap_or_else(PoisonError::into_inner)
+        mismatches
     }
 }
 

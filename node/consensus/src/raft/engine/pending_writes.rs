@@ -6,8 +6,9 @@ use curfew_model::command::{Outcome, Rejection, WriteSequenceId};
 use curfew_model::domain::LogIndex;
 use curfew_platform::random;
 use curfew_telemetry::names;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The status of a write according to the entries that this node has applied.
 #[derive(Clone, PartialEq, Debug)]
@@ -85,7 +86,7 @@ impl PendingWrites {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

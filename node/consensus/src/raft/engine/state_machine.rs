@@ -25,10 +25,11 @@ use futures::{FutureExt as _, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, Snapshot};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The maximum number of entries applied per acquisition of the state lock.
@@ -186,7 +187,6 @@ impl StateMachine {
                     if let DecodedPayload::Membership(bytes, members) = other {
                         self.member_history
                             .lock()
-                            .unwrap_or_else(PoisonError::into_inner)
                             .record_change(members, self.clock.boot());
                         self.membership = (Some(pos), bytes.clone());
                         membership = Some((pos, bytes));
@@ -340,7 +340,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.membership = (meta.membership_pos, meta.membership);
         self.member_history
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .record_snapshot(members, self.clock.boot());
         tracing::info!(index = last.index, "installed a snapshot");
         self.pending_writes.record_snapshot();

@@ -5,9 +5,9 @@
 //! the peer, so trying a wrong address is harmless.
 
 use curfew_model::domain::NodeId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]
 pub(crate) struct AddressOverrides(Mutex<BTreeMap<NodeId, AddressOverride>>);
@@ -22,9 +22,9 @@ impl AddressOverrides {
     /// Stores a member's current address. `recorded` is its address in the membership.
     pub(crate) fn set(&self, id: NodeId, recorded: &str, current: &str) {
         if recorded == current {
-            self.lock().remove(&id);
+            self.0.lock().remove(&id);
         } else {
-            self.lock().insert(
+            self.0.lock().insert(
                 id,
                 AddressOverride {
                     recorded: recorded.to_owned(),
@@ -36,14 +36,11 @@ impl AddressOverrides {
 
     /// Returns a member's current address if it differs from `recorded`.
     pub(crate) fn get(&self, id: NodeId, recorded: &str) -> Option<String> {
-        self.lock()
+        self.0
+            .lock()
             .get(&id)
             .filter(|entry| entry.recorded == recorded)
             .map(|entry| entry.current.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, AddressOverride>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

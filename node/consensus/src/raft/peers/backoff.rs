@@ -2,8 +2,8 @@
 
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::Deadline;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const INITIAL_DELAY: Duration = Duration::from_millis(20);
@@ -60,7 +60,7 @@ impl Backoff {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, RetryState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

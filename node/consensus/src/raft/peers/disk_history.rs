@@ -8,9 +8,9 @@
 use super::wire::rejection::{PeerRejection, RejectionCode};
 use curfew_model::domain::{DiskState, DiskTracker, DiskVerdict, KnownDisk, LogIndex, NodeId};
 use curfew_store::HistoryFile;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The known state of each member's disk, including this node's.
 pub(crate) struct DiskHistory {
@@ -59,20 +59,22 @@ impl DiskHistory {
         expected_local_disk: Option<KnownDisk>,
         local_disk: &DiskState,
     ) {
-        self.tracker()
+        self.tracker
+            .lock()
             .record_report(from, peer_disk, expected_local_disk, local_disk);
     }
 
     /// Whether another member has seen a later state of this node's disk. If so, this node must not
     /// become leader until it has caught up.
     pub(crate) fn is_rolled_back(&self) -> bool {
-        self.tracker().is_rolled_back()
+        self.tracker.lock().is_rolled_back()
     }
 
     /// Describes the problem and its remedy if this node's disk was rolled back.
     pub(crate) fn describe_rollback(&self, local_id: NodeId) -> Option<String> {
         let witnesses: Vec<_> = self
-            .tracker()
+            .tracker
+            .lock()
             .rollback_witnesses()
             .map(|id| format!("node {id}"))
             .collect();
@@ -88,7 +90,7 @@ impl DiskHistory {
 
     /// Returns the last known state of a member's disk.
     pub(crate) fn last_known(&self, id: NodeId) -> Option<KnownDisk> {
-        self.tracker().known.get(&id).cloned()
+        self.tracker.lock().known.get(&id).cloned()
     }
 
     /// Checks a peer's disk for a rollback, and returns whether its log may have shrunk.
@@ -101,7 +103,7 @@ impl DiskHistory {
         local_id: NodeId,
         voters: &[NodeId],
     ) -> Result<bool, PeerRejection> {
-        let verdict = self.tracker().evaluate(peer, local_id, voters);
+        let verdict = self.tracker.lock().evaluate(peer, local_id, voters);
         let problem = format!(
             "node {peer} has an older disk than the cluster remembers, as if it was restored from a copy"
         );
@@ -135,12 +137,13 @@ impl DiskHistory {
         local_id: NodeId,
         acknowledged: &BTreeMap<NodeId, LogIndex>,
     ) -> BTreeMap<NodeId, KnownDisk> {
-        self.tracker()
+        self.tracker
+            .lock()
             .build_leader_report(local_id, self.local_state(0).starts, acknowledged)
     }
 
     pub(crate) fn apply_leader_report(&self, report: BTreeMap<NodeId, KnownDisk>) {
-        self.tracker().apply_leader_report(report);
+        self.tracker.lock().apply_leader_report(report);
     }
 
     /// Whether this process has recorded on disk that it was up to date. The node must not serve
@@ -153,7 +156,8 @@ impl DiskHistory {
     pub(crate) fn has_unsaved_restart(&self) -> bool {
         let saved = self.file.read().members;
         let last_start = |disk: &KnownDisk| (disk.starts.count, disk.starts.recent.last().copied());
-        self.tracker()
+        self.tracker
+            .lock()
             .known
             .iter()
             .any(|(id, disk)| saved.get(id).map(last_start) != Some(last_start(disk)))
@@ -162,7 +166,7 @@ impl DiskHistory {
     /// Persists the members' disk states and records that this process was up to date. Blocks on
     /// disk I/O. If the disk is full, the node continues without the record.
     pub(crate) fn save(&self) {
-        let members = self.tracker().known.clone();
+        let members = self.tracker.lock().known.clone();
         let result = self.file.update(|history| {
             history.members = members;
             history.starts.served = history.starts.count;
@@ -171,10 +175,6 @@ impl DiskHistory {
             tracing::debug!(%error, "the node cannot record what it knows about other disks");
         }
         self.has_served.store(true, Ordering::Relaxed);
-    }
-
-    fn tracker(&self) -> MutexGuard<'_, DiskTracker> {
-        self.tracker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,8 +7,8 @@
 use super::wire::Hello;
 use curfew_model::domain::{ClusterId, NodeId};
 use curfew_platform::clock::BootTime;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 
 /// How long another cluster is reported after it was last seen. A running cluster is seen more
 /// often than this.
@@ -84,7 +84,7 @@ impl FormerCluster {
     /// secret.
     pub(crate) fn record_inbound(&self, hello: &Hello) {
         if let Some(cluster) = formed_cluster_id(hello) {
-            *lock(&self.inbound_member) = Some(ForeignMember {
+            *self.inbound_member.lock() = Some(ForeignMember {
                 cluster,
                 node_id: hello.node_id,
             });
@@ -94,33 +94,29 @@ impl FormerCluster {
     /// Records a connection with a node that proved it has the cluster secret.
     pub(crate) fn record_authenticated(&self, hello: &Hello) {
         if let Some(cluster) = formed_cluster_id(hello) {
-            *lock(&self.existing_cluster) = Some(cluster);
+            *self.existing_cluster.lock() = Some(cluster);
         }
     }
 
     pub(crate) fn record_other_cluster(&self, other: OtherCluster, now: BootTime) {
-        *lock(&self.other_cluster) = Some((now, other));
+        *self.other_cluster.lock() = Some((now, other));
     }
 
     pub(crate) fn recent_other_cluster(&self, now: BootTime) -> Option<OtherCluster> {
-        let (seen_at, other) = (*lock(&self.other_cluster))?;
+        let (seen_at, other) = (*self.other_cluster.lock())?;
         (now.ms_since(seen_at) < REPORT_DURATION_MS).then_some(other)
     }
 
     pub(crate) fn inbound_member(&self) -> Option<ForeignMember> {
-        *lock(&self.inbound_member)
+        *self.inbound_member.lock()
     }
 
     pub(crate) fn existing_cluster(&self) -> Option<ClusterId> {
-        *lock(&self.existing_cluster)
+        *self.existing_cluster.lock()
     }
 }
 
 /// Returns the peer's cluster ID, unless that cluster is still forming.
 fn formed_cluster_id(hello: &Hello) -> Option<ClusterId> {
     hello.cluster.filter(|_| !hello.members.is_empty())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,9 +9,10 @@
 
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::BootTime;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How long a silent holder keeps its identity. A machine takes longer than this to reboot.
 const SILENCE_MAX_MS: u64 = 3_000;
@@ -63,7 +64,7 @@ struct Inner {
 impl Holders {
     /// Records that `process` answered a request to member `id` that was sent at `sent_at`.
     pub(crate) fn record_answer(&self, id: NodeId, process: Arc<RemoteProcess>, sent_at: BootTime) {
-        let holders = &mut self.lock().holders;
+        let holders = &mut self.0.lock().holders;
         let previous = holders
             .remove(&id)
             .filter(|holder| holder.process.id == process.id);
@@ -81,7 +82,7 @@ impl Holders {
     }
 
     pub(crate) fn check_claim(&self, id: NodeId, process: ProcessId, now: BootTime) -> Claim {
-        let holders = &mut self.lock().holders;
+        let holders = &mut self.0.lock().holders;
         let Some(holder) = holders.get_mut(&id).filter(|holder| {
             holder.process.id != Some(process)
                 && !holder.process.has_disconnected.load(Ordering::Relaxed)
@@ -100,28 +101,25 @@ impl Holders {
     }
 
     pub(crate) fn record_fresh(&self, now: BootTime) {
-        self.lock().fresh_at = Some(now);
+        self.0.lock().fresh_at = Some(now);
     }
 
     /// Whether this process is part of a live majority.
     pub(crate) fn is_serving(&self, now: BootTime) -> bool {
-        self.lock()
+        self.0
+            .lock()
             .fresh_at
             .is_some_and(|at| now.ms_since(at) < SERVING_GRACE_MS)
     }
 
     pub(crate) fn record_refused_copy(&self, description: String, now: BootTime) {
-        self.lock().refused_copy = Some((now, description));
+        self.0.lock().refused_copy = Some((now, description));
     }
 
     /// Describes the last copy that this node refused, if that was recent.
     pub(crate) fn refused_copy(&self, now: BootTime) -> Option<String> {
-        let (at, description) = self.lock().refused_copy.clone()?;
+        let (at, description) = self.0.lock().refused_copy.clone()?;
         (now.ms_since(at) < REPORT_DURATION_MS).then_some(description)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,8 +3,8 @@
 use super::wire::{LeaderRank, MemberReport, WireError};
 use curfew_model::domain::{NodeId, StoreUuid};
 use curfew_platform::clock::{BootTime, Clock};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The information that an authenticated peer sent in its last handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,15 +33,15 @@ struct PeerRejection {
 
 impl KnownPeers {
     pub(crate) fn record_info(&self, id: NodeId, info: PeerInfo) {
-        lock(&self.info).insert(id, info);
+        self.info.lock().insert(id, info);
     }
 
     pub(crate) fn info(&self, id: NodeId) -> Option<PeerInfo> {
-        lock(&self.info).get(&id).cloned()
+        self.info.lock().get(&id).cloned()
     }
 
     pub(crate) fn announced_protocol(&self, id: NodeId) -> Option<u32> {
-        lock(&self.info).get(&id).map(|info| info.protocol)
+        self.info.lock().get(&id).map(|info| info.protocol)
     }
 
     /// Whether a node is known to support only older protocol versions.
@@ -51,21 +51,21 @@ impl KnownPeers {
     }
 
     pub(crate) fn record_leader_rank(&self, id: NodeId, rank: Option<LeaderRank>) {
-        lock(&self.leader_ranks).insert(id, rank);
+        self.leader_ranks.lock().insert(id, rank);
     }
 
     /// Returns `None` if the node missed the last ping or is ineligible to lead.
     pub(crate) fn leader_rank(&self, id: NodeId) -> Option<LeaderRank> {
-        *lock(&self.leader_ranks).get(&id)?
+        *self.leader_ranks.lock().get(&id)?
     }
 
     pub(crate) fn record_report(&self, id: NodeId, report: MemberReport) {
-        lock(&self.reports).insert(id, report);
+        self.reports.lock().insert(id, report);
     }
 
     /// Returns the node's last report, even if it has stopped responding.
     pub(crate) fn report(&self, id: NodeId) -> Option<MemberReport> {
-        lock(&self.reports).get(&id).cloned()
+        self.reports.lock().get(&id).cloned()
     }
 
     /// Records whether a connection attempt was rejected by either side.
@@ -76,7 +76,7 @@ impl KnownPeers {
                 reason: reason.to_owned(),
                 is_this_node_removed: matches!(error, Some(WireError::Removed(_))),
             });
-        let mut rejections = lock(&self.rejections);
+        let mut rejections = self.rejections.lock();
         match rejection {
             Some(rejection) => rejections.insert(id, rejection),
             None => rejections.remove(&id),
@@ -85,19 +85,19 @@ impl KnownPeers {
 
     /// Whether the peer rejected the last handshake because this node was removed.
     pub(crate) fn has_reported_removal(&self, id: NodeId) -> bool {
-        let rejections = lock(&self.rejections);
+        let rejections = self.rejections.lock();
         rejections
             .get(&id)
             .is_some_and(|rejection| rejection.is_this_node_removed)
     }
 
     pub(crate) fn rejected(&self) -> Vec<NodeId> {
-        lock(&self.rejections).keys().copied().collect()
+        self.rejections.lock().keys().copied().collect()
     }
 
     /// Describes the rejected handshakes between this node and `members`.
     pub(crate) fn describe_rejections(&self, members: &[(NodeId, StoreUuid)]) -> Option<String> {
-        let rejections = lock(&self.rejections);
+        let rejections = self.rejections.lock();
         let member_rejections = rejections
             .iter()
             .filter(|(id, _)| members.iter().any(|(member, _)| member == *id));
@@ -106,10 +106,6 @@ impl KnownPeers {
             .collect();
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The leader stops retaining entries for a member that has been unreachable for this long.
@@ -128,7 +124,7 @@ impl SnapshotReceivers {
         id: NodeId,
     ) -> SnapshotTransferGuard<'a> {
         let now = clock.boot();
-        let mut receivers = self.lock();
+        let mut receivers = self.0.lock();
         receivers.retain(|_, finished_at| is_active_or_recent(*finished_at, now));
         receivers.insert(id, None);
         SnapshotTransferGuard {
@@ -139,13 +135,10 @@ impl SnapshotReceivers {
     }
 
     pub(crate) fn contains(&self, id: NodeId, now: BootTime) -> bool {
-        self.lock()
+        self.0
+            .lock()
             .get(&id)
             .is_some_and(|finished_at| is_active_or_recent(*finished_at, now))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<BootTime>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -163,6 +156,7 @@ pub(crate) struct SnapshotTransferGuard<'a> {
 impl Drop for SnapshotTransferGuard<'_> {
     fn drop(&mut self) {
         self.receivers
+            .0
             .lock()
             .insert(self.id, Some(self.clock.boot()));
     }

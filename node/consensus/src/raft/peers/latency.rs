@@ -1,8 +1,8 @@
 //! Measures the round-trip time to the other nodes, and derives how much to extend timeouts.
 
 use curfew_model::domain::NodeId;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The number of samples retained per node. Only the minimum is used, because the others include
 /// scheduling delays or retransmissions.
@@ -20,7 +20,7 @@ pub(crate) struct RoundTripTimes(Mutex<BTreeMap<NodeId, VecDeque<u64>>>);
 
 impl RoundTripTimes {
     pub(crate) fn record(&self, id: NodeId, rtt_us: u64) {
-        let mut nodes = self.lock();
+        let mut nodes = self.0.lock();
         let samples = nodes.entry(id).or_default();
         samples.push_front(rtt_us);
         samples.truncate(SAMPLES_MAX);
@@ -29,12 +29,12 @@ impl RoundTripTimes {
     /// Seeds an unmeasured node with the handshake's round-trip time, so that the first request to
     /// a distant node doesn't time out.
     pub(crate) fn record_initial(&self, id: NodeId, rtt_us: u64) {
-        self.lock().entry(id).or_insert_with(|| [rtt_us].into());
+        self.0.lock().entry(id).or_insert_with(|| [rtt_us].into());
     }
 
     /// Returns the round-trip time to a node, or `None` if it has not been measured.
     pub(crate) fn rtt_us(&self, id: NodeId) -> Option<u64> {
-        self.lock().get(&id)?.iter().min().copied()
+        self.0.lock().get(&id)?.iter().min().copied()
     }
 
     /// Returns the round-trip time rounded down to milliseconds, which is 0 on a LAN.
@@ -45,23 +45,19 @@ impl RoundTripTimes {
     /// Returns the round-trip time once there are enough samples to justify a leadership transfer
     /// or a warning.
     pub(crate) fn reliable_rtt_us(&self, id: NodeId) -> Option<u64> {
-        let is_reliable = self.lock().get(&id)?.len() >= RELIABLE_SAMPLES_MIN;
+        let is_reliable = self.0.lock().get(&id)?.len() >= RELIABLE_SAMPLES_MIN;
         self.rtt_us(id).filter(|_| is_reliable)
     }
 
     /// Like [`Self::rtt_ms`], but uses only the newest samples, so it follows an increase sooner.
     pub(crate) fn recent_rtt_ms(&self, id: NodeId) -> Option<u64> {
-        let nodes = self.lock();
+        let nodes = self.0.lock();
         let newest = nodes.get(&id)?.iter().take(RELIABLE_SAMPLES_MIN);
         newest.min().map(|us| us / 1000)
     }
 
     pub(crate) fn extra_timeout_ms(&self, id: NodeId) -> u64 {
         self.rtt_ms(id).map_or(0, extra_timeout_ms)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, VecDeque<u64>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

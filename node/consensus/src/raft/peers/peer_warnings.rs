@@ -2,8 +2,8 @@
 //! control part of the logged reason.
 
 use curfew_platform::clock::BootTime;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 /// How long a warning is suppressed after being logged. The period doubles while the warning keeps
 /// recurring.
@@ -43,7 +43,7 @@ impl WarningThrottle {
             .filter(|c| !c.is_ascii_digit())
             .take(KIND_MAX_CHARS);
         let kind: String = address.chars().chain([' ']).chain(kind).collect();
-        let mut warnings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.0.lock();
         if let Some(state) = warnings.get_mut(&kind) {
             if now.ms_since(state.logged_at) < state.quiet_ms {
                 state.suppressed += 1;

@@ -2,8 +2,8 @@
 
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::Deadline;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A failure that doesn't recur within this time is no longer reported.
@@ -16,22 +16,18 @@ pub(crate) struct ReplicationStalls(Mutex<BTreeMap<NodeId, (String, Deadline)>>)
 impl ReplicationStalls {
     pub(crate) fn record(&self, member: NodeId, reason: String) {
         let expiry = Deadline::after(REPORT_DURATION);
-        self.lock().insert(member, (reason, expiry));
+        self.0.lock().insert(member, (reason, expiry));
     }
 
     pub(crate) fn clear(&self, member: NodeId) {
-        self.lock().remove(&member);
+        self.0.lock().remove(&member);
     }
 
     /// Prunes expired and irrelevant stalls, and describes the rest.
     pub(crate) fn describe(&self, is_relevant: impl Fn(NodeId) -> bool) -> Option<String> {
-        let mut stalls = self.lock();
+        let mut stalls = self.0.lock();
         stalls.retain(|member, (_, expiry)| !expiry.has_passed() && is_relevant(*member));
         let reasons: Vec<_> = stalls.values().map(|(reason, _)| reason.as_str()).collect();
         (!reasons.is_empty()).then(|| reasons.join(". "))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (String, Deadline)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

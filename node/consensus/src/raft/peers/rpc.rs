@@ -13,9 +13,10 @@ use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::{Deadline, timeout, timeout_at};
 use curfew_telemetry::names;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc, oneshot};
@@ -167,7 +168,7 @@ impl PeerCalls {
     }
 
     fn channel(&self, target: NodeId, is_large: bool) -> Arc<Channel> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         channels
             .entry((target, is_large))
             .or_insert_with(|| {
@@ -255,10 +256,7 @@ impl PeerConnection {
                 .has_disconnected
                 .store(has_disconnected, Ordering::Relaxed);
             // Dropping the senders fails all pending requests immediately.
-            callers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clear();
+            callers.lock().clear();
         });
         Self {
             process,
@@ -270,10 +268,7 @@ impl PeerConnection {
 
     fn enqueue(&self, request_id: u64, frame: Bytes) -> Result<InFlightRequest, WireError> {
         let (sender, response) = oneshot::channel();
-        self.pending
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(request_id, sender);
+        self.pending.lock().insert(request_id, sender);
         let in_flight = InFlightRequest {
             process: self.process.clone(),
             request_id,
@@ -291,10 +286,7 @@ impl PeerConnection {
 }
 
 fn remove_pending(pending: &PendingCalls, request_id: u64) {
-    pending
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .remove(&request_id);
+    pending.lock().remove(&request_id);
 }
 
 /// Routes each response to its caller until the connection closes.
@@ -309,11 +301,7 @@ async fn dispatch_responses(
         else {
             return;
         };
-        if let Some(sender) = pending
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&request_id)
-        {
+        if let Some(sender) = pending.lock().remove(&request_id) {
             let _ = sender.send(body);
         }
     }
@@ -363,7 +351,7 @@ mod tests {
         let exchange = async { tokio::join!(serve, &mut first.response, &mut second.response) };
         let ((), first, second) = timeout(HANG_TIMEOUT, exchange).await.expect("no deadlock");
         assert!(first.is_ok() && second.is_ok());
-        assert!(connection.pending.lock().unwrap().is_empty());
+        assert!(connection.pending.lock().is_empty());
     }
 
     #[tokio::test]
@@ -378,10 +366,10 @@ mod tests {
             1,
             "only the last request fails"
         );
-        assert_eq!(connection.pending.lock().unwrap().len(), OUTBOX_MAX);
+        assert_eq!(connection.pending.lock().len(), OUTBOX_MAX);
         drop(results);
         assert!(
-            connection.pending.lock().unwrap().is_empty(),
+            connection.pending.lock().is_empty(),
             "dropped requests are no longer pending"
         );
     }

@@ -4,8 +4,8 @@
 use super::wire::FramedStream;
 use curfew_model::domain::NodeId;
 use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// openraft uses one connection for entries and one for heartbeats.
 const SPARES_PER_MEMBER: usize = 2;
@@ -20,7 +20,7 @@ pub(crate) struct SpareConnections(Mutex<BTreeMap<NodeId, Vec<FramedStream>>>);
 
 impl SpareConnections {
     pub(crate) fn take(&self, id: NodeId) -> Option<FramedStream> {
-        let mut members = self.lock();
+        let mut members = self.0.lock();
         let spares = members.get_mut(&id)?;
         spares.retain_mut(is_open);
         spares.pop()
@@ -28,22 +28,18 @@ impl SpareConnections {
 
     /// Returns how many more spare connections the member needs.
     pub(crate) fn missing_count(&self, id: NodeId) -> usize {
-        let mut members = self.lock();
+        let mut members = self.0.lock();
         let spares = members.entry(id).or_default();
         spares.retain_mut(is_open);
         SPARES_PER_MEMBER.saturating_sub(spares.len())
     }
 
     pub(crate) fn add(&self, id: NodeId, frames: FramedStream) {
-        self.lock().entry(id).or_default().push(frames);
+        self.0.lock().entry(id).or_default().push(frames);
     }
 
     /// Closes the connections to members that don't match the predicate.
     pub(crate) fn retain(&self, predicate: impl Fn(NodeId) -> bool) {
-        self.lock().retain(|id, _| predicate(*id));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<FramedStream>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|id, _| predicate(*id));
     }
 }

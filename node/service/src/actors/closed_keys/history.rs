@@ -1,14 +1,13 @@
 //! Records closed keys in log order.
 
-use crate::provider_keys::lock;
 use curfew_model::command::{CloseKind, ClosedKey, MovedLogin};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::BootTime;
 use curfew_platform::memory;
 use curfew_state::REQUEST_DURATION_MAX_MS;
+use parking_lot::Mutex;
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Mutex;
 
 /// The longest ordinary time between closing the old key and reading the new one.
 pub(crate) const RECONNECT_MAX_MS: u64 = 500;
@@ -85,7 +84,7 @@ impl ClosedKeys {
     }
 
     fn insert(&self, index: LogIndex, key: &ClosedKey, now: BootTime, is_local: bool) {
-        let mut closed = lock(&self.closed);
+        let mut closed = self.closed.lock();
         let index = closed.back().map_or(index, |last| last.index.max(index));
         let is_old = |close: &Close| now.ms_since(close.at) > REQUEST_DURATION_MAX_MS;
         while closed.len() >= memory::scale(CLOSED_MAX) || closed.front().is_some_and(is_old) {
@@ -109,7 +108,7 @@ impl ClosedKeys {
 
     /// Records a read of the key of a login that has ended.
     pub(crate) fn record_read(&self, index: LogIndex, rev: LogIndex, now: BootTime) {
-        (lock(&self.closed).iter_mut().rev())
+        (self.closed.lock().iter_mut().rev())
             .take_while(|close| now.ms_since(close.at) <= STALL_MAX_MS)
             .filter(|close| close.rev == rev)
             .for_each(|close| close.read_at = close.read_at.or(Some(index)));
@@ -117,14 +116,14 @@ impl ClosedKeys {
 
     /// Whether [`Self::record_read`] would change anything.
     pub(crate) fn awaits_read(&self, rev: LogIndex, now: BootTime) -> bool {
-        (lock(&self.closed).iter().rev())
+        (self.closed.lock().iter().rev())
             .take_while(|close| now.ms_since(close.at) <= STALL_MAX_MS)
             .any(|close| close.rev == rev && close.read_at.is_none())
     }
 
     /// Repeats what [`Self::take_move`] did on the node that received the save.
     pub(crate) fn record_move(&self, moved: MovedLogin) {
-        let mut closed = lock(&self.closed);
+        let mut closed = self.closed.lock();
         let start = closed.partition_point(|close| close.index < moved.closed_at);
         (closed.range_mut(start..))
             .take_while(|close| close.index == moved.closed_at)
@@ -133,11 +132,11 @@ impl ClosedKeys {
     }
 
     pub(crate) fn add_roaming(&self, application: &str) {
-        lock(&self.roaming).insert(hash_owner(application, None));
+        self.roaming.lock().insert(hash_owner(application, None));
     }
 
     pub(crate) fn is_roaming(&self, application: &str) -> bool {
-        lock(&self.roaming).contains(&hash_owner(application, None))
+        self.roaming.lock().contains(&hash_owner(application, None))
     }
 }
 

@@ -1,7 +1,6 @@
 //! Finds the login whose maximum age a new key inherits.
 
 use super::history::{Close, ClosedKeys, RECONNECT_MAX_MS, Read, closed_before, hash_owner};
-use crate::provider_keys::lock;
 use curfew_model::command::CloseKind;
 use curfew_model::domain::LogIndex;
 
@@ -26,7 +25,7 @@ impl ClosedKeys {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let (mut logins, login_page) = {
-            let closed = lock(&self.closed);
+            let closed = self.closed.lock();
             let end = closed.partition_point(|close| close.index < opened.index);
             let recent = closed_before(&closed, opened, RECONNECT_MAX_MS)
                 .map(|(_, close)| close)

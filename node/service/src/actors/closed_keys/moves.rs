@@ -5,7 +5,6 @@ use super::history::{
     Close, ClosedKeys, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS, STALL_MAX_MS, closed_before,
     hash_owner,
 };
-use crate::provider_keys::lock;
 use curfew_model::command::{CloseKind, MovedLogin};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::BootTime;
@@ -123,7 +122,7 @@ impl ClosedKeys {
     ) -> Option<MovedLogin> {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
-        let mut closed = lock(&self.closed);
+        let mut closed = self.closed.lock();
         let opens = possible_opens(&closed, anonymous, opened);
         let last_links = (opens.iter())
             .filter_map(|&open| earlier_links(&closed, (anonymous, user), open).next());
@@ -161,7 +160,7 @@ impl ClosedKeys {
     /// Whether any login of the application may have been moving to the key that was just `opened`.
     pub(crate) fn follows_login(&self, application: &str, opened: Read) -> bool {
         let anonymous = hash_owner(application, None);
-        let closed = lock(&self.closed);
+        let closed = self.closed.lock();
         (possible_opens(&closed, anonymous, opened).into_iter())
             .flat_map(|open| closed_before(&closed, open.read, STALL_MAX_MS))
             .any(|(_, close)| {

@@ -56,7 +56,7 @@ async fn admin_change_is_written_immediately() {
 #[actix_rt::test]
 async fn records_stay_queued_while_there_is_no_leader() {
     let fixture = Fixture::new();
-    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::NoLeader.into());
+    *fixture.cluster.injected_error.lock() = Some(NotApplied::NoLeader.into());
     fixture
         .actors
         .audit(AuditKind::Change, record("/admin/v1/policy"));
@@ -65,7 +65,7 @@ async fn records_stay_queued_while_there_is_no_leader() {
         .actors
         .audit(AuditKind::Revocation, record("/v1/sessions/revoke"));
     assert!(audited_paths(&fixture).is_empty());
-    *fixture.cluster.injected_error.lock().unwrap() = None;
+    *fixture.cluster.injected_error.lock() = None;
     assert!(fixture.actors.flush_audit().await);
     assert_eq!(
         audited_paths(&fixture),
@@ -76,12 +76,12 @@ async fn records_stay_queued_while_there_is_no_leader() {
 #[actix_rt::test]
 async fn batch_rejected_by_a_full_disk_does_not_block_later_records() {
     let fixture = Fixture::new();
-    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::DiskFull.into());
+    *fixture.cluster.injected_error.lock() = Some(NotApplied::DiskFull.into());
     fixture
         .actors
         .audit(AuditKind::Read, record("/admin/v1/policy"));
     assert!(fixture.actors.flush_audit().await);
-    *fixture.cluster.injected_error.lock().unwrap() = None;
+    *fixture.cluster.injected_error.lock() = None;
     fixture
         .actors
         .audit(AuditKind::Revocation, record("/v1/sessions/revoke"));

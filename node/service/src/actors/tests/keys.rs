@@ -12,7 +12,7 @@ impl Fixture {
     }
 
     fn become_leader(&self) {
-        *self.cluster.is_leader.lock().unwrap() = true;
+        *self.cluster.is_leader.lock() = true;
     }
 
     async fn run_leader_tasks(&self) {
@@ -38,7 +38,7 @@ async fn key_is_rotated_only_by_leader_and_only_when_due() {
     fixture.run_leader_tasks().await;
     assert_eq!(fixture.keyring().generation, 1);
     fixture.advance_clock(1);
-    *fixture.cluster.is_leader.lock().unwrap() = false;
+    *fixture.cluster.is_leader.lock() = false;
     fixture.run_leader_tasks().await;
     assert_eq!(
         fixture.keyring().generation,
@@ -141,7 +141,6 @@ async fn concurrent_rotations_apply_only_once() {
         .cluster
         .competing_commands
         .lock()
-        .unwrap()
         .push(Command::RotateSigningKey(RotateSigningKey {
             generation: 1,
             force: false,

@@ -21,7 +21,8 @@ use curfew_platform::clock::BootTime;
 use curfew_state::{State, StateWriter, View};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 
@@ -56,7 +57,7 @@ impl FakeCluster {
     fn apply(&self, command: Command) -> CommittedWrite {
         let mut state = self.state.write();
         let index = state.last_applied() + 1;
-        let at = *self.now.lock().unwrap();
+        let at = *self.now.lock();
         let applied = state.apply(
             index,
             at,
@@ -80,7 +81,7 @@ impl FakeCluster {
 
     fn apply_after_competing_commands(&self, command: Command) -> CommittedWrite {
         if matches!(command, Command::Patch(_) | Command::RotateSigningKey(_)) {
-            let competing = std::mem::take(&mut *self.competing_commands.lock().unwrap());
+            let competing = std::mem::take(&mut *self.competing_commands.lock());
             competing
                 .into_iter()
                 .for_each(|command| drop(self.apply(command)));
@@ -89,7 +90,7 @@ impl FakeCluster {
     }
 
     fn notify_actors(&self, events: &[Event]) {
-        if let Some(actors) = &*self.actors.lock().unwrap() {
+        if let Some(actors) = &*self.actors.lock() {
             actors.on_events(events);
         }
     }
@@ -108,7 +109,7 @@ impl Proposer for FakeProposer {
         async move {
             cluster.gate.acquire().await.unwrap().forget();
             // Publish the command only after its effects are visible.
-            let error = *cluster.injected_error.lock().unwrap();
+            let error = *cluster.injected_error.lock();
             let result = error.map_or_else(
                 || Ok(cluster.apply_after_competing_commands(command.clone())),
                 Err,
@@ -122,7 +123,7 @@ impl Proposer for FakeProposer {
     }
 
     fn now(&self) -> Timestamp {
-        *self.0.now.lock().unwrap()
+        *self.0.now.lock()
     }
 
     fn view(&self) -> &View {
@@ -130,7 +131,7 @@ impl Proposer for FakeProposer {
     }
 
     fn is_leader(&self) -> bool {
-        *self.0.is_leader.lock().unwrap()
+        *self.0.is_leader.lock()
     }
 }
 
@@ -183,7 +184,7 @@ impl Fixture {
             settings,
             false,
         );
-        *cluster.actors.lock().unwrap() = Some(actors.clone());
+        *cluster.actors.lock() = Some(actors.clone());
         Self {
             cluster,
             keys,
@@ -194,7 +195,7 @@ impl Fixture {
 
     /// Requests a JWT for a session that is active at the current time.
     async fn jwt(&self, session: &Arc<Session>) -> Result<MintedJwt, ActorError> {
-        let now = *self.cluster.now.lock().unwrap();
+        let now = *self.cluster.now.lock();
         self.actors.get_or_mint_jwt(session, None, now).await
     }
 
@@ -214,7 +215,7 @@ impl Fixture {
     }
 
     fn advance_clock(&self, ms: u64) -> Timestamp {
-        let mut now = self.cluster.now.lock().unwrap();
+        let mut now = self.cluster.now.lock();
         *now = now.plus_ms(ms);
         *now
     }
@@ -500,7 +501,7 @@ async fn jwt_from_another_node_is_reused_and_cached() {
 async fn jwt_lifetime_starts_at_session_check() {
     let fixture = Fixture::new();
     let session = fixture.start_session();
-    let checked_at = *fixture.cluster.now.lock().unwrap();
+    let checked_at = *fixture.cluster.now.lock();
     fixture.advance_clock(200_000);
     let minted = fixture
         .actors
@@ -740,7 +741,6 @@ async fn conflicting_update_is_recomputed() {
         .cluster
         .competing_commands
         .lock()
-        .unwrap()
         .push(Command::Patch(append_to_claim(&session).unwrap()));
     let applied = fixture
         .actors
@@ -908,20 +908,20 @@ async fn touch_near_idle_expiry_waits_for_commit() {
         fixture.touch_batches()
     );
 
-    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::NoLeader.into());
+    *fixture.cluster.injected_error.lock() = Some(NotApplied::NoLeader.into());
     let session = fixture.current_session(session.rev);
     let near_expiry = fixture.advance_clock(500_000);
     assert_eq!(
         fixture.actors.touch(&session, near_expiry).await,
         Err(NotApplied::NoLeader.into())
     );
-    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::DiskFull.into());
+    *fixture.cluster.injected_error.lock() = Some(NotApplied::DiskFull.into());
     assert_eq!(
         fixture.actors.touch(&session, near_expiry).await,
         Ok(session.clone()),
         "a full disk leaves the session readable and unchanged"
     );
-    *fixture.cluster.injected_error.lock().unwrap() = None;
+    *fixture.cluster.injected_error.lock() = None;
 
     fixture.cluster.apply(Command::Revoke(Revoke {
         selector: Selector::SessionId(session.id),
@@ -941,12 +941,12 @@ async fn failed_touch_is_retried() {
     let session = fixture.start_session();
     let due_at = fixture.advance_clock(600_000);
     fixture.actors.touch(&session, due_at).await.unwrap();
-    *fixture.cluster.injected_error.lock().unwrap() = Some(ProposeError::Unknown);
+    *fixture.cluster.injected_error.lock() = Some(ProposeError::Unknown);
     fixture.actors.run_maintenance_round().await;
     fixture
         .wait_for_commands(|commands| commands.len() == 1)
         .await;
-    *fixture.cluster.injected_error.lock().unwrap() = None;
+    *fixture.cluster.injected_error.lock() = None;
     // The maintenance actor may not have received the first result yet. Until it does, a round
     // sends nothing.
     while fixture.touch_batches().len() < 2 {
@@ -971,7 +971,7 @@ async fn only_the_leader_expires_sessions_and_deletes_records() {
     fixture.advance_clock(86_400_000 * 3);
     fixture.actors.run_maintenance_round().await;
     assert!(fixture.cluster.commands.borrow().is_empty());
-    *fixture.cluster.is_leader.lock().unwrap() = true;
+    *fixture.cluster.is_leader.lock() = true;
     fixture.actors.run_maintenance_round().await;
     let is_delete = |command: &Command| matches!(command, Command::DeleteExpired(_));
     let commands = fixture
@@ -998,7 +998,7 @@ async fn expiry_backlog_is_cleared_without_waiting_for_timer() {
         }));
     }
     fixture.advance_clock(86_400_000 * 3);
-    *fixture.cluster.is_leader.lock().unwrap() = true;
+    *fixture.cluster.is_leader.lock() = true;
     fixture.actors.run_maintenance_round().await;
     let expired_count = |command: &Command| match command {
         Command::Expire(expire) => expire.due.len(),
@@ -1014,8 +1014,8 @@ async fn maintenance_backs_off_after_failures() {
     let fixture = Fixture::new();
     fixture.start_session();
     fixture.advance_clock(86_400_000 * 3);
-    *fixture.cluster.is_leader.lock().unwrap() = true;
-    *fixture.cluster.injected_error.lock().unwrap() = Some(NotApplied::NoLeader.into());
+    *fixture.cluster.is_leader.lock() = true;
+    *fixture.cluster.injected_error.lock() = Some(NotApplied::NoLeader.into());
     for _ in 0..40 {
         fixture.actors.run_maintenance_round().await;
         // The fake cluster responds immediately, so the round finishes before the next message is

@@ -4,11 +4,12 @@ use super::super::super::entry::LogEntry;
 use super::super::super::error::StoreError;
 use super::super::layout;
 use super::index::{RunIndex, StoredRun};
+use parking_lot::{Mutex, MutexGuard};
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub(super) const EXTENSION: &str = "seg";
 
@@ -74,7 +75,7 @@ impl Segments {
     }
 
     pub(super) fn index(&self) -> MutexGuard<'_, RunIndex> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 }
 

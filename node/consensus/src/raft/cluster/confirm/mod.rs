@@ -24,11 +24,12 @@ use curfew_platform::clock::BootTime;
 use curfew_platform::clock::wait::{sleep, timeout};
 use curfew_telemetry::names;
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use report::{
     NodeConfirmStatus, NodeConfirmation, UntrackedVerifiers, decode_report, encode_report,
 };
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -181,9 +182,7 @@ impl ConfirmCoordinator {
     }
 
     fn member_history(&self) -> MutexGuard<'_, MemberHistory> {
-        self.member_history
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.member_history.lock()
     }
 
     /// Runs a confirmation, publishing each member's report to `progress` as it arrives.

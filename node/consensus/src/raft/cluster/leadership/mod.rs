@@ -27,12 +27,13 @@ use curfew_platform::clock::{BootTime, STEP_MS, lower_median};
 use futures::future::{join, join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::StoredMembershipOf;
+use parking_lot::{Mutex, MutexGuard};
 use placement::PlacementTracker;
 use slow_disk::SlowDiskDetector;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const PROBE_TIMEOUT_MS: u64 = 300;
@@ -110,7 +111,7 @@ impl Leadership {
     }
 
     fn leaders(&self) -> MutexGuard<'_, VecDeque<ObservedLeader>> {
-        self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leaders.lock()
     }
 
     fn record_leader(&self, node_id: NodeId, term: u64) {
@@ -177,7 +178,7 @@ impl Leadership {
         let candidates = (self.monitor.replication_lags().into_iter())
             .filter(|(id, _)| local.is_leader() && voters.contains(id))
             .filter_map(|(id, lag)| Some((id, local.known_peers.leader_rank(id)?, lag)));
-        let mut placement = (self.placement.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut placement = self.placement.lock();
         placement.choose_leader(local.leader_rank(), candidates, local.clock.boot())
     }
 

@@ -21,7 +21,8 @@ use crate::raft::peers::wire::{
 use curfew_model::domain::{NodeId, NodeKeyHash};
 use curfew_platform::clock::wait;
 use futures::future::join_all;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 const INITIAL_DELAY: Duration = Duration::from_millis(200);
@@ -114,7 +115,7 @@ impl Announcer {
     }
 
     fn progress(&self) -> MutexGuard<'_, AnnounceProgress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     /// Describes why other members cannot reach this node, if they can't.

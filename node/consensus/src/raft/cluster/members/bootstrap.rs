@@ -28,8 +28,9 @@ use curfew_crypto::secret::hex;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait;
 use curfew_platform::random;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -69,14 +70,11 @@ impl Bootstrap {
 
     /// Describes what is preventing the cluster from forming, or returns `None` once it has formed.
     pub(crate) fn blocker(&self) -> Option<String> {
-        self.blocker
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.blocker.lock().clone()
     }
 
     fn set_blocker(&self, reason: Option<String>) {
-        *self.blocker.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+        *self.blocker.lock() = reason;
     }
 
     /// Waits until this node has to restart in order to become a member.

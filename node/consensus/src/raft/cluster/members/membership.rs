@@ -23,8 +23,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::type_config::alias::StoredMembershipOf;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::task::JoinError;
@@ -314,7 +315,7 @@ impl MembershipManager {
     /// Swaps two members in a single change, so that the number of voters does not temporarily
     /// drop.
     pub(crate) async fn replace(&self, Replacement { old, new }: Replacement) -> MembershipResult {
-        if self.evicted().contains(&old) {
+        if self.evicted.lock().contains(&old) {
             return self.promote(new).await;
         }
         let membership = self.uniform_membership()?;
@@ -359,7 +360,7 @@ impl MembershipManager {
     /// later step fails. Peers keep talking to the node until it leaves the membership, so that it
     /// can help commit its own removal.
     pub(crate) async fn remove(&self, id: NodeId) -> MembershipResult {
-        if self.evicted().contains(&id) {
+        if self.evicted.lock().contains(&id) {
             return Ok(self.applied.get());
         }
         let membership = self.uniform_membership()?;
@@ -408,12 +409,8 @@ impl MembershipManager {
     /// Removes a member without an operator's request.
     pub(super) async fn evict(&self, id: NodeId) -> MembershipResult {
         let index = self.remove(id).await?;
-        self.evicted().insert(id);
+        self.evicted.lock().insert(id);
         Ok(index)
-    }
-
-    fn evicted(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.evicted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a change that the leader is about to make on its own. The record comes first, so

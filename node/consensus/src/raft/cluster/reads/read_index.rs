@@ -17,9 +17,10 @@ use curfew_platform::clock::{BootTime, LeaderTime};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LinearizerOption, RaftState, ReadPolicy, ServerState};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::pair_read::{PairLeaderState, PairVote};
@@ -390,10 +391,7 @@ impl ReadIndexRounds {
             .local
             .raft()
             .map_or(0, |raft| raft.metrics().borrow_watched().current_term);
-        let last = *self
-            .last_comparison
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last_comparison.lock();
         let trusted = last.filter(|last| last.leader == leader && last.term == term);
         if trusted.is_some_and(|last| now.ms_since(last.at) < COMPARE_INTERVAL_MS) {
             return true;
@@ -417,10 +415,7 @@ impl ReadIndexRounds {
         };
         let agrees = local_digest == state.digest;
         self.local.dispute.record(leader, state.applied, agrees);
-        *self
-            .last_comparison
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = agrees.then_some(Comparison {
+        *self.last_comparison.lock() = agrees.then_some(Comparison {
             leader,
             term,
             at: now,

@@ -24,7 +24,8 @@ use futures::future::{join, join_all};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::LogIdOf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
 
 /// A node's Raft role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -280,11 +281,7 @@ impl StatusReporter {
         let mut health = self.health.get()?()?;
         health.disk_full_in_seconds = (seconds > 0).then_some(seconds);
         health.rejected_peers = self.local.known_peers.rejected();
-        let mut readiness = self
-            .production_readiness
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let mut readiness = self.production_readiness.lock().clone();
         if let Some(probe) = self.readiness_probe.get() {
             probe(&mut readiness);
         }
@@ -300,11 +297,7 @@ impl StatusReporter {
             staleness_ms,
             ..
         } = self.reads.freshness_at(self.local.clock.read());
-        let backups = self
-            .backups
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let backups = self.backups.lock().clone();
         NodeInfo {
             fresh,
             staleness_ms: Some(staleness_ms).filter(|ms| *ms != u64::MAX),

@@ -10,7 +10,8 @@ use curfew_model::domain::Timestamp;
 use curfew_platform::clock::{Clock, wait};
 use curfew_platform::random;
 use curfew_state::View;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 const CLOCK_READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +61,7 @@ impl Timeline {
     }
 
     fn refresh_id(&self) -> u64 {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         current.id_at(self.clock.wall_ms())
     }
 
