@@ -178,7 +178,7 @@ impl StoredSessions<'_> {
         let application = self.application().to_owned();
         let setting = StoredLifetime::limit_setting(has_user);
         metrics::counter!(names::LIFETIMES_CUT_TOTAL, "application" => application.clone(), "setting" => setting).increment(1);
-        let logged_caps = self.call.service.logged_lifetime_caps.lock();
+        let mut logged_caps = self.call.service.logged_lifetime_caps.lock();
         if logged_caps.insert((application, setting)) {
             tracing::warn!(
                 application = self.application(),

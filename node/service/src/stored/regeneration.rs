@@ -37,8 +37,7 @@ impl StoredSessions<'_> {
     pub(super) fn record_close(self, read: Option<Read>) {
         if read.is_some_and(|read| read.found != Found::Nothing && read.found != Found::Anonymous) {
             let service = self.call.service;
-            let closed_at = service.login_closed_at.lock();
-            *closed_at = Some(service.clock.boot());
+            *service.login_closed_at.lock() = Some(service.clock.boot());
         }
     }
 

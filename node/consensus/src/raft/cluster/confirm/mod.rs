@@ -23,7 +23,6 @@ use curfew_model::domain::{LogIndex, NodeId};
 use curfew_platform::clock::BootTime;
 use curfew_platform::clock::wait::{sleep, timeout};
 use curfew_telemetry::names;
-use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use report::{
     NodeConfirmStatus, NodeConfirmation, UntrackedVerifiers, decode_report, encode_report,
