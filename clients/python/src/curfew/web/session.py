@@ -36,7 +36,7 @@ USER_AGENT_MAX = 512
 """The maximum number of ``User-Agent`` characters stored in a session."""
 POLL_SECONDS = 1.0
 """How often an open connection checks for changed claims."""
-CONFIRM_SECONDS = 1.5
+CONFIRM_SECONDS = 1.0
 """How long after the end of the verifier's lease an open connection waits for a node to confirm its session."""
 _LIFETIME_OPTIONS = frozenset({"remember", "ttl_seconds", "idle_timeout_seconds", "rotation"})
 """With any of these, a login's cookie doesn't get the framework's lifetime."""
