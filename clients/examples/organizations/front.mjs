@@ -111,11 +111,6 @@ app.post("/staff/set-timeouts", async (req, res) => {
   res.end();
 });
 
-app.post("/staff/set-device-limit", (req, res) => {
-  organizations.get(req.body.org).devicesMax = req.body.devicesMax;
-  res.end();
-});
-
 app.post("/staff/disable", async (req, res) => {
   const { user } = req.body;
   accounts.get(user).isDisabled = true;
