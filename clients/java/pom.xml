@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>example.curfew</groupId>
   <artifactId>curfew-parent</artifactId>
-  <version>0.7.0</version>
+  <version>0.8.0</version>
   <packaging>pom</packaging>
   <description>Java libraries that verify Curfew JWTs and follow the revocation feed</description>
 
@@ -23,12 +23,9 @@
     <maven.compiler.release>25</maven.compiler.release>
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <grpc.version>1.85.1</grpc.version>
+    <grpc.version>1.86.0</grpc.version>
     <junit.version>6.1.3</junit.version>
-    <spring-boot.version>3.5.16</spring-boot.version>
-    <grpc-starter.group>org.springframework.grpc</grpc-starter.group>
-    <grpc-starter.artifact>spring-grpc-server-spring-boot-starter</grpc-starter.artifact>
-    <grpc-starter.version>0.12.0</grpc-starter.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
   </properties>
 
   <dependencies>
@@ -42,6 +39,24 @@
 
   <build>
     <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireMavenVersion>
+                  <version>3.10</version>
+                </requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
         <version>3.5.0</version>
@@ -57,7 +72,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.7.0</version>
         <configuration>
           <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
           <redirectTestOutputToFile>true</redirectTestOutputToFile>
@@ -90,7 +105,7 @@
           <dependency>
             <groupId>com.puppycrawl.tools</groupId>
             <artifactId>checkstyle</artifactId>
-            <version>14.4.0</version>
+            <version>14.6.0</version>
           </dependency>
         </dependencies>
       </plugin>
@@ -98,14 +113,13 @@
   </build>
 
   <profiles>
-    <!-- Runs the starter's compiled tests again on Spring Boot 4. -->
+    <!-- Runs the starter's compiled tests again on Spring Boot 3.5. -->
     <profile>
-      <id>boot-4</id>
+      <id>boot-3</id>
       <properties>
-        <spring-boot.version>4.2.1</spring-boot.version>
-        <grpc-starter.group>org.springframework.boot</grpc-starter.group>
-        <grpc-starter.artifact>spring-boot-starter-grpc-server</grpc-starter.artifact>
-        <grpc-starter.version>${spring-boot.version}</grpc-starter.version>
+        <spring-boot.version>3.5.16</spring-boot.version>
+        <!-- Later versions need Netty 4.2, which Spring Boot 3.5 doesn't have. -->
+        <grpc.version>1.85.1</grpc.version>
         <maven.main.skip>true</maven.main.skip>
         <test>example/curfew/spring/*Test</test>
         <surefire.failIfNoSpecifiedTests>false</surefire.failIfNoSpecifiedTests>

@@ -4,9 +4,8 @@ It needs `mvn` and `java`, and installs the Java libraries in the local Maven re
 is the path of the node's binary. Arguments select checks by name.
 """
 
-from __future__ import annotations
-
 import json
+import re
 import shutil
 import signal
 import sys
@@ -103,19 +102,24 @@ def filter_chain_is_stateless_and_ignores_logout(site: Site) -> None:
     assert not site.service.send("GET /me", {}).expect(401).cookies
 
 
-def slice_tests_pass_on_boot_4(site: Site) -> None:
+def slice_tests_pass_on_boot_3(site: Site) -> None:
     sources = site.folder / "slices/src/test/java"
     sources.mkdir(parents=True)
     for file in (ROOT / "clients/java/spring-boot-starter/src/test/java/example/curfew/slices").iterdir():
-        source = file.read_text().replace("test.autoconfigure.web.servlet", "webmvc.test.autoconfigure")
-        source = source.replace("test.autoconfigure.web.reactive", "webflux.test.autoconfigure")
+        source = file.read_text().replace("webmvc.test.autoconfigure", "test.autoconfigure.web.servlet")
+        source = source.replace("webflux.test.autoconfigure", "test.autoconfigure.web.reactive")
         (sources / file.name).write_text(source)
     starters = "".join(
-        "<dependency><groupId>org.springframework.boot</groupId>"
-        f"<artifactId>spring-boot-starter-{name}-test</artifactId></dependency>"
-        for name in ("webmvc", "webflux", "security")
+        f"<dependency><groupId>org.springframework.{group}</groupId><artifactId>{name}</artifactId></dependency>"
+        for group, name in [
+            ("boot", "spring-boot-starter-webflux"),
+            ("boot", "spring-boot-starter-test"),
+            ("security", "spring-security-test"),
+        ]
     )
+    [version] = re.findall(r"<spring-boot.version>(3\..*)<", (ROOT / "clients/java/pom.xml").read_text())
     [pom] = blocks("```xml\n")
+    pom = re.sub(r"<version>4\..*<", f"<version>{version}<", pom).replace("starter-webmvc", "starter-web")
     (site.folder / "slices/pom.xml").write_text(pom.replace("</dependencies>", starters + "</dependencies>"))
     maven(site.folder, "--file=slices", "test", "-DfailIfNoTests", f"-DargLine={' '.join(JAVA_OPTIONS)}")
 
@@ -126,7 +130,7 @@ CHECKS = [
     failed_node_never_causes_a_401,
     wrong_api_key_is_reported,
     untrusted_nodes_cause_503_and_a_hint,
-    slice_tests_pass_on_boot_4,
+    slice_tests_pass_on_boot_3,
 ]
 
 

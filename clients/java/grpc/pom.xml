@@ -4,7 +4,7 @@
   <parent>
     <groupId>example.curfew</groupId>
     <artifactId>curfew-parent</artifactId>
-    <version>0.7.0</version>
+    <version>0.8.0</version>
   </parent>
   <artifactId>curfew-grpc</artifactId>
   <description>A gRPC server interceptor for Curfew JWTs</description>

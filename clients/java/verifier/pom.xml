@@ -4,7 +4,7 @@
   <parent>
     <groupId>example.curfew</groupId>
     <artifactId>curfew-parent</artifactId>
-    <version>0.7.0</version>
+    <version>0.8.0</version>
   </parent>
   <artifactId>curfew-verifier</artifactId>
   <description>Verifies Curfew JWTs in memory, with no runtime dependencies</description>
@@ -13,13 +13,13 @@
     <dependency>
       <groupId>com.nimbusds</groupId>
       <artifactId>nimbus-jose-jwt</artifactId>
-      <version>10.10</version>
+      <version>11.0</version>
       <scope>test</scope>
     </dependency>
     <dependency>
-      <groupId>com.fasterxml.jackson.core</groupId>
+      <groupId>tools.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>2.23.0</version>
+      <version>3.3.1</version>
       <scope>test</scope>
     </dependency>
   </dependencies>

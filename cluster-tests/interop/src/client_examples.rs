@@ -103,7 +103,7 @@ fn run_go(env: &ExampleEnv, dir: &Path) -> Result<String, ExampleResult> {
 }
 
 fn run_java(env: &ExampleEnv, dir: &Path) -> Result<String, ExampleResult> {
-    const PACKAGE: &str = "-Dartifact=com.nimbusds:nimbus-jose-jwt:10.5";
+    const PACKAGE: &str = "-Dartifact=com.nimbusds:nimbus-jose-jwt:11.0";
     let java = find_program("java")?;
     let maven = find_program("mvn")?;
     let program = write_file(
@@ -125,7 +125,7 @@ fn run_java(env: &ExampleEnv, dir: &Path) -> Result<String, ExampleResult> {
     let mut command = Command::new(java);
     command
         .arg("-cp")
-        .arg(dir.join("nimbus-jose-jwt-10.5.jar"))
+        .arg(dir.join("nimbus-jose-jwt-11.0.jar"))
         .arg(program);
     run_with_env(env, command)
 }

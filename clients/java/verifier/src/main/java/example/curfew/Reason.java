@@ -10,7 +10,7 @@ public enum Reason {
     SESSION_REVOKED("the session was revoked"),
     SESSION_CHANGED("the session has changed; get a new JWT with the session token"),
     /** The session is active, but it doesn't meet a {@link StepUp}. */
-    REAUTHENTICATION_REQUIRED("the login is too weak or too old; verify a factor"),
+    REAUTHENTICATION_REQUIRED("the login is too weak or too old"),
     /** The JWT may be valid, so the client must retry instead of logging the user out. */
     VERIFIER_STALE("the verifier may have missed revocations; try again");
 

@@ -15,8 +15,8 @@ public final class RejectedException extends Exception {
         this(reason, message, null);
     }
 
-    public RejectedException(StepUp stepUp) {
-        this(Reason.REAUTHENTICATION_REQUIRED, Reason.REAUTHENTICATION_REQUIRED.description(), stepUp);
+    public RejectedException(StepUp stepUp, String message) {
+        this(Reason.REAUTHENTICATION_REQUIRED, message, stepUp);
     }
 
     private RejectedException(Reason reason, String message, StepUp stepUp) {

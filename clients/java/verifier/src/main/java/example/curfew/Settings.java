@@ -20,6 +20,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
 
 /** Configures a verifier. Each method throws {@link IllegalArgumentException} for an invalid value. */
@@ -31,7 +32,8 @@ public final class Settings {
     private List<URI> nodes = List.of(URI.create("http://127.0.0.1:7400"));
     private List<String> issuers = List.of();
     private Credential<List<Certificate>> authorities = Credential.of(List.of());
-    private Credential<String> apiKey;
+    /** Read at startup, so that a key in code overrides variables that conflict. */
+    private Supplier<String> apiKey;
     private String audience = "curfew";
     private Duration leeway = Duration.ofSeconds(5);
     private StaleMode stale = StaleMode.FAIL_CLOSED;
@@ -50,8 +52,8 @@ public final class Settings {
         variable.apply("CURFEW_ISSUER").map(Settings::split).ifPresent(settings::issuers);
         variable.apply("CURFEW_AUDIENCE").ifPresent(settings::audience);
         variable.apply("CURFEW_CA_FILE").ifPresent(settings::caFile);
-        variable.apply("CURFEW_API_KEY").ifPresentOrElse(
-                settings::apiKey, () -> variable.apply("CURFEW_KEY_FILE").ifPresent(settings::keyFile));
+        variable.apply("CURFEW_API_KEY").ifPresent(settings::apiKey);
+        variable.apply("CURFEW_KEY_FILE").ifPresent(settings::keyFile);
         return settings.stale(StaleMode.parse(
                 variable.apply("CURFEW_STALE").orElse(""), variable.apply("CURFEW_ACCEPT_SECONDS").orElse("")));
     }
@@ -65,7 +67,8 @@ public final class Settings {
 
     /** Sets the API key, which needs the {@code revocations:read} scope. */
     public Settings apiKey(String key) {
-        apiKey = Credential.of(parseApiKey(key));
+        String parsed = parseApiKey(key);
+        apiKey = () -> parsed;
         return this;
     }
 
@@ -107,11 +110,18 @@ public final class Settings {
     ResolvedSettings resolve() {
         require(apiKey != null, "no API key in CURFEW_API_KEY or CURFEW_KEY_FILE; run "
                 + "`curfew applications add NAME > NAME.env`, and start the application with those variables");
-        return new ResolvedSettings(nodes, apiKey, issuers, audience, leeway, authorities, stale.acceptSeconds);
+        return new ResolvedSettings(
+                nodes, Credential.load(apiKey), issuers, audience, leeway, authorities, stale.acceptSeconds);
     }
 
     private void keyFile(String path) {
-        apiKey = Credential.load(() -> parseApiKey(readFile("CURFEW_KEY_FILE", path)));
+        Supplier<String> variable = apiKey;
+        apiKey = () -> {
+            String stored = parseApiKey(readFile("CURFEW_KEY_FILE", path));
+            require(variable == null || variable.get().equals(stored),
+                    "CURFEW_API_KEY and CURFEW_KEY_FILE hold different keys; unset one of them");
+            return stored;
+        };
     }
 
     private void caFile(String path) {

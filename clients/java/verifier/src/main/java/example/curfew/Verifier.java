@@ -11,7 +11,7 @@ public interface Verifier extends AutoCloseable {
     /**
      * Starts a verifier, which connects in the background.
      *
-     * @throws IllegalArgumentException if a required setting is missing
+     * @throws IllegalArgumentException if the API key is missing, unreadable, or ambiguous
      */
     static Verifier start(Settings settings) {
         return new ClusterVerifier(settings.resolve(), new SystemClock());
@@ -44,7 +44,7 @@ public interface Verifier extends AutoCloseable {
 
     /**
      * Calls {@code onEnd} once when the session is revoked or changed, the JWT expires, its key is withdrawn, or the
-     * verifier is closed. The callback must not block, and it may run before this method returns.
+     * verifier is stale. The callback must not block, and it may run before this method returns.
      */
     Watch watch(Session session, Consumer<Reason> onEnd);
 

@@ -5,8 +5,8 @@ import java.util.Optional;
 /** Tracks the session of a long-lived stream. Close the watch when the stream finishes. */
 public interface Watch extends AutoCloseable {
     /**
-     * Returns why the stream must end, if it must. The reason is set before the verifier acknowledges a revocation, so
-     * a stream that checks it before each message sends nothing after that acknowledgment.
+     * Returns why the stream must end, if it must. A stream that checks this before each message sends nothing after
+     * a revocation is confirmed.
      */
     Optional<Reason> reason();
 

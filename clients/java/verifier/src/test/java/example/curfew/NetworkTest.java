@@ -11,6 +11,7 @@ import example.curfew.internal.time.TimeSource;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.Callable;
@@ -23,6 +24,8 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 class NetworkTest implements TimeSource {
     private static final Duration TIMEOUT = Duration.ofMinutes(2);
@@ -118,11 +121,25 @@ class NetworkTest implements TimeSource {
     }
 
     @Test
-    void watchExpiresDuringAnOutage() throws Exception {
+    void watchEndsWithTheLease() throws Exception {
         connect();
         node.close();
-        skippedMs = Duration.ofHours(2).toMillis();
-        assertEquals(Reason.TOKEN_EXPIRED, ended.get());
+        skippedMs = Duration.ofMinutes(11).toMillis();
+        assertEquals(Reason.VERIFIER_STALE, ended.get());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"35, 50, VERIFIER_STALE", "180, 120, TOKEN_EXPIRED"})
+    void acceptModeKeepsAWatchUntilItOrTheJwtEnds(long period, long minutes, Reason reason) throws Exception {
+        Settings settings = node.settings().stale(StaleMode.acceptUntil(Duration.ofMinutes(period)));
+        verifier = new ClusterVerifier(settings.resolve(), this);
+        verifier.awaitReady(TIMEOUT);
+        Watch watch = verifier.watch(verifier.verify(jwt), ended::complete);
+        node.close();
+        skippedMs = Duration.ofMinutes(30).toMillis();
+        assertEquals(Optional.empty(), watch.reason());
+        skippedMs = Duration.ofMinutes(minutes).toMillis();
+        assertEquals(reason, ended.get());
     }
 
     @Test

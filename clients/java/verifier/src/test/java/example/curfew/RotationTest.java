@@ -4,6 +4,9 @@ import static example.curfew.NetworkTest.until;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import example.curfew.internal.network.ClusterVerifier;
+import example.curfew.internal.network.ResolvedSettings;
+import example.curfew.internal.time.SystemClock;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.KeyStore;
@@ -27,16 +30,18 @@ class RotationTest {
     void rejectedKeyFileIsReadAgain() throws Exception {
         Path file = Files.writeString(directory.resolve("api.key"), "old");
         Settings settings = Settings.from(Map.of("CURFEW_KEY_FILE", file.toString())::get);
-        Files.writeString(file, "key");
-        try (var node = new MockNode(new Issuer("first"));
-                Verifier verifier = Verifier.start(settings.nodes("http://" + node.address()))) {
-            verifier.awaitReady(TIMEOUT);
+        try (var node = new MockNode(new Issuer("first"))) {
+            ResolvedSettings resolved = settings.nodes("http://" + node.address()).resolve();
+            Files.writeString(file, "key");
+            try (Verifier verifier = new ClusterVerifier(resolved, new SystemClock())) {
+                verifier.awaitReady(TIMEOUT);
 
-            Files.writeString(file, "\uFEFFnext\r\n");
-            node.apiKey = "next";
-            node.silence();
-            node.revoke("session", "session_id", Issuer.sessionId(1));
-            until(() -> node.acknowledged.get() == 1);
+                Files.writeString(file, "\uFEFFnext\r\n");
+                node.apiKey = "next";
+                node.silence();
+                node.revoke("session", "session_id", Issuer.sessionId(1));
+                until(() -> node.acknowledged.get() == 1);
+            }
         }
     }
 

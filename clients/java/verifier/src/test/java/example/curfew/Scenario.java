@@ -4,8 +4,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import example.curfew.internal.core.Core;
 import example.curfew.internal.core.Watches;
 import example.curfew.internal.feed.StreamState;
@@ -22,6 +20,8 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.stream.Stream;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /** Runs one of the shared test vectors against the core, without sockets or real clocks. */
 final class Scenario implements TimeSource {
@@ -42,7 +42,7 @@ final class Scenario implements TimeSource {
         this.vector = vector;
         this.chunkBytes = chunkBytes;
         step = vector.at("/steps/0");
-        core = new Core(List.of(vector.at("/settings/issuer").asText()), vector.at("/settings/audience").asText(),
+        core = new Core(List.of(vector.at("/settings/issuer").asString()), vector.at("/settings/audience").asString(),
                 Duration.ofSeconds(vector.at("/settings/leeway_seconds").asLong()), this, Core.REVOCATIONS_MAX);
         tracker = new Tracker(core, new Watches(core, Runnable::run));
     }
@@ -90,13 +90,13 @@ final class Scenario implements TimeSource {
         step = next;
         Reading now = core.clock().read();
         if (step.has("ask")) {
-            tracker.expect(step.get("ask").asText());
+            tracker.expect(step.get("ask").asString());
         } else if (step.has("list")) {
             accepts(() -> tracker.onListPage(bytes(step.get("list"))));
         } else if (step.has("ack")) {
             accepts(() -> tracker.onAckResponse(bytes(step.get("ack"))));
         } else if (step.has("jwks")) {
-            byte[] body = bytes(vector.get("jwks").get(step.get("jwks").asText()));
+            byte[] body = bytes(vector.get("jwks").get(step.get("jwks").asString()));
             accepts(() -> core.keys().finishFetch(core.keys().beginFetch(), Jwks.parse(body), false));
         } else if (step.has("opened")) {
             tracker.resetStream();
@@ -104,10 +104,10 @@ final class Scenario implements TimeSource {
         } else if (step.has("stream")) {
             stream(bytes(step.at("/stream/text")), step.at("/stream/due"));
         } else if (step.has("verify")) {
-            String jwt = vector.get("jwts").get(step.at("/verify/jwt").asText()).asText();
-            assertEquals(step.at("/verify/verdict").asText(), verdict(core, jwt));
+            String jwt = vector.get("jwts").get(step.at("/verify/jwt").asString()).asString();
+            assertEquals(step.at("/verify/verdict").asString(), verdict(core, jwt));
         } else if (step.has("position")) {
-            assertEquals(step.get("position").asText(), String.valueOf(tracker.position()));
+            assertEquals(step.get("position").asString("null"), String.valueOf(tracker.position()));
         } else {
             core.sweep(now, Integer.MAX_VALUE);
             assertEquals(step.required("remembered").asInt(), core.revocationCount());
@@ -115,7 +115,7 @@ final class Scenario implements TimeSource {
     }
 
     static byte[] bytes(JsonNode text) {
-        return text.asText().getBytes(UTF_8);
+        return text.asString().getBytes(UTF_8);
     }
 
     private void stream(byte[] bytes, JsonNode expected) {
@@ -136,7 +136,7 @@ final class Scenario implements TimeSource {
             confirmed = ack.index();
             stream.markAcknowledged(ack);
         }
-        List<String> due = expected.valueStream().map(JsonNode::asText).toList();
+        List<String> due = expected.valueStream().map(JsonNode::asString).toList();
         assertEquals(due.contains("reconnect") || wasBroken, broken, "reconnect");
         if (!expected.isMissingNode()) {
             assertEquals(due.contains("keys"), core.keys().beginFetch() > keyRequests, "keys");

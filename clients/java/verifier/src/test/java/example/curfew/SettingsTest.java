@@ -34,6 +34,17 @@ class SettingsTest {
     }
 
     @Test
+    void keyVariablesMustAgreeUnlessTheCodeSetsAKey(@TempDir Path directory) throws IOException {
+        Path file = Files.writeString(directory.resolve("key"), "cfk_first\n");
+        var variables = Map.of("CURFEW_API_KEY", "cfk_first", "CURFEW_KEY_FILE", file.toString());
+        assertEquals("cfk_first", Settings.from(variables::get).resolve().apiKey().value());
+        Files.writeString(file, "cfk_second");
+        var error = assertThrows(IllegalArgumentException.class, () -> Settings.from(variables::get).resolve());
+        assertEquals("CURFEW_API_KEY and CURFEW_KEY_FILE hold different keys; unset one of them", error.getMessage());
+        assertEquals("cfk_third", Settings.from(variables::get).apiKey("cfk_third").resolve().apiKey().value());
+    }
+
+    @Test
     void acceptModeNeedsBothVariables() {
         var variables = Map.of("CURFEW_STALE", "'accept'\r", "CURFEW_ACCEPT_SECONDS", "86400\r");
         assertEquals(86_400, Settings.from(variables::get).apiKey("key").resolve().acceptSeconds());
@@ -46,10 +57,11 @@ class SettingsTest {
 
     @Test
     void rejectsInvalidValuesWithoutQuotingThem() {
+        var valid = Map.of("CURFEW_API_KEY", "key");
         Map.of("CURFEW_URL", "https://user:secret@a", "CURFEW_API_KEY", "a secret", "CURFEW_KEY_FILE", "cfk_secret",
                 "CURFEW_CA_FILE", "pom.xml", "CURFEW_ISSUER", ",").forEach((name, value) -> {
-                    var error = assertThrows(
-                            IllegalArgumentException.class, () -> Settings.from(Map.of(name, value)::get));
+                    var error = assertThrows(IllegalArgumentException.class, () -> Settings.from(
+                            variable -> Map.of(name, value).getOrDefault(variable, valid.get(variable))).resolve());
                     assertFalse(error.getMessage().contains(value));
                 });
         assertThrows(IllegalArgumentException.class, () -> new Settings().resolve());

@@ -39,6 +39,15 @@ class StepUpTest {
     }
 
     @Test
+    void rejectionSaysWhatIsMissing() throws RejectedException {
+        Session session = login(Map.of("acr", "aal1", "amr", List.of("pwd", "pin")));
+        assertEquals("the login is too weak or too old: the session has the level aal1 and the methods [pwd, pin], "
+                + "but needs aal2", expectRejection(session, new StepUp(AAL2)));
+        assertEquals("the login is too weak or too old: the session has the level none and the methods [], but needs "
+                + "aal1 within the last 60 seconds", expectRejection(login(Map.of()), new StepUp(AAL1, MINUTE)));
+    }
+
+    @Test
     void actorIsTheImpersonator() throws RejectedException {
         assertEquals(Optional.empty(), login(Map.of()).actor());
         assertEquals(Optional.of("sam"), login(Map.of("act", Map.of("sub", "sam"))).actor());
@@ -48,8 +57,9 @@ class StepUpTest {
         return verifier.verify(verifier.login("ada", claims));
     }
 
-    private void expectRejection(Session session, StepUp stepUp) {
+    private String expectRejection(Session session, StepUp stepUp) {
         RejectedException error = assertThrows(RejectedException.class, () -> verifier.require(session, stepUp));
         assertEquals(Reason.REAUTHENTICATION_REQUIRED, error.reason());
+        return error.getMessage();
     }
 }

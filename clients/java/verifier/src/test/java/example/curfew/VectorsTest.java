@@ -2,11 +2,11 @@ package example.curfew;
 
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.TestFactory;
+import tools.jackson.databind.JsonNode;
 
 class VectorsTest {
     @TestFactory
@@ -20,7 +20,7 @@ class VectorsTest {
     }
 
     private static Stream<DynamicTest> tests(int chunkBytes) throws IOException {
-        return DynamicTest.stream(Scenario.vectors().stream(), vector -> vector.get("name").asText(), vector -> {
+        return DynamicTest.stream(Scenario.vectors().stream(), vector -> vector.get("name").asString(), vector -> {
             var scenario = new Scenario(vector, chunkBytes);
             int number = 0;
             for (JsonNode step : vector.get("steps")) {

@@ -110,7 +110,8 @@ class CurfewInterceptorTest {
 
     @ParameterizedTest
     @CsvSource({"revoked,UNAUTHENTICATED,session_revoked", "changed,UNAUTHENTICATED,session_changed",
-        "expired,UNAUTHENTICATED,token_expired", "closed,UNAVAILABLE,verifier_stale"})
+        "expired,UNAUTHENTICATED,token_expired", "stale,UNAVAILABLE,verifier_stale",
+        "closed,UNAVAILABLE,verifier_stale"})
     void idleStreamIsClosedAndItsHandlerCanceled(String problem, Status.Code code, String reason) throws Exception {
         openEchoStream();
         cause(problem);

@@ -21,7 +21,7 @@ public final class CurfewJwts {
     public static Session session(Jwt jwt) {
         var claims = new LinkedHashMap<String, Object>(jwt.getClaims());
         for (String name : TIMESTAMPS) {
-            claims.computeIfPresent(name, (unused, value) -> jwt.getClaimAsInstant(name).getEpochSecond());
+            claims.computeIfPresent(name, (_, value) -> jwt.getClaimAsInstant(name).getEpochSecond());
         }
         return new Session(jwt.getHeaders(), Collections.unmodifiableMap(claims));
     }
@@ -39,9 +39,9 @@ public final class CurfewJwts {
     static Jwt toJwt(String token, Session session) {
         var claims = new LinkedHashMap<String, Object>(session.claims());
         for (String name : TIMESTAMPS) {
-            claims.computeIfPresent(name, (unused, seconds) -> Instant.ofEpochSecond((Long) seconds));
+            claims.computeIfPresent(name, (_, seconds) -> Instant.ofEpochSecond((Long) seconds));
         }
-        claims.computeIfPresent("aud", (unused, value) -> value instanceof String ? List.of(value) : value);
+        claims.computeIfPresent("aud", (_, value) -> value instanceof String ? List.of(value) : value);
         return new Jwt(token, (Instant) claims.get("iat"), session.expiresAt(), session.header(), claims);
     }
 }

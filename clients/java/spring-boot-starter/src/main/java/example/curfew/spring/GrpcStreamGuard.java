@@ -31,7 +31,7 @@ final class GrpcStreamGuard implements ServerInterceptor {
         presentedTokens(headers).stream().filter(decoder::mayHaveAccepted)
                 .forEach(token -> credentials.put(AUTHORIZATION, "Bearer " + token));
         return credentials.containsKey(AUTHORIZATION)
-                ? interceptor.interceptCall(call, credentials, (watched, unused) -> next.startCall(watched, headers))
+                ? interceptor.interceptCall(call, credentials, (watched, _) -> next.startCall(watched, headers))
                 : next.startCall(call, headers);
     }
 

@@ -10,7 +10,6 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.concurrent.locks.ReentrantLock;
 
 /** Blocks a stream's writes after its watch ends, and completes the request even if the stream is idle. */
 final class ServletStreamGuard implements AsyncListener {
@@ -20,8 +19,8 @@ final class ServletStreamGuard implements AsyncListener {
         void run() throws IOException;
     }
 
-    /** Keeps the container from recycling the response during a write. A monitor would pin virtual threads. */
-    private final ReentrantLock lock = new ReentrantLock();
+    /** Keeps the container from recycling the response during a write. */
+    private final Object writeLock = new Object();
     private final AtomicReference<Session> session = new AtomicReference<>();
     private final Verifier verifier;
     private final HttpServletResponse response;
@@ -43,8 +42,7 @@ final class ServletStreamGuard implements AsyncListener {
     }
 
     void write(Write write) throws IOException {
-        lock.lock();
-        try {
+        synchronized (writeLock) {
             if (session.get() != null && isStream() && (finished || hasEnded())) {
                 scheduleCompletion();
                 throw new IOException("the stream is closed, or its JWT is no longer valid");
@@ -58,8 +56,6 @@ final class ServletStreamGuard implements AsyncListener {
                 }
                 throw error;
             }
-        } finally {
-            lock.unlock();
         }
     }
 
@@ -140,15 +136,12 @@ final class ServletStreamGuard implements AsyncListener {
     }
 
     private boolean claimCompletion() {
-        lock.lock();
-        try {
+        synchronized (writeLock) {
             if (finished || !isStream()) {
                 return false;
             }
             finish();
             return true;
-        } finally {
-            lock.unlock();
         }
     }
 }

@@ -6,7 +6,7 @@ import org.springframework.security.oauth2.jwt.Jwt;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RestController;
 
-/** Boot 4 moved the slice annotations, so clients/suite/java_manual.py recompiles this package to test that version. */
+/** Boot 3.5 has the slice annotations in other packages, so clients/suite/java_manual.py recompiles these tests. */
 @SpringBootApplication
 @RestController
 class Application {

@@ -6,7 +6,7 @@ import example.curfew.spring.AutoConfigureFakeVerifier;
 import example.curfew.testing.FakeVerifier;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
-import org.springframework.boot.test.autoconfigure.web.reactive.WebFluxTest;
+import org.springframework.boot.webflux.test.autoconfigure.WebFluxTest;
 import org.springframework.test.web.reactive.server.WebTestClient;
 
 @WebFluxTest(properties = "spring.test.webtestclient.timeout=2m")

@@ -1,7 +1,7 @@
 package example.curfew.slices;
 
-import org.springframework.boot.test.autoconfigure.web.servlet.AutoConfigureMockMvc;
 import org.springframework.boot.test.context.SpringBootTest;
+import org.springframework.boot.webmvc.test.autoconfigure.AutoConfigureMockMvc;
 
 @SpringBootTest("spring.grpc.server.enabled=false")
 @AutoConfigureMockMvc

@@ -1,6 +1,6 @@
 package example.curfew.slices;
 
-import org.springframework.boot.test.autoconfigure.web.servlet.WebMvcTest;
+import org.springframework.boot.webmvc.test.autoconfigure.WebMvcTest;
 
 @WebMvcTest
 class MvcSliceTest extends MockMvcContract {}

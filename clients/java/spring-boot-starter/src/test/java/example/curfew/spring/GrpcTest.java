@@ -169,8 +169,11 @@ class GrpcTest {
 
         verifier.setStale(true);
         expect(Status.Code.UNAVAILABLE, "verifier_stale", call("Orders", jwt));
+        expect(Status.Code.UNAVAILABLE, "verifier_stale", stream);
         verifier.setStale(false);
 
+        stream = call("Orders", jwt);
+        assertEquals("ada", stream.next());
         verifier.revoke(jwt);
         expect(Status.Code.UNAUTHENTICATED, "session_revoked", stream);
         expect(Status.Code.UNAUTHENTICATED, "session_revoked", call("Orders", jwt));

@@ -156,9 +156,11 @@ abstract class StarterContract {
             expectStreamToEnd(path, verifier::revoke);
             expectStreamToEnd(path, verifier::change);
             expectStreamToEnd(path, jwt -> verifier.advance(Duration.ofMinutes(5)));
+            expectStreamToEnd(path, _ -> verifier.setStale(true));
+            verifier.setStale(false);
             // As after a client disconnect, Spring MVC cancels an idle source only at its next item.
             Application application = context.getBean(Application.class);
-            while (!application.canceledStreams.tryAcquire(3, 50, TimeUnit.MILLISECONDS)) {
+            while (!application.canceledStreams.tryAcquire(4, 50, TimeUnit.MILLISECONDS)) {
                 application.updates.tryEmitNext("late");
             }
         }
@@ -192,7 +194,9 @@ abstract class StarterContract {
     @Test
     void weakLoginGetsAStepUpChallenge() throws Exception {
         start(Payments.class);
-        var rejected = expectProblem(401, "reauthentication_required", request("/pay", verifier.login("ada")));
+        String weak = verifier.login("ada", Map.of("acr", "aal1", "amr", List.of("pwd")));
+        var rejected = expectProblem(401, "reauthentication_required", request("/pay", weak));
+        assertTrue(rejected.body().contains("the level aal1 and the methods [pwd], but needs aal2"), rejected.body());
         assertEquals(List.of("Bearer realm=\"curfew\", error=\"insufficient_user_authentication\", "
                 + "acr_values=\"aal2\", max_age=\"300\""), rejected.headers().allValues("WWW-Authenticate"));
         var claims = Map.of("acr", "aal2", "amr", List.of("mfa"), "auth_time", Instant.now().getEpochSecond());

@@ -101,14 +101,17 @@ public final class FakeVerifier implements Verifier {
         publish(Revocation.Scope.CHANGE, sessionId(jwt));
     }
 
-    /** Simulates the beginning or end of an outage. */
-    public synchronized void setStale(boolean stale) {
-        if (stale) {
-            core.dropLease();
-        } else {
-            Reading now = core.clock().read();
-            core.renew(new Lease(now.bootUs(), Long.MAX_VALUE, now, 0), now);
+    /** Simulates the beginning or end of an outage, which rejects every JWT and ends every watch. */
+    public void setStale(boolean stale) {
+        synchronized (this) {
+            if (stale) {
+                core.dropLease();
+            } else {
+                Reading now = core.clock().read();
+                core.renew(new Lease(now.bootUs(), Long.MAX_VALUE, now, 0), now);
+            }
         }
+        watches.endExpired();
     }
 
     /** Moves the clock forward, which can expire JWTs and end their watches. */

@@ -94,12 +94,12 @@ public final class Core {
 
     public void require(Session session, StepUp stepUp) throws RejectedException {
         if (!Claims.meets(session, stepUp, timeMs(state, clock.read()))) {
-            throw new RejectedException(stepUp);
+            throw new RejectedException(stepUp, Claims.explainStepUp(session, stepUp));
         }
     }
 
     public boolean isReady() {
-        return isFresh(state, clock.read()) && !keys.isEmpty();
+        return isFresh() && !keys.isEmpty();
     }
 
     public MonitoredClock clock() {
@@ -176,7 +176,11 @@ public final class Core {
         closed = true;
     }
 
-    /** Returns why a previously accepted JWT is no longer valid, or null. This does not require a lease. */
+    boolean isFresh() {
+        return isFresh(state, clock.read());
+    }
+
+    /** Returns why a previously accepted JWT is no longer accepted, or null. */
     Reason recheck(Session session) {
         ClusterState cluster = state;
         Reason revoked = cluster.revocations.find(session);
@@ -185,7 +189,7 @@ public final class Core {
         } else if (hasExpired(session, timeMs(cluster, clock.read()))) {
             return Reason.TOKEN_EXPIRED;
         }
-        return closed || keys.get(session.keyId()) == null ? Reason.VERIFIER_STALE : null;
+        return isFresh(cluster, clock.read()) && keys.get(session.keyId()) != null ? null : Reason.VERIFIER_STALE;
     }
 
     private Session authenticate(String jwt, ClusterState cluster, Reading now)

@@ -12,12 +12,13 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.SortedSet;
 import java.util.TreeSet;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 
-/** Ends watches when their JWTs stop being valid. Callbacks are dispatched outside the lock. */
+/** Ends watches when their JWTs stop being accepted. Callbacks are dispatched outside the lock. */
 public final class Watches {
     static final int CAPACITY = 200_000;
     private static final System.Logger LOG = System.getLogger(Watches.class.getName());
@@ -25,7 +26,7 @@ public final class Watches {
     private final Core core;
     private final Executor callbacks;
     private final AtomicLong nextId = new AtomicLong();
-    private final Set<Entry> byExpiry = new TreeSet<>(
+    private final SortedSet<Entry> byExpiry = new TreeSet<>(
             Comparator.<Entry, Instant>comparing(entry -> entry.expiresAt).thenComparingLong(entry -> entry.id));
     /** Indexes each watch under both its session ID and its user ID. */
     private final Map<String, Set<Entry>> byTarget = new HashMap<>();
@@ -50,6 +51,7 @@ public final class Watches {
         coveredBy(revocation).forEach(entry -> entry.end(revocation.scope().reason()));
     }
 
+    /** Ends the watches whose JWT has expired, or all of them if the verifier is stale. */
     public void endExpired() {
         for (Entry entry = earliest(); entry != null; entry = earliest()) {
             Reason reason = core.recheck(entry.session);
@@ -71,7 +73,7 @@ public final class Watches {
     }
 
     private synchronized Entry earliest() {
-        return byExpiry.isEmpty() ? null : byExpiry.iterator().next();
+        return byExpiry.isEmpty() ? null : byExpiry.getFirst();
     }
 
     private synchronized List<Entry> coveredBy(Revocation revocation) {
@@ -85,7 +87,7 @@ public final class Watches {
     /** Returns false if the new watch exceeds the capacity. */
     private synchronized boolean register(Entry entry) {
         byExpiry.add(entry);
-        entry.targets().forEach(target -> byTarget.computeIfAbsent(target, unused -> new HashSet<>()).add(entry));
+        entry.targets().forEach(target -> byTarget.computeIfAbsent(target, _ -> new HashSet<>()).add(entry));
         return byExpiry.size() <= CAPACITY;
     }
 
@@ -95,7 +97,7 @@ public final class Watches {
         }
         entry.reason = reason;
         for (String target : entry.targets()) {
-            byTarget.computeIfPresent(target, (unused, set) -> set.remove(entry) && set.isEmpty() ? null : set);
+            byTarget.computeIfPresent(target, (_, set) -> set.remove(entry) && set.isEmpty() ? null : set);
         }
         return true;
     }
@@ -115,6 +117,10 @@ public final class Watches {
 
         @Override
         public Optional<Reason> reason() {
+            // After a pause, the stream's thread can run before the timer does.
+            if (reason == null && !core.isFresh()) {
+                end(Reason.VERIFIER_STALE);
+            }
             return Optional.ofNullable(reason);
         }
 

@@ -33,7 +33,7 @@ final class FeedReader {
 
     /** Follows the first node, reports the name of each event, and returns the node to follow next. */
     URI read(Consumer<String> onEvent) throws IOException, InterruptedException, ExecutionException {
-        URI node = nodes.get(0);
+        URI node = nodes.getFirst();
         try (Exchange exchange = client.stream(node, NodeClient.newNonce(tracker), tracker.position());
                 var acknowledger = new Acknowledger(tracker, client, node, exchange)) {
             long openedUs = core.clock().read().bootUs();

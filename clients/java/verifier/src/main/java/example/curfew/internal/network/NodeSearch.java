@@ -31,20 +31,20 @@ record NodeSearch(Core core, NodeClient client, List<URI> nodes, Position positi
         long staleRounds = 0;
         for (long round = 0;; round++) {
             // A process that oversleeps is itself the cause of the delay, but it must leave a dead node eventually.
-            boolean insist = DELAY.at(round) == DELAY.maxMs();
-            if (!sleepOnTime(Backoff.jitter(DELAY.at(round))) && !insist) {
+            boolean toleratesOversleep = DELAY.at(round) == DELAY.maxMs();
+            if (!sleepOnTime(Backoff.jitter(DELAY.at(round))) && !toleratesOversleep) {
                 continue;
             }
             long timeoutMs = TIMEOUT.at(staleRounds);
             var candidates = new ArrayList<>(nodes.subList(1, nodes.size()));
             if (candidates.isEmpty() || !core.lease().isValid(core.clock().read())) {
                 // The problem may be limited to one connection.
-                candidates.add(nodes.get(0));
+                candidates.add(nodes.getFirst());
                 staleRounds++;
             }
             for (URI node : candidates) {
                 if (isFresher(node, timeoutMs)) {
-                    if (sleepOnTime(graceMs()) || insist) {
+                    if (sleepOnTime(graceMs()) || toleratesOversleep) {
                         return node;
                     }
                     break;

@@ -1,5 +1,6 @@
 package example.curfew.internal.token;
 
+import example.curfew.Reason;
 import example.curfew.Session;
 import example.curfew.StepUp;
 import example.curfew.internal.json.JsonObject;
@@ -53,6 +54,14 @@ public final class Claims {
         boolean hasFactor = claims.get("amr") instanceof List<?> methods && !methods.isEmpty();
         Duration age = Duration.ofMillis(nowMs).minusSeconds(reachedAt);
         return hasLevel && (stepUp.maxAge() == null || hasFactor && age.compareTo(stepUp.maxAge()) <= 0);
+    }
+
+    /** Describes a requirement and the login that didn't meet it. */
+    public static String explainStepUp(Session session, StepUp stepUp) {
+        String age = stepUp.maxAge() == null ? "" : " within the last " + stepUp.maxAge().toSeconds() + " seconds";
+        return "%s: the session has the level %s and the methods %s, but needs %s".formatted(
+                Reason.REAUTHENTICATION_REQUIRED.description(), session.claims().getOrDefault("acr", "none"),
+                session.claims().getOrDefault("amr", List.of()), stepUp.acr().code() + age);
     }
 
     /** Returns an integer claim, or 0 if an optional claim is missing or has another type. */
