@@ -9,7 +9,7 @@ from tried.journey import Application, Browser
 from tried.site import Site, Store
 
 PASSWORD = secrets.token_hex(8)
-PACKAGES = ["express-gateway@1.16.11", "connect-redis@6.1.3", "ioredis@5.11.1"]
+PACKAGES = ["express-gateway@1.16.11", "connect-redis@6.1.3", "ioredis@6.2.0"]
 
 
 class Gateway(Application):

@@ -11,9 +11,9 @@ PACKAGES = [
     "sails@1.5.18",
     "sails-hook-organics@3.0.1",
     "sails-hook-orm@4.0.3",
-    "sails-hook-sockets@3.0.1",
+    "sails-hook-sockets@3.0.2",
     "@sailshq/connect-redis@6.1.3",
-    "ioredis@5.11.1",
+    "ioredis@6.2.0",
 ]
 START = """
 import { Redis } from "ioredis";

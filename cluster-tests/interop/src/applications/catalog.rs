@@ -81,7 +81,7 @@ const NODE_REDIS: Application = Application {
     ..Application::new(
         "Express with node-redis",
         "express-node-redis.mjs",
-        Runtime::Node("express@5 express-session@1 connect-redis@9 redis@6"),
+        Runtime::Node("express@5 express-session@1 connect-redis@11 redis@6"),
     )
 };
 const FASTIFY: Application = Application {
@@ -99,7 +99,7 @@ const KOA: Application = Application {
     ..Application::new(
         "Koa",
         "koa.mjs",
-        Runtime::Node("koa@3 koa-session@7 koa-redis@4 ioredis@6"),
+        Runtime::Node("koa@4 koa-session@7 koa-redis@4 ioredis@6"),
     )
 };
 
