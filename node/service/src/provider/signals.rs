@@ -2,17 +2,21 @@
 
 use super::claims::{self, ReportedLogout, invalid_request, parse_id};
 use crate::error::Problem;
+use crate::json::sanitize_name;
 use curfew_crypto::tokens::ProviderJwt;
 use curfew_model::domain::{Provider, SignalStream, StreamStatus, Timestamp};
 use serde_json::Value;
 
 const EVENT_PREFIX: &str = "https://schemas.openid.net/secevent/";
 const SESSION_REVOKED: &str = "caep/event-type/session-revoked";
+const SESSIONS_REVOKED: &str = "risc/event-type/sessions-revoked";
+/// Keycloak's session ID for all of a user's sessions.
+const ALL_SESSIONS: &str = "ALL";
 /// The events that revoke sessions. `credential-change` is excluded because it also fires when a
 /// factor is added.
 const LOGOUT_EVENTS: [(&str, &str); 5] = [
     (SESSION_REVOKED, "session revoked"),
-    ("risc/event-type/sessions-revoked", "sessions revoked"),
+    (SESSIONS_REVOKED, "sessions revoked"),
     ("risc/event-type/account-disabled", "account disabled"),
     ("risc/event-type/account-purged", "account purged"),
     (
@@ -47,6 +51,12 @@ pub(super) fn parse_logouts(
         let at = claims::parse_past_timestamp(event, "event_timestamp", now)?.unwrap_or(issued_at);
         let issuers = [&*provider.issuer, &stream.issuer];
         let subjects = claims.get("sub_id").into_iter().chain(event.get("subject"));
+        // The other events concern the whole account, however their subject describes it.
+        if [SESSION_REVOKED, SESSIONS_REVOKED].contains(&name) {
+            for subject in subjects.clone() {
+                ensure_not_widened(subject, &issuers, name == SESSION_REVOKED)?;
+            }
+        }
         let mut candidates =
             subjects.map(|subject| parse_subject(subject, &issuers, name == SESSION_REVOKED));
         let ids = candidates.find(|ids| !ids.is_empty()).ok_or_else(|| {
@@ -78,6 +88,32 @@ pub(super) fn stream_status(jwt: &ProviderJwt) -> Option<StreamStatus> {
     })
 }
 
+/// A complex subject selects the sessions that match all of its members. Unless it identifies one
+/// session, ignoring a member such as `device` would revoke the user's other sessions too.
+fn ensure_not_widened(
+    subject: &Value,
+    issuers: &[&str],
+    is_session_event: bool,
+) -> Result<(), Problem> {
+    let sid = parse_subject_id(&subject["session"], issuers);
+    let is_all = sid.as_deref() == Some(ALL_SESSIONS);
+    if !subject["user"].is_object() || is_session_event && sid.is_some() && !is_all {
+        return Ok(());
+    }
+    let mut members = subject.as_object().into_iter().flatten();
+    let unmatched = members.find(|(name, value)| match name.as_str() {
+        "format" | "subject_type" | "user" => false,
+        "session" if is_all => false,
+        _ => !value.is_null(),
+    });
+    unmatched.map_or(Ok(()), |(name, _)| {
+        Err(invalid_request(&format!(
+            "its subject is limited by {}, which Curfew cannot match to sessions. At the provider, send a session ID, or only the user",
+            sanitize_name(name)
+        )))
+    })
+}
+
 /// Returns the (`sub`, `sid`) pairs that a subject identifies.
 fn parse_subject(
     subject: &Value,
@@ -85,8 +121,7 @@ fn parse_subject(
     is_session_event: bool,
 ) -> Vec<(Option<String>, Option<String>)> {
     let field_id = |name: &str| parse_subject_id(&subject[name], issuers);
-    // Keycloak uses `ALL` to mean all of a user's sessions.
-    let sid = field_id("session").filter(|sid| is_session_event && sid != "ALL");
+    let sid = field_id("session").filter(|sid| is_session_event && sid != ALL_SESSIONS);
     match (field_id("user"), sid, parse_subject_id(subject, issuers)) {
         (None, None, None) => Vec::new(),
         // An `opaque` ID could refer to either a user or a session.

@@ -151,6 +151,32 @@ fn signal_subject_formats_are_parsed() {
 }
 
 #[test]
+fn signal_is_never_widened_to_all_of_a_users_sessions() {
+    let ada = json!({"format": "iss_sub", "iss": ISSUER, "sub": "ada"});
+    let opaque = |id| json!({"format": "opaque", "id": id});
+    let describe = |subject: &Value, event: &str| {
+        describe_signal(&json!({"sub_id": subject, "events": {event: {}}}))
+    };
+    let sessions_revoked = "https://schemas.openid.net/secevent/risc/event-type/sessions-revoked";
+    for member in ["device", "application", "tenant", "org_unit", "group"] {
+        let refusal = format!("limited by {member}");
+        let mut subject = json!({"format": "complex", "user": ada, member: opaque("x")});
+        assert!(describe(&subject, REVOKED).contains(&refusal));
+        assert!(describe(&subject, sessions_revoked).contains(&refusal));
+        let both = json!({"sub_id": ada, "events": {REVOKED: {"subject": subject}}});
+        assert!(describe_signal(&both).contains(&refusal));
+        assert_eq!(describe(&subject, DISABLED), "ada//0");
+
+        subject["session"] = opaque("ALL");
+        assert!(describe(&subject, REVOKED).contains(&refusal));
+        subject["session"] = opaque("s");
+        assert_eq!(describe(&subject, REVOKED), "ada/s/0");
+    }
+    let foreign = json!({"user": ada, "session": {"iss": "https://other.test", "sub": "s"}});
+    assert!(describe(&foreign, REVOKED).contains("limited by session"));
+}
+
+#[test]
 fn id_token_is_read_only_from_known_paths() {
     let providers = [Arc::new(provider())];
     let now = Timestamp(NOW * 1000);
