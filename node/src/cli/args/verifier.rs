@@ -33,7 +33,7 @@ pub(crate) struct VerifierArgs {
     #[arg(long)]
     pub(crate) off_loopback: bool,
     /// JWT issuer (iss) to accept. Repeat the flag while the cluster is changing its issuer
-    /// [default: CURFEW_ISSUER, then the local node's issuer if it uses node.tls, then
+    /// [default: CURFEW_ISSUER, then the local node's issuer, then
     /// http://127.0.0.1:7400]
     #[arg(long, value_name = "URL")]
     #[allow(rustdoc::bare_urls, reason = "a terminal shows this text")]

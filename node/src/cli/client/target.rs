@@ -21,8 +21,8 @@ use std::time::Duration;
 
 pub(crate) const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
 pub(crate) const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
-/// Fallbacks for `--url`, `--admin-url`, and `--ca-file`.
 pub(crate) const KEY_FILE_VARIABLE: &str = "CURFEW_KEY_FILE";
+/// Fallbacks for `--url`, `--admin-url`, and `--ca-file`.
 const URL_VARIABLE: &str = "CURFEW_URL";
 const ADMIN_URL_VARIABLE: &str = "CURFEW_ADMIN_URL";
 const CA_FILE_VARIABLE: &str = "CURFEW_CA_FILE";
@@ -137,16 +137,17 @@ impl TargetResolver<'_> {
         )?])
     }
 
-    /// Returns the local node's issuer if the node uses the cluster's CA, because the default
-    /// issuer is then wrong. Returns `None` if `urls` or the environment specify the nodes.
+    /// Returns the local node's issuer, or `None` if `urls` or the environment specify the nodes. A
+    /// node that uses the cluster's CA must have recorded it, because the default is then wrong.
     pub(crate) fn local_issuer(self, urls: &[String]) -> Result<Option<String>, CliError> {
         let is_local = urls.is_empty() && non_empty_variable(URL_VARIABLE).is_none();
         let node = is_local.then(|| self.local_node()).transpose()?;
-        let Some(node) = node.filter(|node| node.api.ca_file.is_some()) else {
-            return Ok(None);
-        };
+        let Some(node) = node else { return Ok(None) };
         let issuer = ClusterMetadata::read(&node.data_dir)
             .and_then(|metadata| metadata.issuers.into_iter().next());
+        if node.api.ca_file.is_none() {
+            return Ok(issuer);
+        }
         issuer.map(Some).ok_or_else(|| {
             CliError::Usage(
                 "the local node has not recorded its issuer yet: try again, or set --issuer"
@@ -252,14 +253,25 @@ impl TargetResolver<'_> {
         let variable = [API_KEY_VARIABLE, ROOT_KEY_VARIABLE]
             .into_iter()
             .find_map(|name| Some((name, non_empty_variable(name)?)));
-        let named_file = read_variable(KEY_FILE_VARIABLE)?.filter(|_| variable.is_none());
-        let key_file = key_file.or(named_file.as_deref().map(Path::new));
-        resolve_api_key(key_file, variable, || {
+        let default_files = || {
             let node = self.local_node()?;
             wait_for_first_start(&node)?;
             Ok([node.root_key_file, PathBuf::from(DEFAULT_KEY_FILE)])
-        })
+        };
+        let named_file = read_variable(KEY_FILE_VARIABLE)?.filter(|_| key_file.is_none());
+        let named_file = named_file.as_deref().map(Path::new);
+        let key = resolve_api_key(key_file.or(named_file), variable.clone(), default_files)?;
+        if let (Some(_), Some((name, _))) = (named_file, &variable)
+            && resolve_api_key(None, variable.clone(), default_files)? != key
+        {
+            return Err(CliError::Usage(different_keys_error(name)));
+        }
+        Ok(key)
     }
+}
+
+pub(crate) fn different_keys_error(variable: &str) -> String {
+    format!("{variable} and {KEY_FILE_VARIABLE} hold different API keys; unset one of them")
 }
 
 /// Waits for a new node to form its cluster, which happens after it writes the root API key.

@@ -2,7 +2,7 @@
 
 use super::super::import::address::{Endpoint, RedisAddress, RedisCredentials, SENTINEL_PORT};
 use super::probe::{ProbeTarget, RedisTarget};
-use crate::cli::client::target::{ListenerUrl, read_file};
+use crate::cli::client::target::{ListenerUrl, different_keys_error, read_file};
 use crate::cli::client::trust::ServerTrust;
 use crate::cli::terminal::env_file::find_variable;
 use curfew_crypto::tokens::API_KEY_PREFIX;
@@ -140,22 +140,22 @@ impl Variables {
     }
 
     fn key(&self) -> Result<Option<String>, SettingError> {
-        let (name, text) = match (self.get(API_KEY), self.get(KEY_FILE)) {
-            (Some(key), _) => (API_KEY, key.to_owned()),
-            (None, Some(file)) => {
-                let text = read_file(Path::new(file));
-                (
-                    KEY_FILE,
-                    text.map_err(|error| format!("{KEY_FILE} cannot be read: {error}"))?,
-                )
+        let parse = |name: &str, text: &str| {
+            let key = parse_api_key(text).key;
+            if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(format!("{name} does not contain exactly one API key"));
             }
-            (None, None) => return Ok(None),
+            Ok(key)
         };
-        let key = parse_api_key(&text).key;
-        if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(format!("{name} does not contain exactly one API key"));
+        let read = |file| match read_file(Path::new(file)) {
+            Ok(text) => parse(KEY_FILE, &text),
+            Err(error) => Err(format!("{KEY_FILE} cannot be read: {error}")),
+        };
+        let key = self.get(API_KEY).map(|text| parse(API_KEY, text));
+        match (key.transpose()?, self.get(KEY_FILE).map(read).transpose()?) {
+            (Some(key), Some(other)) if key != other => Err(different_keys_error(API_KEY)),
+            (key, from_file) => Ok(key.or(from_file)),
         }
-        Ok(Some(key))
     }
 }
 

@@ -498,3 +498,18 @@ fn fails_when_addresses_belong_to_different_clusters() {
         diagnose::application_findings(&parse_settings(SETTINGS), &[healthy_probe(1), other]);
     assert_eq!(problem_names(findings), ["clusters_differ"]);
 }
+
+#[test]
+fn key_file_must_agree_with_the_key_variable() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |key| {
+        std::fs::write(&file, key).unwrap();
+        let settings = format!("{SETTINGS}CURFEW_KEY_FILE={}", file.path().display());
+        ApplicationEnvironment::read(&Variables::from_file(&settings)).err()
+    };
+    assert_eq!(read("cfk_hush-hush\n"), None);
+    assert_eq!(
+        read("cfk_other").as_deref(),
+        Some("CURFEW_API_KEY and CURFEW_KEY_FILE hold different API keys; unset one of them")
+    );
+}

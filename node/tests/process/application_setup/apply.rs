@@ -156,3 +156,29 @@ fn commands_read_the_key_file_that_the_chart_names() {
             .run_checked(is_accepted);
     }
 }
+
+#[test]
+fn key_file_must_agree_with_a_key_in_the_environment() {
+    let dir = TestDir::new();
+    let node = LocalNode::start(&dir, "data", &[]).node;
+    let (path, root_key) = (dir.path("app.key"), node.root_key());
+    for variable in ["CURFEW_API_KEY", "CURFEW_ROOT_KEY"] {
+        let export = |flags: &[&str], succeeds| {
+            let mut command = curfew();
+            command.args(["apply", "--export"]).target_node(&node);
+            command.args(flags).env("CURFEW_KEY_FILE", &path);
+            command.env(variable, &root_key).run_checked(succeeds)
+        };
+        fs::write(&path, format!("{root_key}\n")).expect("write the key");
+        export(&[], true);
+
+        fs::write(&path, KEY).expect("write the key");
+        let error = export(&[], false);
+        assert!(error.contains(&format!("{variable} and CURFEW_KEY_FILE")));
+        assert!(!error.contains(KEY) && !error.contains(&root_key));
+        export(
+            &["--key-file", path_str(&node.data_dir.join("root.key"))],
+            true,
+        );
+    }
+}
