@@ -342,6 +342,8 @@ impl Layout {
             add(format!("[sentinel]\nlisten = \"{}\"", node.sentinel));
         }
         add("[cluster]".to_owned());
+        // Tests know the issuer without asking, whatever ports the nodes got.
+        add("issuer = \"http://127.0.0.1:7400\"".to_owned());
         add(format!(
             "secret_file = {:?}\nroot_key_file = {:?}",
             self.secret_file(node.id),

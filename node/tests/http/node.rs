@@ -185,6 +185,8 @@ fn config(dir: &Path) -> Config {
     }
     config.peer.listen = Some(ListenAddress::loopback(0));
     config.store.ballast_bytes = 0;
+    // Tests know the issuer without asking, whatever port the node got.
+    config.cluster.issuer = Some("http://127.0.0.1:7400".to_owned());
     // With relaxed timers, a node on a busy machine stays fresh.
     config.raft.heartbeat_ms = 250;
     config.raft.election_min_ms = 2_000;

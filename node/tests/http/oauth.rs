@@ -310,3 +310,13 @@ fn client_revokes_only_its_own_sessions() {
         revoke(&shop.key, unknown, &[]).expect(200, "");
     }
 }
+
+#[test]
+fn default_issuer_names_the_port_that_the_node_listens_on() {
+    let (node, _stopper) =
+        crate::node::start_node_with("default-issuer", |config| config.cluster.issuer = None);
+    let metadata = node.get("/.well-known/openid-configuration");
+    let issuer = format!("http://{}", node.api);
+    assert_eq!(metadata.json_string("/issuer"), issuer);
+    assert!(metadata.json_string("/jwks_uri").starts_with(&issuer));
+}

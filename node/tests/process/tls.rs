@@ -303,7 +303,7 @@ fn verifier_connects_over_https() {
         Verifier::builder()
             .nodes([&https])
             .api_key(&root_key)
-            .issuer("http://127.0.0.1:7400")
+            .issuer(format!("http://{}", node.api))
     };
     let verifier = builder()
         .ca_pem(pki.ca_pem.as_str())

@@ -62,8 +62,8 @@ use listeners::Listeners;
 use ports::Ports;
 use runtimes::{DedicatedRuntime, run_on_thread};
 use settings::{
-    actor_settings, api_settings, check_cluster_settings, feed_settings, log_setting_mismatches,
-    persist_cluster_metadata, raft_settings, redis_listener, worker_counts,
+    actor_settings, api_settings, check_cluster_settings, effective_address, feed_settings,
+    log_setting_mismatches, persist_cluster_metadata, raft_settings, redis_listener, worker_counts,
 };
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -206,7 +206,7 @@ impl Node {
             time: ClusterClock::new(clock.clone()),
             listener: event_listener.clone(),
             hub: hub.clone(),
-            init: make_init(&config, &data_dir),
+            init: make_init(&config, addresses, &data_dir),
             peer_listener,
             handshake_runtime: handshakes.runtime().handle().clone(),
         };
@@ -442,10 +442,13 @@ async fn wait_for_durable_commit(log: &Log) {
 }
 
 /// Returns a function that builds a new cluster's `Init` command.
-fn make_init(config: &Config, data_dir: &DataDir) -> InitFactory {
+fn make_init(config: &Config, bound: ListenAddresses, data_dir: &DataDir) -> InitFactory {
     let ring = data_dir.ring.clone();
     let root_key = data_dir.root_key.clone();
-    let issuer = config.initial_issuer();
+    let issuer = config.issuer_at(&effective_address(
+        config.api_address().to_string(),
+        bound.api,
+    ));
     let default_audience = config.cluster.initial_default_audience().to_owned();
     let policy = config.policy.policy();
     Arc::new(move |cluster_id: ClusterId, now: Timestamp| {

@@ -138,19 +138,20 @@ pub(super) fn actor_settings(config: &Config) -> actors::ActorSettings {
     }
 }
 
+/// Replaces an address on port 0 with the one that the listener got.
+pub(super) fn effective_address(advertised: String, bound: SocketAddr) -> String {
+    if advertised.ends_with(":0") {
+        bound.to_string()
+    } else {
+        advertised
+    }
+}
+
 pub(super) fn raft_settings(
     config: &Config,
     bound: ListenAddresses,
     root_key: &LocalRootKey,
 ) -> Result<raft::ConsensusSettings, BootError> {
-    // If the configured port is 0, advertise the port that the OS assigned.
-    let effective_address = |advertised: String, bound: SocketAddr| {
-        if advertised.ends_with(":0") {
-            bound.to_string()
-        } else {
-            advertised
-        }
-    };
     let api = effective_address(config.api_address().to_string(), bound.api);
     let section = &config.raft;
     let peers = config.cluster.peers.iter().map(|member| raft::Peer {

@@ -4,9 +4,10 @@ use super::address::{ListenAddress, NodeAddress, PEER_PORT};
 use super::policy::PolicySettings;
 use super::sections::{
     ActorsSettings, AdminSettings, ApiSettings, BackupSettings, ClusterSettings, FeedSettings,
-    LOOPBACK_ISSUER, NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings,
-    SentinelSettings, StoreSettings,
+    NodeSettings, OutboundSettings, PeerSettings, RaftSettings, RedisSettings, SentinelSettings,
+    StoreSettings,
 };
+use curfew_consensus::raft::is_loopback;
 use curfew_model::command::DisabledTasks;
 use curfew_model::domain::NodeTiming;
 use curfew_telemetry::LogSettings;
@@ -158,13 +159,17 @@ impl Config {
     /// Returns the issuer for a new cluster: `cluster.issuer`, or else the advertised API address.
     #[must_use]
     pub fn initial_issuer(&self) -> String {
-        let address = self.api_address();
+        self.issuer_at(&self.api_address().to_string())
+    }
+
+    /// Like [`Self::initial_issuer`], once a listener on port 0 has its real `address`.
+    pub(crate) fn issuer_at(&self, address: &str) -> String {
         let from_address = || {
             let has_ca = self.node.tls && self.api.certificate_file.is_none();
-            if address.is_loopback() && (!has_ca || self.api.behind_tls_proxy) {
-                LOOPBACK_ISSUER.to_owned()
+            if is_loopback(address) && (!has_ca || self.api.behind_tls_proxy) {
+                format!("http://{}", address.replace("localhost", "127.0.0.1"))
             } else {
-                format!("https://{}", address.as_str().trim_end_matches(":443"))
+                format!("https://{}", address.trim_end_matches(":443"))
             }
         };
         self.cluster.issuer.clone().unwrap_or_else(from_address)

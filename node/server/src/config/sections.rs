@@ -279,8 +279,6 @@ pub struct MemberAddresses {
     pub api: NodeAddress,
 }
 
-/// The default issuer of a cluster whose `api` address is loopback.
-pub(super) const LOOPBACK_ISSUER: &str = "http://127.0.0.1:7400";
 const DEFAULT_AUDIENCE: &str = "curfew";
 
 impl ClusterSettings {

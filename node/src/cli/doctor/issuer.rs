@@ -68,7 +68,7 @@ fn check_single_node_issuer(issuer: &str, node_probe: &ProbeResult) -> Option<Fi
 }
 
 /// Returns the issuer if a probe from this machine would be meaningful. Other findings cover the
-/// members' addresses, and the default issuer is a placeholder that ignores the `api` port.
+/// members' addresses, and a container keeps the default issuer whatever port it publishes.
 pub(super) fn issuer_to_probe<'a>(issuer: &'a str, node_probe: &ProbeResult) -> Option<&'a str> {
     let checkup = &node_probe.checkup.as_ref()?.checkup;
     let address = host_and_port(issuer)?;

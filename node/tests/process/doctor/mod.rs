@@ -231,7 +231,7 @@ fn doctor_detects_application_misconfigurations() {
         ("CURFEW_AUDIENCE=".to_owned(), 1, "audience_wrong"),
         ("CURFEW_ISSUER=".to_owned(), 0, ""),
         (
-            "CURFEW_ISSUER=https://other,http://127.0.0.1:7400".to_owned(),
+            format!("CURFEW_ISSUER=https://other,http://{}", fixture.node.api),
             0,
             "",
         ),
