@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The maximum number of entries applied per acquisition of the state lock.
@@ -121,7 +122,11 @@ impl StateMachine {
             return Ok(());
         };
         let values = rows.iter().filter_map(|row| row.value.as_deref());
-        let pause = budget::pause_after(|| values.map(<[u8]>::len).sum());
+        let pause = budget::pause_after(|| {
+            let proposed_at = self.state.view().read().last_applied_at();
+            let age = Duration::from_millis(self.time.now().ms_since(proposed_at));
+            (values.map(<[u8]>::len).sum(), age)
+        });
         self.tables
             .write(last, membership, rows)
             .await

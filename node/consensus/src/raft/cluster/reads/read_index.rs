@@ -211,8 +211,13 @@ impl ReadIndexRounds {
     }
 
     async fn run_and_check_history(&self) -> Option<LogIndex> {
-        let time_limit =
-            Duration::from_millis(ROUND_TIMEOUT_MS + 2 * self.local.extra_timeout_ms());
+        // A follower that is slightly behind would otherwise never finish a round.
+        let limit_ms = if self.local.is_leader() {
+            ROUND_TIMEOUT_MS
+        } else {
+            super::BARRIER_TIMEOUT_MS
+        };
+        let time_limit = Duration::from_millis(limit_ms + 2 * self.local.extra_timeout_ms());
         // Each enclosing future would otherwise copy this large one.
         let round = Box::pin(self.run_without_timeout());
         let round = async { timeout(time_limit, round).await.ok()? };
