@@ -6,6 +6,7 @@ pub mod arrival_time;
 pub mod certificate;
 pub mod certificate_tracker;
 pub mod connections;
+mod framing;
 pub mod metered;
 pub mod rejection;
 pub mod server;

@@ -2,14 +2,13 @@
 //!
 //! The library doesn't reveal its buffers and doesn't shrink them. They grow to hold what a client
 //! sends between two responses, and what is written at once, so this wrapper measures both. The library
-//! also parses all of the pipelined requests that it has read, so the wrapper counts them first.
+//! also parses all of the pipelined requests and chunks that it has read, so the wrapper counts them first.
 
 use super::connections::{charge, held_bytes, requests_begun, wake_soon};
+use super::framing::Framing;
 use curfew_platform::budget::{Charge, FREE_BYTES, Purpose};
-use memchr::memmem::Finder;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -21,8 +20,10 @@ const READ_BUFFER_MAX_BYTES: usize = 128 << 10;
 const WRITE_BUFFER_MAX_BYTES: usize = 32 << 10;
 /// The memory of a parsed request that waits for its turn.
 const PARSED_REQUEST_BYTES: usize = 6 << 10;
-
-static REQUEST_LINE: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(" HTTP/1."));
+/// The memory of a parsed chunk that waits for its handler.
+const PARSED_CHUNK_BYTES: usize = 64;
+/// The library stops reading before more chunks than this wait.
+const PARSED_CHUNKS_MAX: usize = 64 << 10;
 
 /// A stream that stops reading while the budget has no room for a larger buffer.
 pub struct Metered<IO> {
@@ -31,7 +32,7 @@ pub struct Metered<IO> {
     largest_read: usize,
     largest_write: usize,
     buffers: Charge,
-    requests_read: usize,
+    framing: Framing,
     parsed_requests: Charge,
 }
 
@@ -44,13 +45,14 @@ impl<IO> Metered<IO> {
             largest_read: 0,
             largest_write: 0,
             buffers: charge(),
-            requests_read: 0,
+            framing: Framing::default(),
             parsed_requests: charge(),
         }
     }
 
     fn parsed_bytes(&self) -> usize {
-        self.requests_read.saturating_sub(requests_begun()) * PARSED_REQUEST_BYTES
+        self.framing.requests.saturating_sub(requests_begun()) * PARSED_REQUEST_BYTES
+            + self.framing.chunks.min(PARSED_CHUNKS_MAX) * PARSED_CHUNK_BYTES
     }
 
     /// Records that a response is being written from a buffer of `length` bytes.
@@ -58,6 +60,9 @@ impl<IO> Metered<IO> {
         if length.min(WRITE_BUFFER_MAX_BYTES) > self.largest_write {
             self.largest_write = length.min(WRITE_BUFFER_MAX_BYTES);
             self.buffers.set(self.buffer_bytes());
+        }
+        if self.framing.requests <= requests_begun() {
+            self.framing.chunks = 0;
         }
         if self.parsed_requests.bytes() > 0 {
             self.parsed_requests.set(self.parsed_bytes());
@@ -100,7 +105,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Metered<IO> {
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let received = &buffer.filled()[before..];
         self.read_since_response += received.len();
-        self.requests_read += REQUEST_LINE.find_iter(received).count();
+        self.framing.advance(received);
         let bytes = self.parsed_bytes();
         if !self.parsed_requests.try_raise(bytes, Purpose::Bulk) {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));

@@ -54,8 +54,37 @@ impl Call {
 
     /// Reads and deserializes the JSON body.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
-        check_content_type(self.headers(), &["application/json"])?;
-        json::parse_request(&self.bytes().await?)
+        json::parse_request(&self.json_text(&["application/json"]).await?)
+    }
+
+    /// Reads a JSON body, and charges the memory for parsing it.
+    pub(crate) async fn json_text(&mut self, content_types: &[&str]) -> Result<Bytes, Problem> {
+        check_content_type(self.headers(), content_types)?;
+        let text = self.bytes().await?;
+        self.charge_memory(text.len() * REQUEST_COPIES + json::structure_bytes(&text))
+            .await?;
+        Ok(text)
+    }
+
+    /// Raises the request's part of the memory budget to `bytes`.
+    async fn charge_memory(&mut self, bytes: usize) -> Result<(), Problem> {
+        if bytes <= FREE_BYTES {
+            return Ok(());
+        }
+        if self.body_charge.bytes() == 0 {
+            self.body_charge = charge();
+        }
+        if !self.body_charge.raise(bytes).await {
+            return Err(problems::low_memory());
+        }
+        // The caller's key may have been revoked during the wait.
+        self.service().revalidate_caller()
+    }
+
+    /// Charges the memory for `count` concurrent writes, in addition to that of the body.
+    pub(crate) async fn charge_writes(&mut self, count: usize) -> Result<(), Problem> {
+        self.charge_memory(self.body_charge.bytes() + count * FREE_BYTES)
+            .await
     }
 
     /// Like [`Self::body`], but accepts any of `content_types`.
@@ -63,8 +92,7 @@ impl Call {
         &mut self,
         content_types: &[&str],
     ) -> Result<JsonObject, Problem> {
-        check_content_type(self.headers(), content_types)?;
-        json::parse_object(&self.bytes().await?)
+        json::parse_object(&self.json_text(content_types).await?)
     }
 
     /// Reads the body as a URL-encoded form.
@@ -100,11 +128,8 @@ impl Call {
             let max = self.body_max_bytes();
             // A chunked body may reach the limit, and a longer one is rejected without being read.
             let length = content_length(self.headers()).unwrap_or(max);
-            if length <= max && length * REQUEST_COPIES > FREE_BYTES {
-                self.body_charge = charge();
-                if !self.body_charge.raise(length * REQUEST_COPIES).await {
-                    return Err(problems::low_memory());
-                }
+            if length <= max {
+                self.charge_memory(length * REQUEST_COPIES).await?;
             }
             let read_start = self.shared.clock.boot();
             let result = read_body(self.headers(), payload, max).await;

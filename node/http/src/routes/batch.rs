@@ -1,9 +1,9 @@
 //! `POST /v1/batch` carries the calls of many concurrent pages in one HTTP request. Each call then
 //! takes the same path as a separate request, including admission, logging, and metrics.
 
-use crate::request::body::check_content_type;
 use crate::request::call::{Call, HandlerResult};
 use crate::request::dispatch::handle_request;
+use crate::request::idempotency::IDEMPOTENCY_KEY;
 use crate::request::route::{ListenerName, PathRoutes, Route};
 use actix_web::HttpResponse;
 use actix_web::body::MessageBody as _;
@@ -29,11 +29,12 @@ const CALLS_MAX: usize = 64;
 /// The routes that pages call. They respond promptly, and with JSON or nothing.
 const PATHS: [&str; 2] = ["/v1/sessions/authenticate", "/v1/sessions/data"];
 /// The headers that can differ between calls. Those that identify the client can't.
-const HEADERS: [&str; 6] = [
+const HEADERS: [&str; 7] = [
     "idempotency-key",
     "curfew-position",
     "curfew-request",
     "curfew-after",
+    "curfew-started",
     "traceparent",
     "x-request-id",
 ];
@@ -55,7 +56,8 @@ struct BatchedRequest<Body> {
     /// `/v1/sessions/authenticate` or `/v1/sessions/data`.
     path: String,
     /// Headers to add to those of the batch: `Idempotency-Key`, `Curfew-Position`, `Curfew-Request`,
-    /// `Curfew-After`, `traceparent`, and `X-Request-Id`.
+    /// `Curfew-After`, `Curfew-Started`, `traceparent`, and `X-Request-Id`. The batch's own
+    /// `Idempotency-Key` is ignored.
     headers: Option<BTreeMap<String, String>>,
     /// The request body of that route.
     body: Body,
@@ -81,20 +83,19 @@ struct BatchedResponse {
 }
 
 pub(crate) async fn handle(mut call: Call, table: &'static [Route]) -> HandlerResult {
-    check_content_type(call.headers(), &["application/json"])?;
-    let bytes = call.bytes().await?;
+    let bytes = call.json_text(&["application/json"]).await?;
     let batch = parse(&bytes)?;
+    // A small call needs no budget only because it normally has a connection to itself.
+    let mut reserved = charge();
+    if !reserved.try_raise(batch.requests.len() * FREE_BYTES, Purpose::Request) {
+        return Err(problems::low_memory());
+    }
     let prepared = batch.requests.iter().map(|request| {
         let body = bytes.slice_ref(request.body.get().as_bytes());
         let path = find_path(table, &request.path)?;
         Ok((path, build_head(call.head(), path, request)?, body))
     });
     let prepared: Vec<_> = prepared.collect::<Result<_, Problem>>()?;
-    // A small call needs no budget only because it normally has a connection to itself.
-    let mut reserved = charge();
-    if !reserved.try_raise(prepared.len() * FREE_BYTES, Purpose::Request) {
-        return Err(problems::low_memory());
-    }
     let responses = join_all(prepared.into_iter().map(|(path, head, body)| {
         let request = call.batched(head);
         handle_request(&call.shared, path, request, Payload::from(body))
@@ -136,6 +137,7 @@ fn build_head(
     let mut head = batch.clone();
     head.uri = Uri::from_static(path.pattern);
     head.headers.remove(TRANSFER_ENCODING);
+    head.headers.remove(&IDEMPOTENCY_KEY);
     head.headers
         .insert(CONTENT_LENGTH, request.body.get().len().into());
     for (name, value) in request.headers.iter().flatten() {

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const LARGE_STATE_BYTES: u64 = 32 << 20;
+const PURGE_MIN_KIB: std::ffi::c_long = 64;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
@@ -22,12 +23,19 @@ pub(crate) fn suspend() {
     let is_suspended = transparent_huge_pages_are_disabled() == Ok(false)
         && disable_transparent_huge_pages(true).is_ok();
     IS_SUSPENDED.store(is_suspended, Ordering::Relaxed);
+    if is_memory_scarce() {
+        // The allocator otherwise returns only whole huge pages, which one live value can prevent.
+        mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_min_size, PURGE_MIN_KIB);
+    }
+}
+
+fn is_memory_scarce() -> bool {
+    memory::limit().is_some_and(|bytes| bytes < memory::AMPLE_BYTES)
 }
 
 /// Undoes [`suspend`] while the state is large, if the node has memory to spare.
 pub(crate) async fn enable_for_large_state(disk: Health) {
-    let is_memory_scarce = memory::limit().is_some_and(|bytes| bytes < memory::AMPLE_BYTES);
-    if is_memory_scarce || !IS_SUSPENDED.load(Ordering::Relaxed) {
+    if is_memory_scarce() || !IS_SUSPENDED.load(Ordering::Relaxed) {
         return;
     }
     let mut is_enabled = false;

@@ -1,4 +1,5 @@
-//! Reports this node's memory limit to the cluster, and logs when the state approaches its limit.
+//! Reports this node's memory limit to the cluster, logs when the state approaches its limit, and
+//! returns freed memory to the system.
 
 use curfew_consensus::raft::Cluster;
 use curfew_platform::clock::wait;
@@ -18,6 +19,11 @@ pub(crate) async fn watch(cluster: Cluster) {
         cluster.set_memory_limit(memory::limit());
         // This gives the leader time to record a new limit.
         wait::sleep(CHECK_INTERVAL).await;
+        // The budget counts freed memory as used, and an idle allocator keeps it indefinitely.
+        #[cfg(target_os = "linux")]
+        if curfew_platform::budget::is_reduced() {
+            mimalloc::collect(true);
+        }
         let now = cluster.now();
         let capacity = cluster.view().read().memory_capacity_if_low(now);
         let percent = capacity.as_ref().map_or(0, Capacity::percent);

@@ -5,9 +5,11 @@
 //! fields.
 
 mod deserializer;
+mod memory;
 mod numbers;
 mod sanitize;
 
+pub use memory::structure_bytes;
 pub use sanitize::{contains_credential, is_jwt, sanitize_name};
 
 use crate::error::{Kind, Problem};

@@ -68,19 +68,15 @@ fn find_large_integer(json: &[u8]) -> Option<Problem> {
 }
 
 /// Returns the length of the leading string or number, or 1 for any other character.
-fn token_length(json: &[u8]) -> usize {
+pub(super) fn token_length(json: &[u8]) -> usize {
     let length = match json[0] {
-        b'"' => {
-            let mut escaped = false;
-            json[1..]
+        b'"' => memchr::memchr_iter(b'"', json).skip(1).find_map(|quote| {
+            let backslashes = json[..quote]
                 .iter()
-                .position(|byte| {
-                    let is_end = *byte == b'"' && !escaped;
-                    escaped = *byte == b'\\' && !escaped;
-                    is_end
-                })
-                .map(|quote| quote + 2)
-        }
+                .rev()
+                .take_while(|byte| **byte == b'\\');
+            backslashes.count().is_multiple_of(2).then_some(quote + 1)
+        }),
         b'-' | b'0'..=b'9' => json
             .iter()
             .position(|byte| !matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')),

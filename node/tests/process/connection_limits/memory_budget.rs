@@ -5,7 +5,7 @@ use serde_json::json;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use test_support::redis::{RedisClient, encode};
-use test_support::{connect, free_address, wait_until};
+use test_support::{connect, free_address, http, wait_until};
 
 const OK: &str = "+OK\r\n";
 
@@ -130,4 +130,64 @@ fn long_headers_and_long_pipelines_are_closed_when_memory_is_low() {
     let closed = r#"curfew_connections_closed_total{listener="api",reason="memory"}"#;
     assert!(node.metric(closed) > 0.0);
     node.wait_until_nothing_is_held();
+}
+
+#[test]
+fn json_that_would_outgrow_the_budget_is_refused_before_it_is_parsed() {
+    let node = SmallNode::start();
+    let (api, admin) = (node.local.node.api, node.local.node.admin);
+    // Parsed, these 240 KB need 28 MB, and then as much again for the request.
+    let nested = (0..25).fold(json!(0), |inner, _| json!({"": inner}));
+    let values = vec![nested; 1_900];
+    let call = json!({"path": "/v1/sessions/data", "body": {"set": values}});
+    let authorization = format!("Bearer {}", node.local.node.root_key());
+    let headers = [
+        ("Authorization", &*authorization),
+        ("Content-Type", "application/json"),
+    ];
+    for (address, path, body) in [
+        (api, "/v1/batch", json!({"request": values})),
+        (api, "/v1/batch", json!({"requests": [call]})),
+        (
+            admin,
+            "/admin/v1/sessions/import",
+            json!({"sessions": values}),
+        ),
+    ] {
+        let body = body.to_string();
+        http::send_once(address, "POST", path, &headers, body.as_bytes()).expect(503, "overloaded");
+    }
+    node.wait_until_nothing_is_held();
+}
+
+#[test]
+fn request_lines_in_a_body_are_not_charged_as_requests() {
+    let node = SmallNode::start();
+    let api = node.local.root();
+    let session = api.post("/v1/sessions", &json!({"user_id": "ada"}));
+    let id = session.json_string("/session/session_id");
+    let data = json!(" HTTP/1.".repeat(7_000));
+    let response = api.send("PUT", &format!("/v1/sessions/{id}/data"), &[], &data);
+    response.expect(204, "");
+}
+
+#[test]
+fn budget_recovers_when_memory_is_freed_between_live_values() {
+    let node = SmallNode::start();
+    let api = node.local.root();
+    let budget = || node.metric("curfew_work_memory_max_bytes");
+    let before = budget();
+    let paths: Vec<_> = (0..220)
+        .map(|user| api.post("/v1/sessions", &json!({"user_id": user.to_string()})))
+        .map(|session| session.json_string("/session/session_id"))
+        .map(|id| format!("/v1/sessions/{id}/data"))
+        .collect();
+    let large = json!("x".repeat(60_000));
+    for path in &paths {
+        api.send("PUT", path, &[], &large).expect(204, "");
+    }
+    for path in paths.chunks(16).flat_map(|group| &group[1..]) {
+        api.send("PUT", path, &[], &json!("x")).expect(204, "");
+    }
+    wait_until("the budget recovers", || budget() >= 0.9 * before);
 }

@@ -18,6 +18,9 @@ use std::collections::BTreeSet;
 /// Maximum number of sessions per request.
 const SESSIONS_MAX: usize = 1_000;
 
+/// The session service imports this many sessions at a time.
+const CONCURRENT_WRITES_MAX: usize = 256;
+
 /// Maximum number of applications listed in an error message.
 const LISTED_APPLICATIONS_MAX: usize = 10;
 
@@ -118,11 +121,13 @@ pub(crate) struct ImportSessions {
 impl WriteRequest for ImportSessions {
     async fn parse(call: &mut Call) -> Result<Self, Problem> {
         let request: ImportRequest = call.json().await?;
-        if request.sessions.len().max(request.removed.len()) > SESSIONS_MAX {
+        let count = request.sessions.len().max(request.removed.len());
+        if count > SESSIONS_MAX {
             return Err(Problem::invalid_field(format!(
                 "sessions and removed can each have at most {SESSIONS_MAX} items"
             )));
         }
+        call.charge_writes(count.min(CONCURRENT_WRITES_MAX)).await?;
         let sessions = request.sessions.into_iter().map(|session| {
             Ok::<_, Problem>(ImportedValue {
                 key: decode_base64_field("key", &session.key)?,

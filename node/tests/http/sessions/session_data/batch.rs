@@ -121,3 +121,16 @@ fn invalid_batch_runs_no_call_and_quotes_no_credential() {
     node.get(&format!("/v1/sessions/{}/data", session.id))
         .expect(404, "data_not_found");
 }
+
+#[test]
+fn idempotency_key_of_the_batch_does_not_reach_its_calls() {
+    let node = node();
+    let session = node.create_session("batch-own-key");
+    let write = |key: &str| json!({"path": DATA, "body": {"session_token": session.token, "set": {key: "1"}}});
+    let headers = [("Idempotency-Key", "batch-own-key")];
+    let body = json!({"requests": [write("a"), write("b")]});
+    let batch = node.request_with_headers("POST", "/v1/batch", &headers, Some(&body));
+    batch.expect(200, "");
+    let data = node.get(&format!("/v1/sessions/{}/data", session.id));
+    assert_eq!(data.text, r#"{"a":"1","b":"1"}"#);
+}
