@@ -90,6 +90,7 @@ def encode_base64(text: str) -> str:
 
 IMPORTED = [{"key": encode_base64(f"sess:{n}"), "value": encode_base64(login_value(f"{n}", CART))} for n in range(140)]
 IMPORT = json.dumps({"application": "shop", "sessions": IMPORTED})
+INVALID_BATCHES = [json.dumps({"request": [{"a": 1}] * count}) for count in (100, 10_000, 400_000)]
 
 
 @dataclass
@@ -123,6 +124,7 @@ class Load:
         self.random = random.Random(seed)
         self.keys: list[str] = []
         self.session_ids: list[str] = []
+        self.page_tokens: list[str] = []
         self.outcomes: Counter[str] = Counter()
 
     @asynccontextmanager
@@ -136,10 +138,10 @@ class Load:
         finally:
             connection.writer.transport.abort()
 
-    def count(self, reply: str | tuple[int, bytes]) -> None:
+    def count(self, reply: str | tuple[int, bytes], refusals: tuple[str, ...] = ()) -> None:
         """Counts a reply, which must be a success or a refusal that names its cause."""
         text = reply if isinstance(reply, str) else f"{reply[0]} {reply[1][:300]!r}"
-        is_refusal = text.startswith(("-LOADING", "-OOM", "503", "504", "-ERR the values of these keys"))
+        is_refusal = text.startswith(("-LOADING", "-OOM", "503", "504", "-ERR the values of these keys", *refusals))
         is_success = text.startswith(("+", "$", "*", "20"))
         self.outcomes["served" if is_success else "refused" if is_refusal else f"unexpected: {text}"] += 1
 
@@ -157,7 +159,9 @@ class Load:
                 session = json.loads((await api.request("POST", "/v1/sessions", '{"user_id":"shopper"}'))[1])
                 self.session_ids.append(session["session"]["session_id"])
                 assert (await api.request("PUT", f"/v1/sessions/{self.session_ids[-1]}/data", CART * 3))[0] == 204
-        room = ((mib - 96) << 19) * 8 // 10 - 1_000 * len(tokens) - 50 * 3 * len(CART)
+                session = json.loads((await api.request("POST", "/v1/sessions", '{"user_id":"reader"}'))[1])
+                self.page_tokens.append(session["session_token"])
+        room = ((mib - 96) << 19) * 8 // 10 - 1_000 * len(tokens) - 50 * 4 * len(CART)
         self.keys = [f"sess:{number}" for number in range(room // (len(CART) + 800))]
 
         async def store(keys: list[str]) -> None:
@@ -185,6 +189,28 @@ class Load:
 
     async def import_sessions(self, admin: Connection) -> None:
         self.count(await admin.request("POST", "/admin/v1/sessions/import", IMPORT))
+
+    async def send_batch(self, api: Connection) -> None:
+        def call(token: str) -> dict[str, object]:
+            if self.random.random() < 0.5:
+                return {"path": "/v1/sessions/authenticate", "body": {"session_token": token}}
+            return {"path": "/v1/sessions/data", "body": {"session_token": token, "set": {"cart": CART}}}
+
+        calls = [call(token) for token in self.random.choices(self.page_tokens, k=self.random.choice([8, 64]))]
+        status, body = await api.request("POST", "/v1/batch", json.dumps({"requests": calls}))
+        self.count((status, body))
+        for response in json.loads(body).get("responses", []):
+            self.count((response["status"], json.dumps(response["body"]).encode()))
+
+    async def send_invalid_batch(self, api: Connection) -> None:
+        status, body = await api.request("POST", "/v1/batch", self.random.choice(INVALID_BATCHES))
+        self.count((status, body), refusals=("400",))
+
+    async def subscribe_slowly(self, api: Connection) -> None:
+        api.writer.write(encode_request("GET", "/v1/revocations/stream"))
+        while True:
+            await api.reader.readexactly(100)
+            await asyncio.sleep(1)
 
     async def save_and_idle(self, redis: Connection) -> None:
         await self.save(redis)
@@ -223,6 +249,9 @@ class Load:
             (200, API, self.put_data),
             (32, API, self.update_at_once),
             (32, ADMIN, self.import_sessions),
+            (32, API, self.send_batch),
+            (8, API, self.send_invalid_batch),
+            (300, API, self.subscribe_slowly),
             (1_500, REDIS, self.save_and_idle),
             (1_500, API, self.put_and_idle),
             (100, REDIS, self.never_read_replies),
@@ -300,7 +329,7 @@ async def overload(nodes: list[Node], mib: int, minutes: float, seed: int) -> bo
 def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--mib", type=int, default=256)
-    parser.add_argument("--nodes", type=int, default=1)
+    parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--minutes", type=float, default=10)
     parser.add_argument("--seed", type=int, default=secrets.randbelow(10**9))
     parser.add_argument("--node", type=Path, required=True)
