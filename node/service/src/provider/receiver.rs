@@ -412,8 +412,7 @@ impl Service {
 
     fn should_report(&self, record: &ProviderRecord, is_status_update: bool) -> bool {
         let now = self.clock.boot();
-        let last_reported = self.provider_limits.last_reported.lock();
-        let mut last_reported = last_reported;
+        let mut last_reported = self.provider_limits.last_reported.lock();
         last_reported.retain(|_, at| now.ms_since(*at) < REPORT_INTERVAL_MS);
         let is_first = !last_reported.contains_key(&(record.index, is_status_update));
         last_reported
