@@ -1,6 +1,5 @@
-//! A WebSocket that closes within milliseconds when its session is revoked. While no node is
-//! reachable, the service receives no revocations, and the connection stays open until its JWT
-//! expires.
+//! A WebSocket that closes within milliseconds when its session is revoked. If no node is
+//! reachable, it closes when the verifier's lease ends.
 //!
 //! A connection can outlive the JWT that opened it. The revocation feed reports when a session is
 //! revoked, but not when it expires. Because an expired session gets no new JWTs, the service

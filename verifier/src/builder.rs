@@ -15,7 +15,6 @@ use crate::events::Observer;
 use crate::settings::LEEWAY_MAX;
 use crate::state::VerifierState;
 use crate::{Fact, Settings, StaleMode, Verifier};
-use aws_lc_rs::hmac;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +24,8 @@ use std::time::Duration;
 pub struct Builder {
     nodes: Vec<String>,
     api_key: Option<String>,
+    /// Why the environment's API key is unusable, unless a key in code has replaced it.
+    api_key_error: Option<String>,
     trust: Trust,
     files: CredentialFiles,
     settings: Settings,
@@ -40,6 +41,7 @@ impl Default for Builder {
         Self {
             nodes: Vec::new(),
             api_key: None,
+            api_key_error: None,
             trust: Trust::default(),
             files: CredentialFiles::default(),
             settings: Settings::default(),
@@ -74,6 +76,7 @@ impl Builder {
     #[must_use]
     pub fn api_key(mut self, api_key: impl Into<String>) -> Self {
         self.api_key = Some(api_key.into());
+        self.api_key_error = None;
         self.files.api_key = None;
         self
     }
@@ -235,15 +238,10 @@ impl Builder {
         HttpClient::new(nodes, credentials, self.files.clone()).map(|http| NodeClient { http })
     }
 
-    /// Derives a 256-bit key for one purpose from the API key.
-    #[doc(hidden)]
-    pub fn derive_key(&self, purpose: &str) -> Result<Vec<u8>, BuildError> {
-        let api_key = self.api_key.as_deref().ok_or(BuildError::ApiKey)?;
-        let key = hmac::Key::new(hmac::HMAC_SHA256, api_key.as_bytes());
-        Ok(hmac::sign(&key, purpose.as_bytes()).as_ref().to_vec())
-    }
-
     fn parse_api_key(&self) -> Result<ApiKeyHeader, BuildError> {
+        if let Some(message) = &self.api_key_error {
+            return Err(BuildError::Environment(message.clone()));
+        }
         let api_key = self.api_key.as_deref();
         api_key
             .and_then(ApiKeyHeader::parse)

@@ -86,7 +86,7 @@ pub struct Reading {
 /// A clock that counts wall clock jumps. Clones share the count.
 #[derive(Clone)]
 #[doc(hidden)]
-pub struct Watched(Arc<JumpDetector>);
+pub struct MonitoredClock(Arc<JumpDetector>);
 
 struct JumpDetector {
     clock: Arc<dyn Clock>,
@@ -98,7 +98,7 @@ struct JumpDetector {
     jumps: AtomicU64,
 }
 
-impl Watched {
+impl MonitoredClock {
     /// Watches a clock for jumps.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
@@ -176,9 +176,11 @@ impl Watched {
     }
 }
 
-impl fmt::Debug for Watched {
+impl fmt::Debug for MonitoredClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Watched").field(&self.reading()).finish()
+        f.debug_tuple("MonitoredClock")
+            .field(&self.reading())
+            .finish()
     }
 }
 
@@ -209,7 +211,7 @@ mod tests {
         ] {
             let clock = ManualClock::new();
             let initial_jumps = 0;
-            let monitor = Watched::new(clock.clone());
+            let monitor = MonitoredClock::new(clock.clone());
             assert_eq!(
                 monitor.reading().jumps,
                 initial_jumps,
@@ -228,7 +230,7 @@ mod tests {
     #[test]
     fn corrected_wall_clock_counts_as_a_jump() {
         let clock = ManualClock::new();
-        let monitor = Watched::new(clock.clone());
+        let monitor = MonitoredClock::new(clock.clone());
         monitor.set_cluster_time(WALL_MS, monitor.reading());
         let jumps = [-600_000, 0, 0, 600_000, 599_910, 3_000, 0, -3_000].map(|offset_ms| {
             clock.set_wall_ms(WALL_MS.saturating_add_signed(offset_ms));
@@ -240,7 +242,7 @@ mod tests {
     #[test]
     fn step_back_without_cluster_time_is_a_jump() {
         let clock = ManualClock::new();
-        let monitor = Watched::new(clock.clone());
+        let monitor = MonitoredClock::new(clock.clone());
         let _ = monitor.reading();
         clock.set_wall_ms(WALL_MS - 101);
         assert_eq!(monitor.reading().jumps, 1);
@@ -249,7 +251,7 @@ mod tests {
     #[test]
     fn clones_see_the_same_jumps() {
         let clock = ManualClock::new();
-        let monitor = Watched::new(clock.clone());
+        let monitor = MonitoredClock::new(clock.clone());
         let clone = monitor.clone();
         let _ = monitor.reading();
         clock.set_wall_ms(WALL_MS + 1_000);
@@ -279,7 +281,7 @@ mod tests {
             boot_us: AtomicU64::new(1_000_000),
             delay_us: AtomicU64::new(0),
         });
-        let monitor = Watched::new(clock.clone());
+        let monitor = MonitoredClock::new(clock.clone());
         let _ = monitor.reading();
         for delay_us in [150_000, 10_000_000] {
             clock.delay_us.store(delay_us, Ordering::SeqCst);
@@ -294,7 +296,7 @@ mod tests {
 
     #[test]
     fn system_clocks_advance() {
-        let monitor = Watched::new(Arc::new(SystemClock));
+        let monitor = MonitoredClock::new(Arc::new(SystemClock));
         let first = monitor.reading();
         let second = monitor.reading();
         assert!(
@@ -309,7 +311,7 @@ mod tests {
         #[test]
         fn every_jump_over_100_ms_is_detected(steps in prop::collection::vec((0u64..100, 0u64..104), 0..40), jump_ms in 101u64..10_000) {
             let clock = ManualClock::new();
-            let monitor = Watched::new(clock.clone());
+            let monitor = MonitoredClock::new(clock.clone());
             let _ = monitor.reading();
             for (boot_ms, wall_ms) in steps {
                 clock.advance_ms(boot_ms);

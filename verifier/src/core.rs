@@ -8,7 +8,7 @@
 //!
 //! All methods take `&self`, and no lock is held during a signature check.
 
-use crate::clock::{Clock, Reading, Watched};
+use crate::clock::{Clock, MonitoredClock, Reading};
 use crate::freshness::{DRIFT_DIVISOR, Fresh, Lease};
 use crate::jwt::{Claims, Expect, Jws, JwsError, JwtError};
 use crate::key_refresh::KeyRefresh;
@@ -21,6 +21,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 /// The `Retry-After` value while staleness may be caused by a leader election.
 const RETRY_SOON_SECONDS: u64 = 1;
@@ -43,7 +44,7 @@ pub struct Core {
     issuer: ArcSwapOption<String>,
     /// Additional accepted issuers, used while the cluster changes its issuer.
     other_issuers: Vec<String>,
-    clock: Watched,
+    clock: MonitoredClock,
     feed_time: ArcSwap<FeedTime>,
     keys: ArcSwap<Keys>,
     /// Incremented whenever the keys or the issuer change. A JWT that was cached in an earlier
@@ -109,7 +110,7 @@ impl Core {
         Self {
             issuer: ArcSwapOption::from_pointee(settings.issuer.clone()),
             other_issuers: Vec::new(),
-            clock: Watched::new(clock),
+            clock: MonitoredClock::new(clock),
             feed_time: ArcSwap::default(),
             keys: ArcSwap::default(),
             epoch: AtomicU64::new(0),
@@ -321,18 +322,16 @@ impl Core {
             self.feed_time.load().now_ms(now),
         );
         let keys = self.keys.load();
-        let jws = parse(jwt, &keys)?;
-        let Some(key) = keys.get(jws.kid()) else {
-            self.key_refresh.request_fetch(now);
-            return Err(stale);
-        };
-        key.check(&jws)
-            .map_err(JwtError::Jws)
-            .map_err(to_rejection)?;
         let claims = self.try_each_issuer(expected, |expected| {
-            expected
-                .check(jws.payload(), jws.kid())
-                .map_err(to_rejection)
+            let jws = parse(jwt, &keys)?;
+            let Some(key) = keys.get(jws.kid()) else {
+                self.key_refresh.request_fetch(now);
+                return Err(stale.clone());
+            };
+            key.check(&jws)
+                .map_err(JwtError::Jws)
+                .map_err(to_rejection)?;
+            expected.check_and_retain_jwt(jws).map_err(to_rejection)
         })?;
         self.recheck(&claims)?;
         Ok(Verified(Arc::new(CachedJwt::new(0, clear_count, claims))))
@@ -351,6 +350,21 @@ impl Core {
             return Err(Refused::Expired);
         }
         Ok(())
+    }
+
+    /// Returns how long the verifier still accepts JWTs unless its lease is renewed. After that, an
+    /// open stream must end too, unless a node confirms its session.
+    #[doc(hidden)]
+    pub fn time_until_stale(&self) -> Duration {
+        let allowance = match self.settings.stale {
+            StaleMode::AcceptUntil(allowance) => allowance,
+            StaleMode::FailClosed | StaleMode::AskANode => Duration::ZERO,
+        };
+        let now = self.clock.reading();
+        self.lease().map_or(Duration::ZERO, |lease| {
+            (Duration::from_micros(lease.left_us(now)) + allowance)
+                .saturating_sub(Duration::from_micros(lease.ended_for_us(now)))
+        })
     }
 
     /// Returns the settings.
@@ -509,7 +523,7 @@ impl Core {
     /// Stores the cluster time reported by a node. Call this before renewing the lease from the
     /// same message.
     #[doc(hidden)]
-    pub fn tell_time(&self, now_ms: u64, received: Reading) {
+    pub fn record_cluster_time(&self, now_ms: u64, received: Reading) {
         self.update_feed_time(|feed_time| {
             let estimated_ms = feed_time
                 .time
@@ -537,7 +551,7 @@ impl Core {
     /// unconditionally. The old time applies until then, because the revocations of JWTs that had
     /// expired by that time may have been deleted.
     #[doc(hidden)]
-    pub fn forget_time(&self) {
+    pub fn allow_time_rollback(&self) {
         self.update_feed_time(|feed_time| feed_time.may_be_set_back = true);
     }
 
@@ -633,7 +647,8 @@ fn ensure_not_revoked(revocation: Option<Invalidation>) -> Result<(), Refused> {
 /// Validates the structure of a JWT. This happens before the key lookup so that a malformed JWT
 /// cannot trigger a key set fetch.
 fn parse<'a>(jwt: &'a str, keys: &'a Keys) -> Result<Jws<'a>, Refused> {
-    let jws = Jws::parse_jwt_knowing(jwt, |text| keys.cached_header(text)).map_err(to_rejection)?;
+    let jws =
+        Jws::parse_jwt_with_cache(jwt, |text| keys.cached_header(text)).map_err(to_rejection)?;
     if jws.payload().is_empty() {
         return Err(to_rejection(JwsError::NotCompact.into()));
     }

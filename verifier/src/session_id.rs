@@ -12,20 +12,20 @@ pub struct SessionId(pub [u8; 16]);
 /// The string is not a valid session ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a session id: expected ses_ and 22 characters of base64url")]
-pub struct NoSessionId;
+pub struct InvalidSessionId;
 
 impl FromStr for SessionId {
-    type Err = NoSessionId;
+    type Err = InvalidSessionId;
 
-    fn from_str(text: &str) -> Result<Self, NoSessionId> {
+    fn from_str(text: &str) -> Result<Self, InvalidSessionId> {
         let mut bytes = [0; 16];
         let id = text
             .strip_prefix("ses_")
             .filter(|id| id.len() == 22)
-            .ok_or(NoSessionId)?;
+            .ok_or(InvalidSessionId)?;
         match URL_SAFE_NO_PAD.decode_slice(id, &mut bytes) {
             Ok(16) => Ok(Self(bytes)),
-            _ => Err(NoSessionId),
+            _ => Err(InvalidSessionId),
         }
     }
 }

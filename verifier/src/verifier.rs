@@ -73,9 +73,9 @@ impl Verifier {
             .is_ok()
     }
 
-    /// Watches an accepted JWT and reports when it is revoked. The watch ends immediately if the
-    /// JWT is already revoked. It also ends immediately if the JWT has expired, because its
-    /// session's revocation may already have been deleted.
+    /// Watches an accepted JWT and reports when it is revoked, or when the verifier is too stale to
+    /// accept it. The watch ends immediately if the JWT is already revoked. It also ends immediately
+    /// if the JWT has expired, because its session's revocation may already have been deleted.
     ///
     /// The argument is the result of [`verify`](Self::verify) rather than a session ID. Most
     /// revocations are cutoffs, and a session ID identifies neither the user nor when the session
@@ -87,8 +87,9 @@ impl Verifier {
     /// Waits until an accepted JWT is no longer valid, and returns the reason. Use it to end a
     /// stream or a WebSocket. It needs a tokio runtime.
     ///
-    /// Like [`watch`](Self::watch), it reports a revocation immediately. It also reports a session
-    /// change or the JWT's expiration, within half a second.
+    /// Like [`watch`](Self::watch), it reports a revocation immediately, and returns
+    /// [`Refused::Stale`] if it could miss one. It also reports a session change or the JWT's
+    /// expiration, within half a second.
     pub async fn invalidated(&self, verified: &Verified) -> Refused {
         let mut watch = self.watch(verified);
         loop {
@@ -102,7 +103,7 @@ impl Verifier {
                     }
                     Reason::Key => Refused::KeyWithdrawn,
                     Reason::Gap => Refused::Expired,
-                    Reason::TooManyWatches | Reason::Stopped => Refused::Stale {
+                    Reason::TooManyWatches | Reason::Stopped | Reason::Stale => Refused::Stale {
                         retry_after_seconds: 1,
                     },
                 };

@@ -1,12 +1,14 @@
 //! Watches notify a service when an accepted JWT is revoked, for example so that it can close a
 //! WebSocket.
 //!
-//! A watch ends on a revocation of any scope, or when the signing key is withdrawn. It does not end
-//! on expiration, because the feed does not report expirations and a session can outlive its JWTs.
+//! A watch ends on a revocation of any scope, when the signing key is withdrawn, or when the
+//! verifier could miss a revocation. It does not end on expiration, because the feed does not report
+//! expirations and a session can outlive its JWTs.
 
 use crate::SessionId;
 use crate::Verified;
 use crate::core::Core;
+use crate::jwt::Claims;
 use crate::memory::{Ending, Revocation, Scope};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -42,6 +44,9 @@ pub enum Reason {
     TooManyWatches,
     /// The follower has stopped, so the verifier no longer receives revocations.
     Stopped,
+    /// The verifier is stale, so it could miss a revocation. The session may still be active, and
+    /// the client should retry.
+    Stale,
 }
 
 impl From<Ending> for Reason {
@@ -124,17 +129,11 @@ struct WatchList {
     stopped: bool,
     entries: HashMap<u64, WatchEntry>,
     by_session: HashMap<SessionId, HashSet<u64>>,
-    by_user: HashMap<Arc<str>, HashSet<u64>>,
+    by_user: HashMap<Box<str>, HashSet<u64>>,
 }
 
 struct WatchEntry {
-    session_id: SessionId,
-    user_id: Arc<str>,
-    application: Box<str>,
-    rev: u64,
-    kid: String,
-    /// Seconds since the epoch.
-    expires_at: u64,
+    verified: Verified,
     sender: oneshot::Sender<Reason>,
 }
 
@@ -182,35 +181,15 @@ impl Watches {
         let (sender, receiver) = oneshot::channel();
         let id = inner.next_id;
         inner.next_id += 1;
-        let user_id = inner
-            .by_user
-            .get_key_value(claims.user_id.as_str())
-            .map_or_else(
-                || claims.user_id.as_str().into(),
-                |(existing, _)| existing.clone(),
-            );
         inner
             .by_session
             .entry(claims.session_id)
             .or_default()
             .insert(id);
-        inner.by_user.entry(user_id.clone()).or_default().insert(id);
-        let session_id = claims.session_id;
-        let rev = claims.rev;
-        let kid = claims.kid.to_string();
-        let expires_at = claims.expires_at;
-        inner.entries.insert(
-            id,
-            WatchEntry {
-                session_id,
-                user_id,
-                application: claims.all.client_id().into(),
-                rev,
-                kid,
-                expires_at,
-                sender,
-            },
-        );
+        let user_id = claims.user_id.as_str().into();
+        inner.by_user.entry(user_id).or_default().insert(id);
+        let verified = verified.clone();
+        inner.entries.insert(id, WatchEntry { verified, sender });
         drop(inner);
         Ok(Watch {
             receiver,
@@ -238,22 +217,20 @@ impl Watches {
             } => inner.end_matching(
                 Reason::User,
                 |list| collect_ids(list.by_user.get(user_id.as_str())),
-                |entry| entry.rev < *rev_below && Some(entry.session_id) != *except,
+                |jwt| jwt.rev < *rev_below && Some(jwt.session_id) != *except,
             ),
             Scope::Application {
                 application,
                 rev_below,
-            } => inner.end_matching(Reason::Session, WatchList::all_ids, |entry| {
-                entry.rev < *rev_below && *entry.application == **application
+            } => inner.end_matching(Reason::Session, WatchList::all_ids, |jwt| {
+                jwt.rev < *rev_below && jwt.all.client_id() == application
             }),
             Scope::All { rev_below } => {
-                inner.end_matching(Reason::All, WatchList::all_ids, |entry| {
-                    entry.rev < *rev_below
-                })
+                inner.end_matching(Reason::All, WatchList::all_ids, |jwt| jwt.rev < *rev_below)
             }
-            Scope::Key { kid } => {
-                inner.end_matching(Reason::Key, WatchList::all_ids, |entry| entry.kid == *kid)
-            }
+            Scope::Key { kid } => inner.end_matching(Reason::Key, WatchList::all_ids, |jwt| {
+                jwt.kid.as_str() == kid
+            }),
         }
     }
 
@@ -266,9 +243,22 @@ impl Watches {
     /// feed, because the revocation list only covers JWTs that may still be valid.
     pub(crate) fn end_expired(&self, now_ms: u64) {
         self.lock()
-            .end_matching(Reason::Gap, WatchList::all_ids, |entry| {
-                entry.expires_at.saturating_mul(1000) <= now_ms
+            .end_matching(Reason::Gap, WatchList::all_ids, |jwt| {
+                jwt.expires_at.saturating_mul(1000) <= now_ms
             });
+    }
+
+    /// Returns the JWT of each open watch, by the watch's ID.
+    pub(crate) fn snapshot(&self) -> HashMap<u64, Verified> {
+        let list = self.lock();
+        let entries = list.entries.iter();
+        entries
+            .map(|(id, entry)| (*id, entry.verified.clone()))
+            .collect()
+    }
+
+    pub(crate) fn end_stale(&self, ids: Vec<u64>) {
+        self.lock().end_matching(Reason::Stale, |_| ids, |_| true);
     }
 
     /// Ends all current and future watches.
@@ -295,10 +285,10 @@ impl WatchList {
         &mut self,
         reason: Reason,
         candidates: impl FnOnce(&Self) -> Vec<u64>,
-        should_end: impl Fn(&WatchEntry) -> bool,
+        should_end: impl Fn(&Claims) -> bool,
     ) {
         for id in candidates(self) {
-            if self.entries.get(&id).is_some_and(&should_end)
+            if (self.entries.get(&id)).is_some_and(|entry| should_end(entry.verified.claims()))
                 && let Some(entry) = self.remove(id)
             {
                 // An error means that the watch was dropped.
@@ -309,8 +299,9 @@ impl WatchList {
 
     fn remove(&mut self, id: u64) -> Option<WatchEntry> {
         let entry = self.entries.remove(&id)?;
-        remove_from_index(&mut self.by_session, entry.session_id, id);
-        remove_from_index(&mut self.by_user, entry.user_id.clone(), id);
+        let claims = entry.verified.claims();
+        remove_from_index(&mut self.by_session, claims.session_id, id);
+        remove_from_index(&mut self.by_user, claims.user_id.as_str().into(), id);
         Some(entry)
     }
 }

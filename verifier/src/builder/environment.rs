@@ -8,6 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+const KEY_MISSING: &str = "neither CURFEW_API_KEY nor CURFEW_KEY_FILE is set; run `curfew applications add NAME > NAME.env`, and export the variables in that file";
+const KEY_CONFLICT: &str =
+    "CURFEW_API_KEY and CURFEW_KEY_FILE have different API keys; unset one of them";
+
 impl Builder {
     /// Reads the settings from the variables that `curfew applications add` prints. You can then
     /// override them with the other methods.
@@ -15,7 +19,7 @@ impl Builder {
     /// | Variable | Default |
     /// |---|---|
     /// | `CURFEW_URL`, separated by commas | `http://127.0.0.1:7400` |
-    /// | `CURFEW_API_KEY` or `CURFEW_KEY_FILE` | Required |
+    /// | `CURFEW_API_KEY` or `CURFEW_KEY_FILE` | Required. If both are set, they must have the same key. |
     /// | `CURFEW_ISSUER`, separated by commas | The issuer that a node reports |
     /// | `CURFEW_AUDIENCE` | `curfew` |
     /// | `CURFEW_CA_FILE` | The system's CAs |
@@ -38,11 +42,12 @@ impl Builder {
                 .map(|path| read_file(name, Path::new(&path)))
                 .transpose()
         };
-        let api_key = match variable("CURFEW_API_KEY") {
-            Some(key) => key,
-            None => file("CURFEW_KEY_FILE")?.ok_or_else(|| invalid(
-                "neither CURFEW_API_KEY nor CURFEW_KEY_FILE is set; run `curfew applications add NAME > NAME.env`, and export the variables in that file",
-            ))?,
+        let (api_key, api_key_error) = match (variable("CURFEW_API_KEY"), file("CURFEW_KEY_FILE")) {
+            (Some(key), Ok(Some(in_file))) if key != in_file => {
+                (key, Some(KEY_CONFLICT.to_owned()))
+            }
+            (Some(key), in_file) => (key, in_file.err().map(|error| error.to_string())),
+            (None, in_file) => (in_file?.ok_or_else(|| invalid(KEY_MISSING))?, None),
         };
         let urls = variable("CURFEW_URL").unwrap_or_else(|| "http://127.0.0.1:7400".to_owned());
         let stale = parse_stale_mode(variable("CURFEW_STALE"), variable("CURFEW_ACCEPT_SECONDS"))?;
@@ -50,6 +55,7 @@ impl Builder {
             .nodes(parse_list(&urls))
             .api_key(api_key)
             .stale(stale);
+        builder.api_key_error = api_key_error;
         if let Some(issuers) = variable("CURFEW_ISSUER") {
             let mut issuers = parse_list(&issuers).map(str::to_owned);
             builder.settings.issuer = issuers.next();
@@ -67,9 +73,7 @@ impl Builder {
         }
         let reloader = |name| create_reloader(name, &variable(name)?);
         builder.files.ca_pem = reloader("CURFEW_CA_FILE");
-        if variable("CURFEW_API_KEY").is_none() {
-            builder.files.api_key = reloader("CURFEW_KEY_FILE");
-        }
+        builder.files.api_key = reloader("CURFEW_KEY_FILE");
         Ok(builder)
     }
 }
@@ -153,11 +157,25 @@ mod tests {
     }
 
     #[test]
+    fn two_key_variables_must_agree_unless_the_code_sets_a_key() {
+        let path = std::env::temp_dir().join(format!("curfew-{}.key", crate::nonce()));
+        let variables = [KEY, ("CURFEW_KEY_FILE", path.to_str().unwrap())];
+        let error = || read(&variables).unwrap().build().unwrap_err().to_string();
+        assert!(error().contains("cannot read the file in CURFEW_KEY_FILE"));
+        std::fs::write(&path, "cfk_other").unwrap();
+        assert_eq!(error(), KEY_CONFLICT);
+        assert!(read(&variables).unwrap().node_client().is_err());
+        assert!(read(&variables).unwrap().api_key("own").build().is_ok());
+        std::fs::write(&path, "cfk_secret\n").unwrap();
+        assert!(read(&variables).unwrap().build().is_ok());
+        std::fs::remove_file(&path).unwrap();
+    }
+
+    #[test]
     fn key_file_is_reloaded_only_if_it_provided_the_key() {
         let path = std::env::temp_dir().join(format!("curfew-{}.key", crate::nonce()));
         std::fs::write(&path, "old").unwrap();
         let file = ("CURFEW_KEY_FILE", path.to_str().unwrap());
-        assert!(read(&[file, KEY]).unwrap().files.api_key.is_none());
         assert!(
             read(&[file])
                 .unwrap()

@@ -11,6 +11,7 @@ mod node_client;
 mod probe;
 mod random;
 mod remote_check;
+mod stale_watches;
 mod subscription;
 mod timers;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
@@ -117,6 +118,7 @@ impl Follower {
                 _ = alive.changed() => {}
                 () = jwks::refresh_loop(context.clone(), nodes.clone()) => {}
                 () = run_periodic_checks(&context) => {}
+                () = stale_watches::end_while_stale(&context, &nodes) => {}
                 () = remote_check::process_queue(context.clone(), nodes.clone(), check_requests) => {}
             }
         };

@@ -30,8 +30,6 @@ pub struct NodeRequest<'a> {
     pub trace_headers: &'a [(&'static str, String)],
     /// The version that the session must have, for a conditional write.
     pub if_match: Option<u64>,
-    /// Whether to write only if the resource does not exist yet.
-    pub if_absent: bool,
     /// The JSON body, or `Null` for none.
     pub body: serde_json::Value,
 }
@@ -63,9 +61,6 @@ impl NodeClient {
             }
             if let Some(version) = request.if_match {
                 builder = builder.header("if-match", format!("\"{version}\""));
-            }
-            if request.if_absent {
-                builder = builder.header("if-none-match", "*");
             }
             if !request.body.is_null() {
                 builder = builder

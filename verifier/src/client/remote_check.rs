@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 
 /// The maximum number of queued checks. Additional JWTs are rejected as stale.
 const QUEUE_MAX: usize = 256;
-const CONCURRENT_CHECKS_MAX: usize = 32;
+pub(super) const CONCURRENT_CHECKS_MAX: usize = 32;
 /// The timeout for one check, across all nodes.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a single node.
@@ -36,7 +36,6 @@ const RESPONSE_MAX_BYTES: usize = 256 * 1024;
 pub(crate) struct RemoteChecker(mpsc::Sender<CheckRequest>);
 
 pub(super) struct CheckRequest {
-    jwt: String,
     verified: Verified,
     queued_at_us: u64,
     on_result: Box<dyn FnOnce(Result<Verified, Refused>) + Send>,
@@ -84,7 +83,6 @@ impl RemoteChecker {
         }
         state.counters.record_remote_check();
         let request = CheckRequest {
-            jwt: jwt.to_owned(),
             verified,
             queued_at_us: state.core.reading().boot_us,
             on_result: Box::new(on_result),
@@ -114,7 +112,6 @@ pub(super) async fn process_queue(
 
 async fn process_request(context: FollowerContext, nodes: Arc<[Arc<str>]>, request: CheckRequest) {
     let CheckRequest {
-        jwt,
         verified,
         queued_at_us,
         on_result,
@@ -126,7 +123,7 @@ async fn process_request(context: FollowerContext, nodes: Arc<[Arc<str>]>, reque
     } else {
         timers::timeout(
             CHECK_TIMEOUT,
-            query_nodes(&context, &nodes, &jwt, &verified),
+            query_nodes(&context, &nodes, &verified, true),
         )
         .await
         .flatten()
@@ -137,20 +134,21 @@ async fn process_request(context: FollowerContext, nodes: Arc<[Arc<str>]>, reque
         }),
         Some(Err(rejection)) => Err(rejection),
         // Check local revocations again, because the node may not have the latest ones yet.
-        Some(Ok(())) => core.verify_without_lease(&jwt),
+        Some(Ok(())) => core.verify_without_lease(verified.claims().all.jwt()),
     };
     on_result(result);
 }
 
-/// Tries the nodes in order until one returns a result, starting with the followed node.
-async fn query_nodes(
+/// Tries the nodes in order until one returns a result, starting with the followed node. With
+/// `touch`, the check resets the session's idle timeout.
+pub(super) async fn query_nodes(
     context: &FollowerContext,
     nodes: &[Arc<str>],
-    jwt: &str,
     verified: &Verified,
+    touch: bool,
 ) -> Option<Result<(), Refused>> {
     for node in context.nodes_by_preference(nodes) {
-        let result = timers::timeout(NODE_TIMEOUT, query_node(context, node, jwt, verified))
+        let result = timers::timeout(NODE_TIMEOUT, query_node(context, node, verified, touch))
             .await
             .flatten();
         if result.is_some() {
@@ -164,15 +162,16 @@ async fn query_nodes(
 async fn query_node(
     context: &FollowerContext,
     node: &Arc<str>,
-    jwt: &str,
     verified: &Verified,
+    touch: bool,
 ) -> Option<Result<(), Refused>> {
-    let body = serde_json::json!({"session_jwt": jwt, "consistency": "local"}).to_string();
+    let jwt = verified.claims().all.jwt();
+    let body = serde_json::json!({"session_jwt": jwt, "consistency": "local", "touch": touch});
     let response = context
         .http
         .post(
             build_url(node, "/v1/sessions/authenticate", &[]).ok()?,
-            body,
+            body.to_string(),
             RESPONSE_MAX_BYTES,
         )
         .await

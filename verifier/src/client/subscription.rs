@@ -7,7 +7,7 @@ use super::http::{HEADER_TIMEOUT_MAX, HEADER_TIMEOUT_MIN, HttpResponse, classify
 use super::url::build_url;
 use super::{FollowerContext, probe, random, timers};
 use crate::events::Loss;
-use crate::feed::{AckDue, Due, FeedError, LIST_BODY_MAX_BYTES, News, Tracker};
+use crate::feed::{AckDue, Due, FeedError, FeedUpdate, LIST_BODY_MAX_BYTES, Tracker};
 use crate::status::FeedStatus;
 use crate::watch::Reason;
 use crate::{Fact, StaleMode};
@@ -43,7 +43,10 @@ pub(super) async fn follow_feed(
 ) {
     let mut nodes = NodeSelector::new(nodes.to_vec());
     let mut subscription = Subscription {
-        tracker: Tracker::telling(context.state.core.clone(), update_handler(context.clone())),
+        tracker: Tracker::with_callback(
+            context.state.core.clone(),
+            update_handler(context.clone()),
+        ),
         context,
         stale,
         stale_failovers: 0,
@@ -73,10 +76,10 @@ pub(super) async fn follow_feed(
 }
 
 /// Returns a callback that forwards tracker updates to the watches, counters, and observer.
-fn update_handler(context: FollowerContext) -> impl FnMut(News<'_>) + Send {
+fn update_handler(context: FollowerContext) -> impl FnMut(FeedUpdate<'_>) + Send {
     let state = context.state;
     move |update| match update {
-        News::Revoked {
+        FeedUpdate::Revoked {
             index,
             lag_ms,
             revocations,
@@ -89,17 +92,17 @@ fn update_handler(context: FollowerContext) -> impl FnMut(News<'_>) + Send {
                 lag_ms,
             });
         }
-        News::Listed(revocations) => state.notify_watches(revocations),
-        News::Whole => state.watches.end_expired(state.core.now_ms()),
-        News::Resync => {
+        FeedUpdate::Listed(revocations) => state.notify_watches(revocations),
+        FeedUpdate::ListComplete => state.watches.end_expired(state.core.now_ms()),
+        FeedUpdate::Resync => {
             FeedStatus::increment(&state.feed_status.resyncs, 1);
             state.emit(&Fact::Resync);
         }
-        News::AnotherCluster => {
+        FeedUpdate::AnotherCluster => {
             state.watches.end_all(Reason::AnotherCluster);
             state.emit(&Fact::AnotherCluster);
         }
-        News::Full => state.emit(&Fact::Full),
+        FeedUpdate::Full => state.emit(&Fact::Full),
     }
 }
 

@@ -633,6 +633,60 @@ fn dropping_the_last_clone_stops_the_follower() {
 }
 
 #[test]
+fn watch_ends_when_the_verifier_stops_accepting_jwts() {
+    let allowance = StaleMode::AcceptUntil(Duration::from_secs(5));
+    for (mode, open_ms) in [
+        (StaleMode::FailClosed, 1_800),
+        (StaleMode::AskANode, 1_800),
+        (allowance, 6_800),
+    ] {
+        let service = TestService::with_stale_mode(2, mode, |_| {});
+        service.wait_until_ready();
+        let verifier = &service.verifier;
+        let mut watch = verifier.watch(&verifier.verify(&service.jwt(1)).unwrap());
+        service.nodes.iter().for_each(MockNode::close);
+        service.events_after_ms(open_ms);
+        assert_eq!(watch.has_ended(), None, "{mode:?}");
+        service.events_after_ms(250);
+        let reason = watch.has_ended().map(|ended| ended.reason);
+        assert_eq!(reason, Some(crate::Reason::Stale), "{mode:?}");
+    }
+}
+
+#[test]
+fn watch_survives_the_loss_of_its_node() {
+    let service = TestService::with_nodes(2, |_| {});
+    let followed = service.wait_for_connection();
+    service.wait_until_ready();
+    let verifier = &service.verifier;
+    let mut watch = verifier.watch(&verifier.verify(&service.jwt(1)).unwrap());
+    service.nodes[followed].set_health(MockHealth::Silent);
+    service.events_after_ms(5_000);
+    assert_eq!(watch.has_ended(), None);
+}
+
+#[test]
+fn stale_verifier_keeps_only_the_watches_that_a_node_confirms() {
+    let service = TestService::with_stale_mode(1, StaleMode::AskANode, |_| {});
+    service.wait_until_ready();
+    let (verifier, node) = (&service.verifier, &service.nodes[0]);
+    let mut other = verifier.watch(&verifier.verify(&service.jwt(2)).unwrap());
+    let active =
+        json!({"session_id": session(1).to_string(), "user_id": "ada", "status": "active"});
+    node.set_authenticate_response(200, &json!({"session": active}));
+    node.close();
+    service.step_until(|| other.has_ended()).unwrap();
+    let mut confirmed = verifier.watch(&service.verify_async(&service.jwt(1)).unwrap());
+    service.events_after_ms(2_000);
+    assert_eq!(confirmed.has_ended(), None);
+    let check = node.requests("/v1/sessions/authenticate").pop().unwrap();
+    assert!(check.body.contains(r#""touch":false"#) && check.body.contains(&service.jwt(1)[..80]));
+    node.set_authenticate_response(401, &json!({"code": "session_revoked"}));
+    service.events_after_ms(300);
+    assert!(confirmed.has_ended().is_some());
+}
+
+#[test]
 fn only_validly_signed_jwts_are_checked_with_a_node() {
     let service = TestService::with_stale_mode(2, StaleMode::AskANode, |node| {
         node.set_health(MockHealth::Stale)

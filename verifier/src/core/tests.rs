@@ -306,7 +306,7 @@ fn expiry_uses_later_of_wall_clock_and_cluster_time() {
     let jwt = scenario.jwt(1, "u", 1);
     scenario
         .core
-        .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
+        .record_cluster_time(NOW_SECONDS * 1000, scenario.core.reading());
     scenario.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
     scenario.advance_seconds(300);
     assert_eq!(scenario.verify(&jwt), Ok(()));
@@ -316,7 +316,7 @@ fn expiry_uses_later_of_wall_clock_and_cluster_time() {
         Err(Refused::Expired),
         "expired according to estimated cluster time"
     );
-    scenario.core.forget_time();
+    scenario.core.allow_time_rollback();
     assert_eq!(
         scenario.verify(&jwt),
         Err(Refused::Expired),
@@ -324,7 +324,7 @@ fn expiry_uses_later_of_wall_clock_and_cluster_time() {
     );
     scenario
         .core
-        .tell_time((NOW_SECONDS - 700) * 1000, scenario.core.reading());
+        .record_cluster_time((NOW_SECONDS - 700) * 1000, scenario.core.reading());
     assert!(
         matches!(scenario.verify(&jwt), Err(Refused::Stale { .. })),
         "setting time back drops the lease"
@@ -340,7 +340,7 @@ fn expiry_uses_later_of_wall_clock_and_cluster_time() {
     let jwt = scenario.jwt(1, "u", 1);
     scenario
         .core
-        .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
+        .record_cluster_time(NOW_SECONDS * 1000, scenario.core.reading());
     scenario.clock.set_wall_ms((NOW_SECONDS + 600) * 1000);
     scenario.renew_lease();
     assert_eq!(
@@ -359,7 +359,7 @@ fn revoked_jwt_stays_rejected_with_slow_wall_clock() {
     scenario.clock.set_wall_ms((NOW_SECONDS - 600) * 1000);
     scenario
         .core
-        .tell_time(NOW_SECONDS * 1000, scenario.core.reading());
+        .record_cluster_time(NOW_SECONDS * 1000, scenario.core.reading());
     scenario.renew_lease();
     scenario.revoke(Scope::Session(session(1)));
     assert_eq!(scenario.verify(&jwt), Err(Refused::Revoked));
@@ -369,7 +369,7 @@ fn revoked_jwt_stays_rejected_with_slow_wall_clock() {
         scenario.clock.advance_ms(1_000);
         scenario
             .core
-            .tell_time((NOW_SECONDS + elapsed) * 1000, scenario.core.reading());
+            .record_cluster_time((NOW_SECONDS + elapsed) * 1000, scenario.core.reading());
         scenario.renew_lease();
         let verdict = scenario.verify(&jwt);
         assert!(
@@ -394,7 +394,7 @@ fn late_message_does_not_set_time_back() {
     let report_time = |seconds: u64| {
         scenario
             .core
-            .tell_time(seconds * 1000, scenario.core.reading())
+            .record_cluster_time(seconds * 1000, scenario.core.reading())
     };
     report_time(NOW_SECONDS + 305);
     assert_eq!(scenario.verify(&jwt), Err(Refused::Expired));

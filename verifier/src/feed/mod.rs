@@ -19,7 +19,9 @@ pub use position::Position;
 #[doc(hidden)]
 pub use sse::EVENT_MAX_BYTES;
 #[doc(hidden)]
-pub use tracker::{AckDue, Acknowledgement, Due, FeedError, LIST_BODY_MAX_BYTES, ListPage, News};
+pub use tracker::{
+    AckDue, Acknowledgement, Due, FeedError, FeedUpdate, LIST_BODY_MAX_BYTES, ListPage,
+};
 
 #[cfg(test)]
 mod tests;

@@ -18,25 +18,25 @@ pub struct Position {
 /// The string is not a valid position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a position: expected a cluster id, a dot and a log index, such as 7f3ac210.4711")]
-pub struct NoPosition;
+pub struct InvalidPosition;
 
 impl FromStr for Position {
-    type Err = NoPosition;
+    type Err = InvalidPosition;
 
-    fn from_str(text: &str) -> Result<Self, NoPosition> {
+    fn from_str(text: &str) -> Result<Self, InvalidPosition> {
         if text.len() > POSITION_MAX_BYTES || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(NoPosition);
+            return Err(InvalidPosition);
         }
         let (cluster, index) = text
             .rsplit_once('.')
             .filter(|(cluster, _)| !cluster.is_empty())
-            .ok_or(NoPosition)?;
+            .ok_or(InvalidPosition)?;
         let is_canonical = index == "0" || index.starts_with(|first| matches!(first, '1'..='9'));
         let index = index
             .parse()
             .ok()
             .filter(|index| is_canonical && *index <= INTEGER_MAX)
-            .ok_or(NoPosition)?;
+            .ok_or(InvalidPosition)?;
         Ok(Self {
             cluster: cluster.to_owned(),
             index,
@@ -77,7 +77,11 @@ mod tests {
             "a.99999999999999999999999",
             &"a".repeat(200),
         ] {
-            assert_eq!(invalid.parse::<Position>(), Err(NoPosition), "{invalid}");
+            assert_eq!(
+                invalid.parse::<Position>(),
+                Err(InvalidPosition),
+                "{invalid}"
+            );
         }
     }
 }

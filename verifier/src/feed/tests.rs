@@ -125,7 +125,7 @@ impl FeedScenario {
         let core = Arc::new(Core::with_memory(settings(), clock.clone(), memory));
         let updates: Arc<Mutex<Vec<String>>> = Arc::default();
         let sink = updates.clone();
-        let tracker = Tracker::telling(core.clone(), move |update| {
+        let tracker = Tracker::with_callback(core.clone(), move |update| {
             sink.lock().unwrap().push(format!("{update:?}"))
         });
         let node = FeedServer {

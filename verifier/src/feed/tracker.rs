@@ -98,7 +98,7 @@ impl From<SseError> for FeedError {
 
 /// A feed event that the tracker passes to its callback as soon as it happens.
 #[derive(Clone, Copy, Debug)]
-pub enum News<'a> {
+pub enum FeedUpdate<'a> {
     /// Revocations from the stream were stored.
     Revoked {
         /// The index of their log entry.
@@ -112,7 +112,7 @@ pub enum News<'a> {
     /// stored for lack of capacity, which the list will deliver again.
     Listed(&'a [Revocation]),
     /// The list is complete. Any missed revocation that it omits will never be delivered.
-    Whole,
+    ListComplete,
     /// The stream has a gap.
     Resync,
     /// The messages now come from a different cluster, and the core has discarded its state.
@@ -179,7 +179,7 @@ pub struct Tracker {
 
 struct TrackerState {
     core: Arc<Core>,
-    on_update: Box<dyn FnMut(News<'_>) + Send>,
+    on_update: Box<dyn FnMut(FeedUpdate<'_>) + Send>,
     anchors: Anchors,
     /// The nonces awaiting a response, each with the time its request was sent.
     pending_nonces: Vec<(String, Reading)>,
@@ -218,12 +218,15 @@ impl Tracker {
     /// Creates a tracker with no state. The caller must fetch the list first.
     #[must_use]
     pub fn new(core: Arc<Core>) -> Self {
-        Self::telling(core, |_| {})
+        Self::with_callback(core, |_| {})
     }
 
     /// Like [`new`](Self::new), but with a callback that is notified of each change immediately.
     #[must_use]
-    pub fn telling(core: Arc<Core>, on_update: impl FnMut(News<'_>) + Send + 'static) -> Self {
+    pub fn with_callback(
+        core: Arc<Core>,
+        on_update: impl FnMut(FeedUpdate<'_>) + Send + 'static,
+    ) -> Self {
         let state = TrackerState {
             core,
             on_update: Box::new(on_update),
@@ -498,7 +501,7 @@ impl TrackerState {
     /// A heartbeat from a node that is behind the verifier has no ID, but is still usable because
     /// everything up to its index is stored.
     fn renew_lease(&mut self, freshness_fields: FreshnessFields, now: Reading) -> bool {
-        self.core.tell_time(freshness_fields.now_ms, now);
+        self.core.record_cluster_time(freshness_fields.now_ms, now);
         if self.required_list_index.is_some() {
             return false;
         }
@@ -522,13 +525,13 @@ impl TrackerState {
         let (revocations, changes) = partition_items(entry.revocations);
         if self.store(&revocations, &changes, now).is_err() {
             // Notify the watches even though the revocations could not be stored.
-            (self.on_update)(News::Listed(&revocations));
+            (self.on_update)(FeedUpdate::Listed(&revocations));
             self.required_list_index = Some(self.required_list_index.unwrap_or(0).max(entry.index));
             return;
         }
         self.record_received(entry.index, now);
         self.record_applied(entry.index, now);
-        (self.on_update)(News::Revoked {
+        (self.on_update)(FeedUpdate::Revoked {
             index: entry.index,
             lag_ms: now.wall_ms.saturating_sub(revoked_at_ms),
             revocations: &revocations,
@@ -546,7 +549,7 @@ impl TrackerState {
         let result = result.and_then(|()| core.remember_changes(changes, now));
         result.inspect_err(|_| {
             self.is_memory_full = true;
-            (self.on_update)(News::Full);
+            (self.on_update)(FeedUpdate::Full);
         })
     }
 
@@ -585,7 +588,7 @@ impl TrackerState {
         }
         // Cluster time may have been set back. The response to an earlier request may still contain
         // the old time, so drop its nonce.
-        self.core.forget_time();
+        self.core.allow_time_rollback();
         self.pending_nonces.clear();
         self.position = None;
         self.list_cluster = None;
@@ -594,7 +597,7 @@ impl TrackerState {
                 .unwrap_or(0)
                 .max(resync.position.index),
         );
-        (self.on_update)(News::Resync);
+        (self.on_update)(FeedUpdate::Resync);
         Ok(())
     }
 
@@ -609,7 +612,7 @@ impl TrackerState {
         self.list_cluster = None;
         self.required_list_index = Some(0);
         self.is_memory_full = false;
-        (self.on_update)(News::AnotherCluster);
+        (self.on_update)(FeedUpdate::AnotherCluster);
     }
 
     fn handle_page(&mut self, body: &[u8]) -> Result<ListPage, FeedError> {
@@ -635,9 +638,9 @@ impl TrackerState {
         let now = self.core.reading();
         let (revocations, changes) = partition_items(revocations);
         let result = self.store(&revocations, &changes, now);
-        (self.on_update)(News::Listed(&revocations));
+        (self.on_update)(FeedUpdate::Listed(&revocations));
         result?;
-        self.core.tell_time(freshness_fields.now_ms, now);
+        self.core.record_cluster_time(freshness_fields.now_ms, now);
         if next_cursor.is_some() {
             self.list_cluster = Some(position.cluster);
         } else {
@@ -662,7 +665,7 @@ impl TrackerState {
         self.required_list_index = None;
         self.list_cluster = None;
         self.is_memory_full = false;
-        (self.on_update)(News::Whole);
+        (self.on_update)(FeedUpdate::ListComplete);
         if let Some(stream) = &mut self.stream {
             // Entries streamed after the gap count as applied only now that the gap is filled.
             let now = self.core.reading();

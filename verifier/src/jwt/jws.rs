@@ -87,7 +87,7 @@ impl<'a> Jws<'a> {
     /// # Errors
     /// See [`JwtError`].
     pub fn parse_jwt(text: &'a str) -> Result<Self, JwtError> {
-        Self::parse_jwt_knowing(text, |_| None)
+        Self::parse_jwt_with_cache(text, |_| None)
     }
 
     /// Like [`parse_jwt`](Self::parse_jwt), but can reuse a cached header. All JWTs signed by a key
@@ -95,7 +95,7 @@ impl<'a> Jws<'a> {
     ///
     /// # Errors
     /// See [`JwtError`].
-    pub fn parse_jwt_knowing(
+    pub fn parse_jwt_with_cache(
         text: &'a str,
         lookup_header: impl FnOnce(&str) -> Option<&'a Header>,
     ) -> Result<Self, JwtError> {

@@ -13,7 +13,7 @@ pub struct CrossSite {
 /// The string is not a valid origin.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0:?} is not an origin; use the form https://shop.example.com")]
-pub struct NoOrigin(String);
+pub struct InvalidOrigin(String);
 
 impl CrossSite {
     /// Requires that state-changing requests and WebSocket handshakes that carry the cookie come
@@ -29,10 +29,10 @@ impl CrossSite {
     /// Like [`refuse`](Self::refuse), but also trusts pages from these origins.
     ///
     /// # Errors
-    /// Returns [`NoOrigin`] if a string is not a valid origin.
+    /// Returns [`InvalidOrigin`] if a string is not a valid origin.
     pub fn refuse_except(
         origins: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Result<Self, NoOrigin> {
+    ) -> Result<Self, InvalidOrigin> {
         let normalize = |text: &str| {
             let lower = text.to_ascii_lowercase();
             let origin = split_origin(lower.trim_end_matches('/')).filter(|(_, authority)| {
@@ -40,12 +40,12 @@ impl CrossSite {
                     |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
                 !authority.is_empty() && authority.bytes().all(is_allowed)
             });
-            let (scheme, authority) = origin.ok_or_else(|| NoOrigin(text.to_owned()))?;
+            let (scheme, authority) = origin.ok_or_else(|| InvalidOrigin(text.to_owned()))?;
             Ok(format!("{scheme}://{authority}"))
         };
         let origins = origins.into_iter().map(|origin| normalize(origin.as_ref()));
         Ok(Self {
-            trusted_origins: Some(origins.collect::<Result<_, NoOrigin>>()?),
+            trusted_origins: Some(origins.collect::<Result<_, InvalidOrigin>>()?),
         })
     }
 

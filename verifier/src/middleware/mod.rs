@@ -19,6 +19,6 @@ mod token_source;
 pub mod tower;
 
 pub use credential::one_user;
-pub use cross_site::{CrossSite, NoOrigin};
+pub use cross_site::{CrossSite, InvalidOrigin};
 pub use response::Answer;
-pub use token_source::{Carrier, Malformed, NoCookieName};
+pub use token_source::{Carrier, InvalidCookieName, Malformed};

@@ -21,7 +21,7 @@ pub struct Carrier {
 /// The string is not a valid cookie name (RFC 6265, section 4.1.1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a cookie name must have 1 to 256 characters: letters, digits and !#$%&'*+-.^_`|~")]
-pub struct NoCookieName;
+pub struct InvalidCookieName;
 
 /// The request's token is malformed or ambiguous. The error contains no part of the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -49,8 +49,8 @@ impl Carrier {
     /// choice because browsers don't let sibling hosts set such a cookie.
     ///
     /// # Errors
-    /// Returns [`NoCookieName`] if `name` is not a valid cookie name.
-    pub fn bearer_or_cookie(name: &str) -> Result<Self, NoCookieName> {
+    /// Returns [`InvalidCookieName`] if `name` is not a valid cookie name.
+    pub fn bearer_or_cookie(name: &str) -> Result<Self, InvalidCookieName> {
         let is_valid =
             (1..=COOKIE_NAME_MAX_BYTES).contains(&name.len()) && name.bytes().all(is_token_byte);
         if is_valid {
@@ -58,7 +58,7 @@ impl Carrier {
                 cookie: Some(name.into()),
             })
         } else {
-            Err(NoCookieName)
+            Err(InvalidCookieName)
         }
     }
 
@@ -399,7 +399,7 @@ mod tests {
         for invalid in ["", "a b", "a=b", "a;b", "\u{e4}", "a\"", &"a".repeat(257)] {
             assert_eq!(
                 Carrier::bearer_or_cookie(invalid),
-                Err(NoCookieName),
+                Err(InvalidCookieName),
                 "{invalid:?}"
             );
         }
