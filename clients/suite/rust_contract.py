@@ -15,7 +15,7 @@ from servers import ROOT, Nodes, Server, run_checks
 
 APPLICATION = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/examples/sessions_suite"
 # The SDK's types omit these fields, or their values depend on the cluster.
-IGNORED = {"jwt_expires_at", "index", "position", "elapsed_ms", "older_verifiers", "applications", "nodes", "receipt"}
+IGNORED = {"jwt_expires_at", "index", "position", "elapsed_ms", "applications", "nodes", "receipt"}
 IGNORED |= {"ended_at", "version", "data_version", "iss", "jti", "rev", "client_id", "curfew_change", "aud", "nbf"}
 UNKNOWN_ID = "ses_" + "B" * 21 + "A"
 YEAR_SECONDS = 365 * 86_400
@@ -26,7 +26,9 @@ def normalize(value: Any, name: str = "") -> Any:
         return normalize(json.loads(base64.urlsafe_b64decode(value.split(".")[1] + "==")))
     if name in ("claims", "attributes"):
         return value
-    if name in ("iat", "exp", "auth_time", "confirmed") or (name == "revoked" and isinstance(value, dict)):
+    if name in ("iat", "exp", "auth_time", "confirmed", "curfew_tags"):
+        return type(value).__name__
+    if name == "revoked" and isinstance(value, dict):
         return type(value).__name__
     if isinstance(value, dict):
         return {key: normalize(item, key) for key, item in value.items() if key not in IGNORED and item is not None}
@@ -96,6 +98,7 @@ def login_fields() -> Iterator[Mapping[str, object]]:
     yield from ({"idle_timeout_seconds": seconds} for seconds in (0, 1, 60, YEAR_SECONDS))
     for name in ("claims", "attributes"):
         yield from ({name: value} for value in ({"sub": "x"}, {"a": None, "b": {"c": None}}, {"a": "x" * 4096}))
+        yield {name: {"curfew_tags": "x"}}
     for methods in (
         "",
         "a b",
@@ -104,6 +107,8 @@ def login_fields() -> Iterator[Mapping[str, object]]:
         "x" * 65,
         "pwd,pwd",
         "pwd,otp",
+        "pwd,totp",
+        "pwd,hotp",
         "hwk,pin",
         "mfa",
         "otp,sms",
@@ -168,6 +173,32 @@ def tags(client: Client) -> None:
     for exception in (path, kept):
         client.call("POST", "/revoke", user_id=client.user, except_session_id=exception[1:], replace_token=True)
     client.authenticate(token)
+
+
+@contract
+def selectors(client: Client) -> None:
+    tag = f"org:{client.user}"
+    _, token = client.start(tags=[tag], claims={"a": "x" * 3000})
+    for name in ("user_id", "provider", "application", "issued_before", "except_session_id"):
+        for value in (None, ""):
+            client.call("POST", "/revoke", tag=tag, **{name: value})
+            client.call("POST", "/change", tag=tag, claims={"b": 1}, **{name: value})
+    client.call("POST", "/revoke", session_id="undefined")
+    client.call("POST", "/change", tag=tag, claims={"b": "x" * 3000})
+    client.authenticate(token)
+
+
+@contract
+def organizations(client: Client) -> None:
+    path, token = client.start(tags=["a"], claims={"owner": True, "org": {"a": 1}})
+    client.call("PATCH", path, replace_claims=True, tags=["b"])
+    client.call("PATCH", path, replace_claims=True, claims={})
+    client.call("PATCH", path, replace_claims=True, tags=["b"], claims={"org": {"b": 1, "c": None}})
+    client.call("POST", "", user_id=client.user, tags=["a"], sessions_per_user_tag="a")
+    client.call("POST", "", user_id=client.user, tags=["a"], sessions_per_user_tag="b", sessions_per_user_max=1)
+    for tag in ("a", "b"):
+        client.start(tags=[tag], sessions_per_user_tag=tag, sessions_per_user_max=1)
+        client.authenticate(token)
 
 
 @contract

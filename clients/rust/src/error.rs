@@ -15,6 +15,8 @@ const MISCONFIGURATIONS: [&str; 4] = [
 
 const LOGIN_PAGE_DELAY_SECONDS: u32 = 10;
 const DATA_TOO_LARGE: &str = "session_data_too_large";
+const SUPERSEDED_MESSAGE: &str =
+    "Your account was signed out while this request was in progress. Sign in again.";
 /// Errors that depend on one user's data, and so don't mean that the application is misconfigured.
 const USER_DATA_ERRORS: [&str; 6] = [
     "attributes_too_large",
@@ -78,6 +80,10 @@ pub(crate) struct OperationDetails {
 pub(crate) struct SupersededBy {
     pub(crate) position: String,
     pub(crate) age_ms: u64,
+    /// The operation's cluster time.
+    pub(crate) at_ms: u64,
+    /// `revocation` or `change`.
+    pub(crate) kind: String,
 }
 
 #[derive(Clone, Deserialize)]
@@ -281,6 +287,7 @@ impl Error {
                     "sessions are temporarily unavailable; try again",
                 )
             }
+            409 if self.code == "request_superseded" => (self.code(), SUPERSEDED_MESSAGE),
             _ => (self.code(), self.message.as_str()),
         };
         if self.delays_redirect {

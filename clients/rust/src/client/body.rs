@@ -1,5 +1,6 @@
 //! The JSON body that the request builders share.
 
+use super::selector::check_criteria;
 use crate::Error;
 use serde_json::Value;
 
@@ -26,7 +27,7 @@ impl Body {
             None if self.fields.is_null() => Err(Error::invalid_field(
                 "the change is empty; set a claim, an attribute, or a factor",
             )),
-            None => Ok(self.fields),
+            None => check_criteria(&self.fields).map(|()| self.fields),
         }
     }
 

@@ -8,7 +8,6 @@ use curfew_verifier::{SessionId, jitter, sleep};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const SECTIONS: [&str; 2] = ["claims", "attributes"];
 const ATTEMPTS_MAX: u32 = 16;
 const BACKOFF_STEP: Duration = Duration::from_millis(20);
 
@@ -16,7 +15,7 @@ impl Client {
     /// Changes a session's claims, attributes, or tags, or adds a factor.
     pub async fn change(&self, id: SessionId, change: Change) -> Result<SessionResponse, Error> {
         let (path, change) = (format!("/v1/sessions/{id}"), change.0.finish()?);
-        let sections = SECTIONS.iter().filter_map(|name| change[name].as_object());
+        let sections = merged_sections(&change).filter_map(|name| change[name].as_object());
         let sets_object = sections.flatten().any(|(_, value)| value.is_object());
         if !sets_object {
             return self.request("PATCH", &path, change).await;
@@ -80,9 +79,14 @@ impl Client {
     }
 }
 
+fn merged_sections(change: &Value) -> impl Iterator<Item = &'static str> {
+    let claims = (change["replace_claims"] != true).then_some("claims");
+    claims.into_iter().chain(["attributes"])
+}
+
 fn build_patch(change: &Value, current: &Value) -> Value {
     let mut patch = change.clone();
-    for section in SECTIONS {
+    for section in merged_sections(change) {
         let fields = patch.get_mut(section).and_then(Value::as_object_mut);
         for (name, value) in fields.into_iter().flatten() {
             remove_other_keys(value, &current[section][name]);

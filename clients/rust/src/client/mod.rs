@@ -8,7 +8,7 @@ pub(crate) mod request_scope;
 mod requests;
 mod responses;
 mod runtime;
-mod selector;
+pub(crate) mod selector;
 pub(crate) mod trace;
 pub(crate) mod transport;
 

@@ -2,6 +2,7 @@
 
 use super::body::Body;
 use super::selector::Selector;
+use crate::Error;
 use curfew_verifier::SessionId;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -103,6 +104,13 @@ impl Login {
         self
     }
 
+    /// Makes [`sessions_per_user_max`](Self::sessions_per_user_max) count and revoke only the
+    /// sessions in this application that have `tag`, which must be one of the login's tags.
+    pub fn sessions_per_user_tag(mut self, tag: &str) -> Self {
+        self.body["sessions_per_user_tag"] = tag.into();
+        self
+    }
+
     /// Links the session to an ID token that you have verified, so that a logout at the identity
     /// provider revokes it.
     pub fn id_token(mut self, id_token: &str) -> Self {
@@ -161,8 +169,8 @@ impl Change {
         self
     }
 
-    /// Makes verifiers reject the session's earlier JWTs, even if the change only adds claims. This
-    /// is the default for a change that replaces or removes a claim.
+    /// Makes verifiers reject the session's earlier JWTs, even if its claims stay the same. This is
+    /// the default for a change that adds, replaces, or removes a claim.
     pub fn apply_now(mut self) -> Self {
         self.0.fields["apply"] = "now".into();
         self
@@ -175,6 +183,21 @@ impl Change {
             self.0.fields["apply"] = "next_jwt".into();
         }
         self
+    }
+
+    /// Makes the change remove every claim that it doesn't set.
+    pub(crate) fn replacing_claims(mut self) -> Result<Self, Error> {
+        if self.0.fields["tags"].is_null() {
+            return Err(Error::invalid_field("switch_to requires Change::tags"));
+        }
+        let mut claims = self.0.fields["claims"]
+            .as_object()
+            .cloned()
+            .unwrap_or_default();
+        claims.retain(|_, value| !value.is_null());
+        self.0.fields["claims"] = claims.into();
+        self.0.fields["replace_claims"] = true.into();
+        Ok(self)
     }
 
     pub(crate) fn has_factor(&self) -> bool {

@@ -78,7 +78,7 @@ pub struct Revoked {
 pub struct Changed {
     /// The number of sessions that were changed.
     pub changed: u64,
-    /// The number that were revoked, because they were past a limit or their claims no longer fit.
+    /// The number that were revoked, because they were past a new limit.
     pub revoked: u64,
     /// After `confirm_everywhere`, the nodes and verifiers that acknowledged the change.
     pub confirmed: Option<Value>,

@@ -3,6 +3,7 @@
 use super::breaker::Breaker;
 use super::request_scope::RequestScope;
 use super::runtime;
+use crate::error::SupersededBy;
 use crate::{BoxFuture, Error, ErrorKind, lock};
 use curfew_verifier::clock::{Clock as _, SystemClock};
 use curfew_verifier::feed::Position;
@@ -60,11 +61,49 @@ struct Call<'a> {
     request: NodeRequest<'a>,
     access: Access,
     scope: Option<RequestScope>,
+    overlap: Overlap,
     may_be_applied: bool,
     /// Whether every attempt kept the call waiting, with no refused or closed connection.
     was_slow: bool,
     /// The number of attempts that failed because of a certificate or a TLS setting.
     tls_failures: usize,
+}
+
+/// What a write has learned about the revocations and changes that overlap its request.
+#[derive(Default)]
+struct Overlap {
+    /// The position of the latest operation that came before the request.
+    after: Option<String>,
+    /// When the request began, in cluster time. A node applies the changes since then to the write.
+    started_ms: Option<u64>,
+    retries: u32,
+}
+
+impl Overlap {
+    /// Returns whether to resend the write. The node measured the operation's age between two
+    /// readings of the request's age, `sent_ms` and `received_ms`.
+    fn resolve(&mut self, operation: &SupersededBy, sent_ms: u64, received_ms: u64) -> bool {
+        if operation.age_ms > received_ms {
+            let previous = self.after.replace(operation.position.clone());
+            previous != self.after
+        } else if operation.age_ms > sent_ms && self.retries < OVERLAP_RETRIES_MAX {
+            self.retries += 1;
+            true
+        } else if operation.kind == "change" && self.started_ms.is_none() {
+            let now_ms = operation.at_ms.saturating_add(operation.age_ms);
+            self.started_ms = Some(now_ms.saturating_sub(received_ms));
+            true
+        } else {
+            false
+        }
+    }
+
+    fn headers(&self, scope: RequestScope) -> Vec<(&'static str, String)> {
+        let mut headers = vec![("curfew-request", scope.id())];
+        headers.extend(self.after.clone().map(|at| ("curfew-after", at)));
+        headers.extend(self.started_ms.map(|ms| ("curfew-started", ms.to_string())));
+        headers
+    }
 }
 
 impl Transport for Failover {
@@ -88,6 +127,7 @@ impl Transport for Failover {
                 request,
                 access,
                 scope: RequestScope::current().filter(|_| access == Access::Write),
+                overlap: Overlap::default(),
                 may_be_applied: false,
                 was_slow: true,
                 tls_failures: 0,
@@ -186,8 +226,8 @@ impl Failover {
         }
     }
 
-    /// Resends a write that a node rejected because of an operation, unless that operation
-    /// followed the start of the request.
+    /// Resends a write that a node rejected because of an operation, unless that operation is a
+    /// revocation that followed the start of the request.
     async fn attempt_in_order(
         &self,
         node: &str,
@@ -197,23 +237,15 @@ impl Failover {
         let Some(scope) = call.scope else {
             return self.attempt(node, call, &[], timeout).await;
         };
-        let mut headers = vec![("curfew-request", scope.id())];
-        let mut retries = 0;
         loop {
-            let sent_ms = scope.age_ms();
+            let (headers, sent_ms) = (call.overlap.headers(scope), scope.age_ms());
             let result = self.attempt(node, call, &headers, timeout).await;
             let operation = (result.as_ref().err())
-                .and_then(|error| error.operation.as_ref()?.superseded_by.as_ref())
-                .filter(|operation| operation.age_ms > sent_ms && retries < OVERLAP_RETRIES_MAX);
-            let Some(operation) = operation else {
+                .and_then(|error| error.operation.as_ref()?.superseded_by.as_ref());
+            if !operation.is_some_and(|other| call.overlap.resolve(other, sent_ms, scope.age_ms()))
+            {
                 return result;
-            };
-            // The node measured the age between the two readings. If they disagree, only ask again.
-            if operation.age_ms > scope.age_ms() {
-                headers.truncate(1);
-                headers.push(("curfew-after", operation.position.clone()));
             }
-            retries += 1;
         }
     }
 
@@ -313,4 +345,46 @@ fn selects_many(body: &Value) -> bool {
 
 fn now() -> Duration {
     Duration::from_micros(SystemClock.boot_us())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn operation(kind: &str, age_ms: u64) -> SupersededBy {
+        SupersededBy {
+            position: format!("abc.{age_ms}"),
+            age_ms,
+            at_ms: 5_000,
+            kind: kind.to_owned(),
+        }
+    }
+
+    #[test]
+    fn only_a_later_revocation_stops_a_write() {
+        for (kind, age_ms, resends, started_ms) in [
+            ("revocation", 121, 1, None),
+            ("change", 121, 1, None),
+            ("revocation", 120, OVERLAP_RETRIES_MAX, None),
+            ("change", 120, OVERLAP_RETRIES_MAX + 1, Some(5_000)),
+            ("revocation", 100, 0, None),
+            ("change", 100, 1, Some(4_980)),
+        ] {
+            let (mut overlap, operation) = (Overlap::default(), operation(kind, age_ms));
+            let actual = (0..10).find(|_| !overlap.resolve(&operation, 100, 120));
+            assert_eq!(actual, Some(resends), "{kind} {age_ms}");
+            assert_eq!(overlap.started_ms, started_ms, "{kind} {age_ms}");
+            assert_eq!(overlap.after.is_some(), age_ms == 121, "{kind} {age_ms}");
+        }
+    }
+
+    #[test]
+    fn later_attempts_keep_both_headers() {
+        let mut overlap = Overlap::default();
+        assert!(overlap.resolve(&operation("change", 10), 100, 120));
+        assert!(overlap.resolve(&operation("revocation", 500), 120, 130));
+        let headers = overlap.headers(RequestScope::begin());
+        assert_eq!(headers[1], ("curfew-after", "abc.500".to_owned()));
+        assert_eq!(headers[2], ("curfew-started", "4890".to_owned()));
+    }
 }

@@ -4,6 +4,7 @@ use super::schedule::{self, DueTime, Trigger};
 use crate::client::SessionInfo;
 use curfew_verifier::jwt::{Claims, Expect, Jws};
 use serde::Deserialize;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 pub(crate) struct Jwt {
@@ -11,6 +12,8 @@ pub(crate) struct Jwt {
     pub(crate) claims: Claims,
     /// When each [`Trigger`] next renews this JWT, if it is cached for a session token.
     due: [DueTime; 3],
+    /// Since when its streams have been waiting for a node's confirmation, on the boot clock, or 0.
+    pub(super) unconfirmed_since_ms: AtomicU64,
 }
 
 /// The JWTs that have replaced a user's expired or outdated one. The list only grows, because
@@ -24,6 +27,7 @@ impl Jwt {
             encoded: encoded.to_owned(),
             claims,
             due: Default::default(),
+            unconfirmed_since_ms: AtomicU64::new(0),
         })
     }
 

@@ -6,14 +6,18 @@ use super::schedule::Trigger;
 use crate::client::SessionResponse;
 use crate::{EndReason, Error, ErrorKind};
 use curfew_verifier::jwt::Claims;
-use curfew_verifier::{SessionId, jitter, sleep};
+use curfew_verifier::{Refused, SessionId, jitter, sleep, timeout};
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a stream stays open while it waits for a node, if the verifier is stale.
+const CONFIRMATION_TIMEOUT_MS: u64 = 500;
+const LONG_AGO_MS: u64 = 1;
 
 /// The logged-in user. As a handler's argument, it responds with 401 if nobody is logged in, and
 /// with 503 if Curfew cannot check the session.
@@ -139,12 +143,18 @@ impl User {
             .filter(|_| claim("amr")[0].is_string());
         let now = self.checker.verifier.core().now_ms() / 1000;
         let is_recent = |max_age| verified_at.is_some_and(|at| now.saturating_sub(at) < max_age);
-        if Acr::deserialize(claim("acr")).ok() >= step_up.acr
-            && step_up.max_age_seconds.is_none_or(is_recent)
-        {
+        let message = if Acr::deserialize(claim("acr")).ok() < step_up.acr {
+            let (acr, amr) = (claim("acr").as_str().unwrap_or("no level"), claim("amr"));
+            let methods = amr.as_array().into_iter().flatten();
+            let methods = Vec::from_iter(methods.filter_map(Value::as_str)).join(", ");
+            format!(
+                "this action requires {level}, but the session has {acr} with the methods [{methods}]; verify another factor"
+            )
+        } else if step_up.max_age_seconds.is_none_or(is_recent) {
             return Ok(());
-        }
-        let message = "this action requires a stronger or more recent login; verify a factor";
+        } else {
+            "this action requires a more recent login; verify a factor".to_owned()
+        };
         let mut error = Error::new(
             ErrorKind::StepUpRequired,
             "reauthentication_required",
@@ -173,25 +183,70 @@ impl User {
 
     /// Waits until the session ends, and returns the reason. Use it to close a WebSocket.
     ///
-    /// It also returns if the JWT expires or becomes outdated and cannot be renewed, either because
-    /// the request has no session token or because no node is available.
+    /// It also returns if the JWT expires or becomes outdated and cannot be renewed. The error is
+    /// [`ErrorKind::Unavailable`] if no node can confirm the session, so the client should retry.
     pub async fn ended(&self) -> Error {
         let core = self.checker.verifier.core();
         let mut user = self.clone();
         loop {
             // Check before sleeping, because a busy `select!` loop keeps restarting this future.
-            let is_invalid = core.recheck(user.claims()).is_err();
-            let permit = self.checker.stream_checks.try_acquire();
-            if is_invalid || permit.is_ok() {
-                match user.reload().await {
-                    Ok(current) => user = current,
-                    Err(error) if is_invalid || error.requires_login() => return error,
-                    Err(_) => {}
+            let is_invalid = match core.recheck(user.claims()) {
+                Err(Refused::Revoked) => return Refused::Revoked.into(),
+                result => result.is_err(),
+            };
+            let remaining = core.time_until_stale();
+            if remaining.is_zero() {
+                if let Err(error) = self.confirm_stream().await {
+                    return error;
+                }
+            } else {
+                self.jwt.unconfirmed_since_ms.store(0, Relaxed);
+                let permit = self.checker.stream_checks.try_acquire();
+                if is_invalid || permit.is_ok() {
+                    match timeout(remaining, user.reload()).await {
+                        Some(Ok(current)) => user = current,
+                        Some(Err(error)) if is_invalid || error.requires_login() => return error,
+                        Some(Err(_)) => {}
+                        None => continue,
+                    }
                 }
             }
-            drop(permit);
             sleep(jitter(STREAM_CHECK_INTERVAL)).await;
         }
+    }
+
+    /// Asks a node on behalf of a stale verifier. The call and its deadline outlive this future.
+    async fn confirm_stream(&self) -> Result<(), Error> {
+        let (checker, since_ms) = (&self.checker, &self.jwt.unconfirmed_since_ms);
+        let now_ms = checker.boot_ms();
+        match since_ms.compare_exchange(0, now_ms, Relaxed, Relaxed) {
+            Ok(_) => {
+                let user = self.clone();
+                let check = checker.client.spawn(async move {
+                    let _permit = user.checker.stream_checks.acquire().await;
+                    let result = user.reload().await.map(drop);
+                    // After a failure, the JWT's other streams needn't wait for their deadline.
+                    let since_ms = if result.is_ok() { 0 } else { LONG_AGO_MS };
+                    user.jwt.unconfirmed_since_ms.store(since_ms, Relaxed);
+                    result
+                });
+                match timeout(Duration::from_millis(CONFIRMATION_TIMEOUT_MS), check).await {
+                    Some(Ok(Ok(()))) => return Ok(()),
+                    Some(Ok(Err(error))) if error.requires_login() => return Err(error),
+                    _ => {}
+                }
+            }
+            Err(since_ms) if now_ms < since_ms + CONFIRMATION_TIMEOUT_MS => return Ok(()),
+            Err(_) => {}
+        }
+        if checker.verifier.core().time_until_stale().is_zero() {
+            let retry_after_seconds = 1;
+            return Err(Refused::Stale {
+                retry_after_seconds,
+            }
+            .into());
+        }
+        Ok(())
     }
 
     /// Asks a node why the session ended, for example after [`ended`](Self::ended) has returned.

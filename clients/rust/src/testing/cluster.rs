@@ -1,10 +1,10 @@
 //! The routes of the application API that the fake implements.
 
 use super::issuer::Issuer;
-use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Operation, Record, is_operation, merge};
+use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Operation, Record, merge, names_group};
 use super::validation::{
     AUTHENTICATE_FIELDS, CHANGE_FIELDS, LOGIN_FIELDS, REVOKE_FIELDS, check_body, check_credential,
-    check_data, check_field, has_credential, problem,
+    check_data, check_field, check_selector, has_credential, problem,
 };
 use crate::Error;
 use crate::identity::jwt::Jwt;
@@ -64,9 +64,9 @@ impl Cluster {
                 self.authenticate(index, body)
             }
             ("POST", ["sessions", "revoke"]) => {
-                check_field("user_id", &body["user_id"]).map_err(Error::invalid_field)?;
+                check_selector(body)?;
                 check_body(body, REVOKE_FIELDS, self.ttl_max_seconds)?;
-                if body["except_session_id"].is_string() && !is_operation(body) {
+                if body["except_session_id"].is_string() && !names_group(body) {
                     return Err(Error::invalid_field(
                         "except_session_id requires a selector",
                     ));
@@ -92,6 +92,7 @@ impl Cluster {
             }
             ("GET", ["sessions"] | ["users", "sessions"]) => {
                 let selector = Value::from_iter(request.query.iter().copied());
+                check_selector(&selector)?;
                 let includes_ended = request.query.contains(&("status", "all"));
                 let sessions = (0..self.sessions.len())
                     .filter(|&index| self.sessions[index].matches(&selector))
@@ -116,13 +117,27 @@ impl Cluster {
 
     pub(super) fn start(&mut self, body: &Value) -> Result<Value, Error> {
         check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
+        let limit_tag = &body["sessions_per_user_tag"];
+        let has_tag = (body["tags"].as_array()).is_some_and(|tags| tags.contains(limit_tag));
+        if !limit_tag.is_null() && (!has_tag || body["sessions_per_user_max"].is_null()) {
+            return Err(Error::invalid_field(
+                "sessions_per_user_tag requires sessions_per_user_max, and must be one of the tags",
+            ));
+        }
+        let mut changes = Vec::new();
         if body["user_id"].is_string() {
-            self.check_overlap(body)?;
+            changes = self.overlapping_changes(body, None)?;
         } else if body["tags"][0].is_string() || !body["max_age_seconds"].is_null() {
             return Err(Error::invalid_field(
                 "tags and max_age_seconds require user_id",
             ));
         }
+        let object = |name: &str| body[name].as_object().cloned().unwrap_or_default();
+        let fields = json!({
+            "user_id": body["user_id"], "claims": object("claims"), "attributes": object("attributes"),
+            "audience": body.get("audience").unwrap_or(&json!([self.audience])), "rotation": false,
+        });
+        let fields = apply_changes(fields, &changes)?;
         let presented = json!({"session_token": body["replaces_token"]});
         let presented = self.find_active(&presented).ok();
         let (replaced, source) = self.enter_browser(body, presented.is_some())?;
@@ -138,16 +153,12 @@ impl Cluster {
         if body["user_id"].is_null() {
             ttl = ttl.min(ANONYMOUS_TTL_SECONDS);
         }
-        let object = |name: &str| body[name].as_object().cloned().unwrap_or_default();
         let mut record = Record {
             id: SessionId((index as u128).to_be_bytes()),
             token,
             browser_id: body["browser_id"].as_str().map(str::to_owned),
             replaced_tokens: Vec::new(),
-            fields: json!({
-                "user_id": body["user_id"], "claims": object("claims"), "attributes": object("attributes"),
-                "audience": body.get("audience").unwrap_or(&json!([self.audience])), "rotation": false,
-            }),
+            fields,
             factors: Vec::new(),
             started_at: now,
             last_seen_at: now,
@@ -162,7 +173,9 @@ impl Cluster {
         for factor in body["factors"].as_array().into_iter().flatten() {
             record.add_factor(factor, now);
         }
-        record.set_tags_and_limits(body);
+        for change in [body].into_iter().chain(&changes) {
+            record.set_tags_and_limits(change);
+        }
         self.sessions.push(record);
         let mut response = self.authenticate(index, body);
         response["session_token"] = json!(self.sessions[index].token);
@@ -247,7 +260,8 @@ impl Cluster {
             self.revoke(&selector);
         }
         if let Some(limit) = body["sessions_per_user_max"].as_u64() {
-            let active = Vec::from_iter(self.select_active(&json!({"user_id": body["user_id"]})));
+            let counted = json!({"user_id": body["user_id"], "tag": body["sessions_per_user_tag"]});
+            let active = Vec::from_iter(self.select_active(&counted));
             for index in active.into_iter().rev().skip(limit as usize - 1) {
                 let token = &self.sessions[index].token;
                 self.revoke(&json!({"session_token": token, "reason": EVICTION_REASON}));
@@ -295,15 +309,20 @@ impl Cluster {
         if must_apply_now(body) && body["apply"] == "next_jwt" {
             return Err(Error::invalid_field("tags and limits always apply now"));
         }
-        self.check_replacement(index, &body["replaces_jwt"])?;
-        if ["claims", "tags", "add_factor"]
-            .iter()
-            .any(|name| !body[name].is_null())
-        {
-            let tags = body.get("tags").unwrap_or(&record.fields["tags"]);
-            self.check_overlap(&json!({"user_id": record.fields["user_id"], "tags": tags}))?;
+        if body["replace_claims"] == true && (body["tags"].is_null() || body["claims"].is_null()) {
+            return Err(Error::invalid_field(
+                "replace_claims requires tags and claims",
+            ));
         }
-        self.update(index, body)?;
+        self.check_replacement(index, &body["replaces_jwt"])?;
+        let writes_claims = !body["claims"].is_null() || !body["tags"].is_null();
+        let mut later = Vec::new();
+        if writes_claims || !body["add_factor"].is_null() {
+            let tags = body.get("tags").unwrap_or(&record.fields["tags"]);
+            let session = json!({"user_id": record.fields["user_id"], "tags": tags});
+            later = self.overlapping_changes(&session, Some(index))?;
+        }
+        self.update(index, body, if writes_claims { &later } else { &[] })?;
         let new_token = body.get("add_factor").map(|factor| {
             self.sessions[index].add_factor(factor, now);
             self.sessions[index].last_seen_at = now;
@@ -326,21 +345,21 @@ impl Cluster {
         )
     }
 
-    /// Fails if the new values are too large, or if the session is past a new limit.
-    pub(super) fn update(&mut self, index: usize, body: &Value) -> Result<(), Error> {
+    /// Applies `body` and then the `later` changes. Fails if the new values are too large, or if the
+    /// session is past a new limit.
+    pub(super) fn update(
+        &mut self,
+        index: usize,
+        body: &Value,
+        later: &[Value],
+    ) -> Result<(), Error> {
         let record = &mut self.sessions[index];
-        let mut fields = record.fields.clone();
-        for name in ["claims", "attributes"] {
-            if body[name].is_object() {
-                merge(&mut fields[name], &body[name]);
-                check_field(name, &fields[name])?;
-            }
-        }
-        let mut claims = record.fields["claims"].as_object().into_iter().flatten();
-        let alters_claim = claims.any(|(name, value)| fields["claims"].get(name) != Some(value));
+        let changes = || [body].into_iter().chain(later);
+        let fields = apply_changes(record.fields.clone(), changes())?;
+        let alters_claim = fields["claims"] != record.fields["claims"];
         record.fields = fields;
         record.version += 1;
-        record.set_tags_and_limits(body);
+        changes().for_each(|change| record.set_tags_and_limits(change));
         if self.status(index) != "active" {
             self.revoke_record(index, &Value::Null);
             return Err(problem(409, "session_ended", "the session has ended"));
@@ -492,6 +511,26 @@ impl Cluster {
         })?;
         self.check_replacement(index, &selector["session_jwt"])
     }
+}
+
+/// Returns a session's fields with the changed claims and attributes, if those fit.
+pub(super) fn apply_changes<'a>(
+    mut fields: Value,
+    changes: impl IntoIterator<Item = &'a Value>,
+) -> Result<Value, Error> {
+    for change in changes {
+        if change["replace_claims"] == true {
+            fields["claims"] = json!({});
+        }
+        for name in ["claims", "attributes"] {
+            if change[name].is_object() {
+                merge(&mut fields[name], &change[name]);
+            }
+        }
+    }
+    check_field("claims", &fields["claims"])?;
+    check_field("attributes", &fields["attributes"])?;
+    Ok(fields)
 }
 
 fn must_apply_now(body: &Value) -> bool {

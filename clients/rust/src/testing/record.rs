@@ -2,6 +2,9 @@
 
 use crate::EndReason;
 use crate::identity::jwt::Jwt;
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_verifier::{SessionId, nonce};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -144,6 +147,10 @@ impl Record {
         for (level, at) in times.iter().filter(|(_, at)| *at > auth_time) {
             claims["curfew_acr_times"][level] = json!(at);
         }
+        if self.fields["tags"].is_array() {
+            let hash = digest(&SHA256, self.fields["tags"].to_string().as_bytes());
+            claims["curfew_tags"] = URL_SAFE_NO_PAD.encode(hash).into();
+        }
         merge(&mut claims, &standard_claims);
         claims
     }
@@ -158,7 +165,7 @@ impl Record {
                 .as_str()
                 .map(|token| token == self.token),
             selector["session_jwt"].as_str().map(is_own_jwt),
-            is_operation(selector).then(|| is_selected(selector, &self.fields)),
+            is_operation(selector).then(|| is_selected(selector, &self.fields, self.started_at)),
             selector["session_id"]
                 .as_str()
                 .map(|id| id.parse() == Ok(self.id)),
@@ -174,7 +181,10 @@ impl Record {
     fn level_times(&self) -> Vec<(&'static str, u64)> {
         let set_time = |set: &str| {
             set.split('+').try_fold(u64::MAX, |oldest, method| {
-                let at = self.factors.iter().rfind(|factor| factor.0 == method)?.1;
+                let counts = |own: &Value| {
+                    own == method || (method == "otp" && (own == "totp" || own == "hotp"))
+                };
+                let at = self.factors.iter().rfind(|factor| counts(&factor.0))?.1;
                 let is_ageless = AGELESS_METHODS.contains(&method);
                 Some(if is_ageless { oldest } else { oldest.min(at) })
             })
@@ -203,13 +213,17 @@ impl Record {
     }
 }
 
-/// Whether a session with these fields has the selector's user and tag.
-pub(super) fn is_selected(selector: &Value, session: &Value) -> bool {
+/// Whether a session with these fields meets the selector's conditions. The fake has only one
+/// application, which any name selects.
+pub(super) fn is_selected(selector: &Value, session: &Value, started_at: u64) -> bool {
+    let cutoff = selector["issued_before"].as_str();
+    let cutoff = cutoff.and_then(|text| text.parse::<jiff::Timestamp>().ok());
     let (user_id, tag) = (&selector["user_id"], &selector["tag"]);
     let has_tag = (session["tags"].as_array()).is_some_and(|tags| tags.contains(tag));
     (user_id.is_null() || *user_id == session["user_id"])
         && (tag.is_null() || has_tag)
         && selector["provider"].is_null()
+        && cutoff.is_none_or(|cutoff| (started_at as i64) * 1000 < cutoff.as_millisecond())
 }
 
 /// Applies a merge patch (RFC 7396).
@@ -238,13 +252,20 @@ fn format_time(seconds: u64) -> Value {
 }
 
 pub(super) struct Operation {
-    pub(super) selector: Value,
+    /// The request's body, which has the selector and any change.
+    pub(super) body: Value,
+    pub(super) is_change: bool,
     pub(super) request: Option<u64>,
     /// Higher than the number of every request that began earlier.
     pub(super) number: u64,
 }
 
 pub(super) fn is_operation(body: &Value) -> bool {
+    names_group(body) || body["application"].is_string() || body["issued_before"].is_string()
+}
+
+/// Whether the selector has a user, a tag, or a provider.
+pub(super) fn names_group(body: &Value) -> bool {
     ["user_id", "tag", "provider"]
         .iter()
         .any(|name| body[name].is_string())

@@ -1,17 +1,19 @@
 //! Rejects the requests that a node with the default policy rejects.
 
 use crate::Error;
+use crate::client::selector::check_criteria;
 use crate::client::transport::parse_problem;
+use curfew_verifier::SessionId;
 use serde_json::{Value, json};
 
 pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
     factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max \
-    browser_id cap_lifetimes tags max_age_seconds";
+    browser_id cap_lifetimes tags max_age_seconds sessions_per_user_tag";
 pub(super) const AUTHENTICATE_FIELDS: &str =
     "session_token session_jwt extend_seconds with_data consistency touch browser_id";
 pub(super) const DATA_FIELDS: &str = "session_token session_jwt browser_id expect clear remove set";
 pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm replaces_jwt \
-    tags idle_timeout_seconds max_age_seconds";
+    tags idle_timeout_seconds max_age_seconds replace_claims";
 pub(super) const CHANGE_SESSIONS_FIELDS: &str = "user_id tag provider except_session_id \
     all_applications claims idle_timeout_seconds max_age_seconds confirm dry_run";
 pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt user_id except_session_id \
@@ -20,7 +22,7 @@ pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt use
 const IGNORED_FIELDS: &str =
     "actor rotation required_acr max_factor_age_seconds application issued_before session_token";
 const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
-    curfew_acr_times exp iat iss jti may_act nbf rev sid status sub sub_id";
+    curfew_acr_times curfew_tags exp iat iss jti may_act nbf rev sid status sub sub_id";
 const TEXT_MAX_BYTES: usize = 255;
 const OBJECT_MAX_BYTES: usize = 4_096;
 const DATA_MAX_BYTES: usize = 65_536;
@@ -59,6 +61,15 @@ pub(super) fn check_body(body: &Value, fields: &str, ttl_max_seconds: u64) -> Re
         }
     }
     Ok(())
+}
+
+pub(super) fn check_selector(selector: &Value) -> Result<(), Error> {
+    check_criteria(selector)?;
+    let ids = ["session_id", "except_session_id"].map(|name| selector[name].as_str());
+    for id in ids.into_iter().flatten() {
+        id.parse::<SessionId>().map_err(Error::invalid_field)?;
+    }
+    check_field("user_id", &selector["user_id"]).map_err(Error::invalid_field)
 }
 
 pub(super) fn check_field(name: &str, value: &Value) -> Result<(), Error> {

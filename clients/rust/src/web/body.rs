@@ -1,4 +1,4 @@
-//! Aborts a streaming response when its session ends.
+//! Aborts a streaming response when its session ends, or when no node can confirm that session.
 
 use crate::{BoxFuture, Error, User};
 use curfew_verifier::sleep;
@@ -10,8 +10,10 @@ use std::time::Duration;
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The time for the last chunk to be sent, because an abort discards buffered data.
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
-/// A WebSocket close frame with the code 1008, policy violation.
-const CLOSE_FRAME: &[u8] = b"\x88\x02\x03\xf0";
+/// A WebSocket close frame with the code 1008.
+const POLICY_VIOLATION: &[u8] = b"\x88\x02\x03\xf0";
+/// A WebSocket close frame with the code 1013.
+const TRY_AGAIN_LATER: &[u8] = b"\x88\x02\x03\xf5";
 
 pub(crate) type Chunk<T, E> = Poll<Option<Result<T, E>>>;
 
@@ -102,11 +104,16 @@ impl<B: Unpin> WatchedBody<B> {
         }
         self.is_truncated = true;
         if has_just_ended && self.kind == BodyKind::WebSocket {
+            let frame = if error.requires_login() {
+                POLICY_VIOLATION
+            } else {
+                TRY_AGAIN_LATER
+            };
             self.ended = Some(Box::pin(async {
                 sleep(FLUSH_DELAY).await;
                 error
             }));
-            return Poll::Ready(Some(Ok(convert_bytes(CLOSE_FRAME))));
+            return Poll::Ready(Some(Ok(convert_bytes(frame))));
         }
         Poll::Ready(Some(Err(convert_error(error))))
     }

@@ -204,6 +204,12 @@ impl Session {
         self.0.adopt_token(&user, token, &changed).await
     }
 
+    /// Switches to another organization. It is like [`change`](Self::change), but it requires
+    /// [`Change::tags`], and it removes every claim that `change` doesn't set.
+    pub async fn switch_to(&self, change: Change) -> Result<User, Error> {
+        self.change(change.replacing_claims()?).await
+    }
+
     /// Extends the session and its cookie so that they last at least `ttl` from now.
     pub async fn extend(&self, ttl: Duration) -> Result<(), Error> {
         self.0.ensure_cookie_is_writable()?;

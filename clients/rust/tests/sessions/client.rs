@@ -5,7 +5,7 @@ use actix_web::{App, web};
 use axum::http::{HeaderMap, StatusCode};
 use curfew_sessions::verifier::{self, BuildError, Loss, SessionId, TlsFault, Verifier};
 use curfew_sessions::{
-    Builder, Change, Client, Error, ErrorKind, Login, Revoke, Selector, Session,
+    Builder, Change, ChangeSessions, Client, Error, ErrorKind, Login, Revoke, Selector, Session,
 };
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -201,9 +201,32 @@ async fn misused_builders_send_nothing() {
             "Change::factor",
         ),
         (client.change(id, Change::new()).await.unwrap_err(), "empty"),
+        (
+            client.revoke(Revoke::token("")).await.unwrap_err(),
+            "session_token",
+        ),
+        (
+            client.change_claims("", [("a", 1)]).await.unwrap_err(),
+            "user_id",
+        ),
     ] {
         assert_eq!(error.kind(), ErrorKind::Invalid);
         assert!(error.to_string().contains(text), "{error}");
+    }
+    for selector in [
+        Selector::user("").and_tag("acme"),
+        Selector::user("ada").and_tag(""),
+        Selector::tag("acme").and_provider(""),
+        Selector::tag("acme").in_application(""),
+    ] {
+        let change = ChangeSessions::new(selector.clone()).merge_claim("role", "admin");
+        for error in [
+            client.change_sessions(change).await.unwrap_err(),
+            client.list_matching(selector.clone()).await.unwrap_err(),
+            client.revoke(Revoke::matching(selector)).await.unwrap_err(),
+        ] {
+            assert_eq!(error.code(), "invalid_field");
+        }
     }
     assert!(requests.lock().unwrap().is_empty());
 }

@@ -199,8 +199,10 @@ async fn altering_a_claim_invalidates_jwts_unless_the_caller_waits() {
         (claim("role", json!("guest")), true),
         (claim("role", Value::Null), true),
         (claim("role", json!("guest")).apply_next_jwt(), false),
-        (claim("role", json!("admin")).claim("plan", "pro"), false),
-        (claim("plan", json!("pro")).apply_now(), true),
+        (claim("role", json!("admin")), false),
+        (claim("role", json!("admin")).apply_now(), true),
+        (claim("plan", json!("pro")), true),
+        (claim("plan", json!("pro")).apply_next_jwt(), false),
         (Change::new().factor("otp").apply_next_jwt(), true),
     ];
     for (index, (change, is_invalidated)) in cases.into_iter().enumerate() {

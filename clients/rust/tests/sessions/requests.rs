@@ -4,7 +4,8 @@ use actix_web::dev::ServiceResponse;
 use actix_web::test::{TestRequest, call_service, init_service, read_body};
 use actix_web::{App, FromRequest, Handler, HttpResponse, Responder, web};
 use curfew_sessions::testing::Fake;
-use curfew_sessions::{Change, Curfew, Error, Login, Revoke, Session, User};
+use curfew_sessions::{Acr, Change, Curfew, Error, Login, Revoke, Session, StepUp, User};
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -163,7 +164,7 @@ async fn error_that_depends_on_the_user_keeps_its_code() {
         (Login::new("ada").claim("sub", "bob"), "internal"),
     ] {
         let body = read_body(log_in(&curfew, login).await).await;
-        let problem: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        let problem: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(problem["code"], code);
     }
 }
@@ -202,4 +203,114 @@ async fn middleware_sets_the_default_lifetimes() {
         send(&curfew, cookie, async |_: User| "").await.status(),
         401
     );
+}
+
+#[actix_web::test]
+async fn switch_replaces_the_claims_that_a_change_merges() {
+    for index in 0..2 {
+        let curfew = Fake::new().curfew();
+        let (name, value) = &credentials(&curfew).await[index];
+        let handler = async |session: Session| {
+            let to = |org: &str| Change::new().tags([org]).claim("org", json!({org: true}));
+            let first = session.change(to("acme")).await?.claims().clone();
+            assert!(first.get("role").is_some());
+            let second = session.switch_to(to("globex")).await?.claims().clone();
+            assert_eq!(second.get("role"), None);
+            assert_eq!(second.get("org"), Some(&json!({"globex": true})));
+            assert_ne!(first.get("curfew_tags"), second.get("curfew_tags"));
+            let without_tags = session.switch_to(Change::new().claim("org", "acme")).await;
+            assert_eq!(without_tags.unwrap_err().code(), "invalid_field");
+            Ok::<_, Error>("")
+        };
+        assert_eq!(send(&curfew, (name, value), handler).await.status(), 200);
+    }
+}
+
+/// Runs `write` in a request during which another caller posts `body` to `path`. Returns the status,
+/// and either the user's `plan` claim or the error.
+async fn overlap<F>(path: &'static str, body: Value, write: fn(Session) -> F) -> (u16, String)
+where
+    F: Future<Output = Result<User, Error>> + 'static,
+{
+    let curfew = Fake::new().curfew();
+    let [(name, cookie), _] = credentials(&curfew).await;
+    let client = curfew.client().clone();
+    client
+        .change_claims("ada", [("plan", "trial")])
+        .await
+        .expect("the fake is up");
+    let handler = move |session: Session| {
+        let (client, body) = (client.clone(), body.clone());
+        async move {
+            // Another task is outside of this request.
+            let other = async move { client.request::<Value>("POST", path, body).await };
+            tokio::spawn(other).await.expect("it doesn't panic")?;
+            let user = write(session).await?;
+            Ok::<_, Error>(json!(user.claims().get("plan")).to_string())
+        }
+    };
+    let response = send(&curfew, (name, &cookie), handler).await;
+    let status = response.status().as_u16();
+    (
+        status,
+        String::from_utf8_lossy(&read_body(response).await).into(),
+    )
+}
+
+#[actix_web::test]
+async fn write_gets_the_changes_that_overlap_its_request() {
+    let path = "/v1/sessions/change";
+    let upgrade = || json!({"user_id": "ada", "claims": {"plan": "pro"}});
+    let login =
+        async |session: Session| session.login(Login::new("ada").claim("plan", "free")).await;
+    let update = async |session: Session| session.change(Change::new().claim("plan", "free")).await;
+    let step_up = async |session: Session| session.add_factor("otp").await;
+    let upgraded = (200, r#""pro""#.to_owned());
+    assert_eq!(overlap(path, upgrade(), login).await, upgraded);
+    assert_eq!(overlap(path, upgrade(), update).await, upgraded);
+    assert_eq!(overlap(path, upgrade(), step_up).await, upgraded);
+    let unrelated = json!({"user_id": "bob", "claims": {"plan": "pro"}});
+    assert_eq!(overlap(path, unrelated, login).await.1, r#""free""#);
+}
+
+#[actix_web::test]
+async fn login_cannot_overtake_a_revocation_of_any_kind() {
+    let login = async |session: Session| session.login(Login::new("ada")).await;
+    for selector in [
+        json!({"user_id": "ada"}),
+        json!({"application": "shop"}),
+        json!({"issued_before": "2999-01-01T00:00:00Z"}),
+    ] {
+        let (status, body) = overlap("/v1/sessions/revoke", selector, login).await;
+        assert!(status == 409 && body.contains("Sign in again."), "{body}");
+    }
+}
+
+#[actix_web::test]
+async fn missing_level_is_explained_and_totp_reaches_it() {
+    let fake = Fake::new();
+    let handler = async |user: User| user.require(StepUp::new().acr(Acr::Aal2)).map(|()| "");
+    let explanation = "requires aal2, but the session has aal1 with the methods [pwd, email]";
+    for (method, status) in [("totp", 200), ("hotp", 200), ("email", 401)] {
+        let (name, value) = fake.login(Login::new("ada").factor("pwd").factor(method));
+        let response = send(&fake.curfew(), (name, &value), handler).await;
+        assert_eq!(response.status(), status);
+        let body = read_body(response).await;
+        assert!(status == 200 || String::from_utf8_lossy(&body).contains(explanation));
+    }
+}
+
+#[actix_web::test]
+async fn another_cookies_value_is_never_a_credential() {
+    let curfew = Fake::new().curfew();
+    let [(name, cookie), _] = credentials(&curfew).await;
+    for (header, status) in [
+        (format!("theme=a; {cookie}"), 200),
+        (format!("theme=a%3B%20{cookie}"), 401),
+        (format!("theme=a%3B{}", cookie.replace('=', "%3D")), 401),
+        (cookie.replacen('_', "%5F", 1), 401),
+    ] {
+        let response = send(&curfew, (name, &header), async |_: User| "").await;
+        assert_eq!(response.status(), status);
+    }
 }

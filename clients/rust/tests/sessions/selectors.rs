@@ -2,7 +2,7 @@
 
 use curfew_sessions::testing::Fake;
 use curfew_sessions::{ChangeSessions, Login, Revoke, Selector};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 #[tokio::test]
@@ -46,4 +46,65 @@ async fn change_claims_rejects_an_object_that_it_could_only_merge() {
     let claims = [("roles", json!({"guest": true}))];
     let result = curfew.client().change_claims("ada", claims).await;
     assert_eq!(result.unwrap_err().code(), "invalid_field");
+}
+
+#[tokio::test]
+async fn fake_rejects_null_and_malformed_criteria() {
+    let client = Fake::new().curfew().client().clone();
+    client
+        .start(Login::new("ada").tags(["acme"]))
+        .await
+        .unwrap();
+    for (path, body) in [
+        ("revoke", json!({"user_id": null, "tag": "acme"})),
+        ("revoke", json!({"session_id": "undefined"})),
+        ("revoke", json!({"tag": "acme", "except_session_id": "7"})),
+        (
+            "change",
+            json!({"user_id": null, "tag": "acme", "claims": {"a": 1}}),
+        ),
+    ] {
+        let path = format!("/v1/sessions/{path}");
+        let result = client.request::<Value>("POST", &path, body).await;
+        assert_eq!(result.unwrap_err().code(), "invalid_field");
+    }
+    assert!(client.list("ada").await.unwrap()[0].claims.is_empty());
+}
+
+#[tokio::test]
+async fn change_that_does_not_fit_one_session_changes_none() {
+    let client = Fake::new().curfew().client().clone();
+    let large = "x".repeat(3_000);
+    for login in [Login::new("ada"), Login::new("ada").claim("a", &*large)] {
+        client.start(login).await.unwrap();
+    }
+    let result = client.change_claims("ada", [("b", large)]).await;
+    assert_eq!(result.unwrap_err().code(), "claims_too_large");
+    let sessions = client.list("ada").await.unwrap();
+    let counts = Vec::from_iter(sessions.iter().map(|session| session.claims.len()));
+    assert_eq!(counts, [0, 1]);
+}
+
+#[tokio::test]
+async fn login_limit_can_be_confined_to_a_tag() {
+    let client = Fake::new().curfew().client().clone();
+    let login = |tag| Login::new("ada").tags([tag]).sessions_per_user_tag(tag);
+    for tag in ["acme", "globex", "acme"] {
+        client
+            .start(login(tag).sessions_per_user_max(1))
+            .await
+            .unwrap();
+    }
+    let sessions = client.list("ada").await.unwrap();
+    let tags = Vec::from_iter(sessions.iter().map(|session| &session.tags[0]));
+    assert_eq!(tags, ["globex", "acme"]);
+    for invalid in [
+        login("acme"),
+        login("acme").tags(["globex"]).sessions_per_user_max(1),
+    ] {
+        assert_eq!(
+            client.start(invalid).await.unwrap_err().code(),
+            "invalid_field"
+        );
+    }
 }
